@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Tables of the root manifest that a policy's code depends on.
-const ROOT_TABLES: [&str; 3] = ["profile.release", "profile.guest", "workspace.package"];
+const ROOT_TABLES: [&str; 2] = ["profile.guest", "workspace.package"];
 
 /// The repository.
 #[derive(Clone, Debug)]
@@ -67,6 +67,10 @@ impl Workspace {
             let text =
                 table_text(&manifest, table).with_context(|| format!("Cargo.toml has no [{table}]"))?;
             inputs.insert(format!("Cargo.toml [{table}]"), sha256(text.as_bytes()));
+        }
+        let inherited = inherited_settings(&manifest);
+        if !inherited.is_empty() {
+            inputs.insert("Cargo.toml [profile.release]".to_owned(), sha256(inherited.as_bytes()));
         }
         Ok(inputs)
     }
@@ -167,6 +171,16 @@ fn table_text(manifest: &str, table: &str) -> Option<String> {
     )
 }
 
+/// The release profile's settings that the guest profile does not override.
+fn inherited_settings(manifest: &str) -> String {
+    fn key(line: &str) -> Option<&str> {
+        line.split([' ', '=']).next()
+    }
+    let [release, guest] =
+        ["profile.release", "profile.guest"].map(|name| table_text(manifest, name).unwrap_or_default());
+    release.split_inclusive('\n').filter(|line| !guest.lines().any(|own| key(own) == key(line))).collect()
+}
+
 /// Names in the tables of dependencies that a build (not a test) uses.
 fn dependency_names(manifest: &str) -> Vec<String> {
     let mut names = Vec::new();
@@ -194,6 +208,12 @@ mod tests {
         assert_eq!(table_text(manifest, "a").as_deref(), Some("x = 1\n"));
         assert_eq!(table_text(manifest, "b"), None);
         assert_eq!(dependency_names(manifest), ["one", "two", "three"]);
+    }
+
+    #[test]
+    fn only_inherited_release_settings_are_inputs() {
+        let manifest = "[profile.release]\nlto = false\ndebug = 1\n[profile.guest]\nlto = true\n";
+        assert_eq!(inherited_settings(manifest), "debug = 1\n");
     }
 
     #[test]
