@@ -1,4 +1,4 @@
-//! The binary `headwater`. Everything is in `host/node`; start there at `cli/mod.rs`.
+//! The `headwater` binary. Start reading at `host/cli`.
 
 fn main() -> std::process::ExitCode {
     headwater_node::cli::main()

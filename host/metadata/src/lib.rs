@@ -21,6 +21,8 @@ pub mod snapshot;
 mod state;
 mod subscribe;
 mod subscription;
+#[cfg(feature = "testing")]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -1,22 +1,29 @@
-//! One node of Headwater, and the commands of its binary.
+//! The public Rust API of a Headwater node.
 //!
-//! The module map, from the outside in: `cli` (the commands), `config` (what `serve` may be told),
-//! `node` (the composition root: build, start, drain in reverse), `http` (the way of a request),
-//! `stream` (what an open stream is), `subscriptions` (who is woken by appends), `limits` (what a client may ask
-//! for), `control` (what a node does unasked), `admin` (a listener of its own).
+//! This crate holds no logic. It gives stable paths to items of the internal `headwater-node-*` crates,
+//! whose own paths may change in any release.
 
-pub mod admin;
-pub mod cli;
-pub mod config;
 pub mod control;
-mod exit;
-pub mod http;
-pub mod limits;
-mod media;
-mod messages;
 pub mod node;
-mod secret;
-pub mod stream;
-pub mod subscriptions;
 
-pub use exit::Exit;
+pub use headwater_node_api::Exit;
+pub use headwater_node_cli as cli;
+pub use headwater_node_protocol::limits;
+pub use headwater_node_server::config;
+pub use headwater_node_stream as stream;
+pub use headwater_node_subscriptions as subscriptions;
+
+/// The admin API.
+pub mod admin {
+    pub use headwater_node_admin::{Admin, Body, Problem};
+}
+
+/// The client frontend and the protocol's parsers.
+pub mod http {
+    pub use headwater_node_http::{
+        Body, BoxError, CounterSnapshot, Counters, Frontend, Options, Parts, connection, listen, not_yet,
+        refusal, starting,
+    };
+    pub use headwater_node_peer::{ForwardBody as Relayed, Peers, Watermarks as Horizon};
+    pub use headwater_node_protocol::{headers, name, offset, query, time};
+}

@@ -53,14 +53,14 @@ impl Description {
     /// Of the clients' listener.
     pub fn clients() -> &'static Description {
         static READ: LazyLock<Description> =
-            LazyLock::new(|| Description::read(include_str!("../../../host/node/src/http/openapi.json")));
+            LazyLock::new(|| Description::read(include_str!("../../../host/protocol/src/openapi.json")));
         &READ
     }
 
     /// Of the admin listener.
     pub fn admin() -> &'static Description {
         static READ: LazyLock<Description> =
-            LazyLock::new(|| Description::read(include_str!("../../../host/node/src/admin/openapi.json")));
+            LazyLock::new(|| Description::read(include_str!("../../../host/admin/src/openapi.json")));
         &READ
     }
 

@@ -1,0 +1,48 @@
+//! The parts of a node that the admin API inspects and controls.
+
+use arc_swap::ArcSwapOption;
+use headwater_env::Env;
+use headwater_metadata::NodeId;
+use headwater_node_api::Phase;
+use headwater_node_control::Controller;
+use headwater_node_http::Frontend;
+use headwater_node_peer::PeerClient;
+use headwater_node_stream::Streams;
+use headwater_node_subscriptions::Subscriptions;
+use headwater_policy::Policies;
+use headwater_raft::Metadata;
+use headwater_store::Store;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The dependencies of the admin handlers.
+pub struct AdminState {
+    /// This node.
+    pub node: NodeId,
+    /// Clock, network and disk.
+    pub env: Env,
+    /// The replicated metadata.
+    pub metadata: Metadata,
+    /// The policy runtime.
+    pub policies: Arc<Policies>,
+    /// The shared store.
+    pub store: Store,
+    /// The node's lifecycle phase.
+    pub phase: watch::Receiver<Phase>,
+    /// The streams of the current session, if there is one.
+    pub streams: Arc<ArcSwapOption<Streams>>,
+    /// RPCs to other nodes.
+    pub peers: PeerClient,
+    /// Starts transfers and rebalances.
+    pub controller: Arc<Controller>,
+    /// The client frontend, for its metrics.
+    pub frontend: Frontend,
+    /// The subscription service, for its metrics.
+    pub subscriptions: Subscriptions,
+}
+
+/// A node that the admin API can serve. Implemented by the server.
+pub trait AdminSource {
+    /// Returns handles to the node's components.
+    fn admin_state(&self) -> AdminState;
+}

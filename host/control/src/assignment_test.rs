@@ -1,0 +1,248 @@
+//! Where streams go when a node is emptied, and which ones move for a balance.
+
+use super::*;
+use headwater_metadata::testing::*;
+use headwater_metadata::{Choice, Needs, Outcome, Position, StreamEpoch, Subject};
+
+const NO_POLICY: Digest = Digest([9; 32]);
+
+/// A policy that answers by a closure.
+struct Policy<F>(F);
+
+impl<F: Fn(&[Candidate]) -> Choice + Send + Sync> Placement for Policy<F> {
+    fn place(&self, _: Digest, _: &Subject, candidates: &[Candidate]) -> Choice {
+        self.0(candidates)
+    }
+    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn engine(&self) -> Digest {
+        Digest::BUILTIN
+    }
+}
+
+/// Every stream to one node, if it may take any.
+fn all_to(node: u64) -> impl Placement {
+    Policy(move |_: &[Candidate]| Choice::Node(NodeId(node)))
+}
+
+/// Fails for every stream.
+fn failing() -> impl Placement {
+    Policy(|_: &[Candidate]| Choice::Fault)
+}
+
+/// The built-in rule, as a policy that is asked.
+fn counting() -> impl Placement {
+    Policy(|candidates: &[Candidate]| least_ratio::choose(candidates).map_or(Choice::None, Choice::Node))
+}
+
+fn applied(outcome: Outcome) {
+    assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+}
+
+/// Opens so many streams at each of the three nodes.
+fn with(counts: [u64; 3]) -> Cluster {
+    let mut cluster = three();
+    for (node, count) in (1..).zip(counts) {
+        for number in 0..count {
+            cluster.open_stream(session(node, 10), &format!("/{node}/{number}"));
+        }
+    }
+    cluster
+}
+
+/// Makes a policy decide; which one does not matter, the test answers for it.
+fn with_policy(cluster: &mut Cluster) {
+    let by = session(1, 10);
+    let put = Command::PutPolicy {
+        name: "p".into(),
+        version: "1".into(),
+        needs: Needs::default(),
+        component: b"p".as_slice().into(),
+    };
+    applied(cluster.propose(by, put));
+    applied(
+        cluster
+            .propose(by, Command::ActivatePolicy { policy: headwater_metadata::sha256(b"p"), after: None }),
+    );
+}
+
+fn counts(moves: &[Move], what: impl Fn(&Move) -> NodeId) -> Vec<(u64, usize)> {
+    let mut counts = std::collections::BTreeMap::new();
+    moves.iter().for_each(|it| *counts.entry(what(it).0).or_default() += 1);
+    counts.into_iter().collect()
+}
+
+/// Lets every move happen: transferred, closed by its source, opened by its target.
+fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
+    for it in moves {
+        applied(cluster.propose(session(1, 10), it.command()));
+        let close = Command::Close { stream: it.stream, epoch: it.epoch, end: Position(0), touched_ms: 0 };
+        applied(cluster.propose(session(it.source.0, 10), close));
+        let open = Command::Open { stream: it.stream, epoch: it.epoch };
+        applied(cluster.propose(session(it.target.0, 10), open));
+    }
+}
+
+#[test]
+fn an_emptied_node_gives_to_the_lowest_share_and_counts_what_it_gave() {
+    let cluster = with([6, 3, 1]);
+    let moves = away(&cluster.state.view(), NodeId(1), &Native, 100);
+    assert_eq!(counts(&moves, |it| it.target), [(2, 2), (3, 4)]);
+    let some = away(&cluster.state.view(), NodeId(1), &Native, 2);
+    assert_eq!(some, moves[..2], "no more than asked for");
+}
+
+#[test]
+fn an_emptied_node_asks_the_active_policy() {
+    let mut cluster = with([4, 0, 0]);
+    with_policy(&mut cluster);
+    assert_eq!(counts(&away(&cluster.state.view(), NodeId(1), &all_to(3), 9), |it| it.target), [(3, 4)]);
+    // What it says counts only if it is a candidate: the node itself is none.
+    assert_eq!(
+        counts(&away(&cluster.state.view(), NodeId(1), &all_to(1), 9), |it| it.target),
+        [(2, 2), (3, 2)]
+    );
+}
+
+#[test]
+fn streams_on_their_way_are_not_moved_and_count_where_they_go() {
+    let mut cluster = with([4, 0, 0]);
+    for stream in [StreamId(1), StreamId(2)] {
+        let transfer = Command::Transfer { stream, epoch: StreamEpoch(1), target: NodeId(2) };
+        applied(cluster.propose(session(1, 10), transfer));
+    }
+    let moves = away(&cluster.state.view(), NodeId(1), &Native, 9);
+    assert_eq!(moves.iter().map(|it| it.stream.0).collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(counts(&moves, |it| it.target), [(3, 2)]);
+}
+
+#[test]
+fn with_nobody_to_take_them_no_stream_moves_and_the_reason_is_counted() {
+    let mut cluster = with([5, 0, 0]);
+    for command in [drain(1), drain(2), slots(3, 0)] {
+        applied(cluster.propose(session(1, 10), command));
+    }
+    let view = cluster.state.view();
+    assert_eq!(away(&view, NodeId(1), &Native, 9), []);
+    assert_eq!(left(&view, NodeId(1)), Left { left: 5, without_candidate: 5, ..Left::default() });
+    applied(cluster.propose(session(1, 10), slots(3, 1)));
+    let transfer = Command::Transfer { stream: StreamId(1), epoch: StreamEpoch(1), target: NodeId(3) };
+    applied(cluster.propose(session(1, 10), transfer));
+    let view = cluster.state.view();
+    assert_eq!(left(&view, NodeId(1)), Left { left: 5, moving: 1, ..Left::default() });
+    cluster.register(session(1, 20));
+    let recovering = Left { left: 5, recovering: 5, ..Left::default() };
+    assert_eq!(
+        left(&cluster.state.view(), NodeId(1)),
+        recovering,
+        "it waits for the log of its last session"
+    );
+}
+
+/// Nobody will ever move it, so a drain would wait for ever.
+#[test]
+fn what_is_placed_on_a_node_that_is_gone_is_not_left_there() {
+    let mut cluster = with([0, 0, 2]);
+    let one = session(1, 10);
+    let placed = cluster.create(one, "/placed");
+    let there = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(3) };
+    applied(cluster.propose(one, there));
+    applied(cluster.propose(one, drain(3)));
+    assert_eq!(left(&cluster.state.view(), NodeId(3)), Left { left: 3, ..Left::default() });
+    applied(cluster.propose(one, Command::Evict { session: session(3, 10), silent: false }));
+    let recovering = Left { left: 2, recovering: 2, ..Left::default() };
+    assert_eq!(left(&cluster.state.view(), NodeId(3)), recovering);
+}
+
+#[test]
+fn balancing_takes_the_fewest_moves_and_the_second_one_none() {
+    for (have, moved) in [
+        ([150, 150, 0], 100),
+        ([300, 0, 0], 200),
+        ([100, 100, 100], 0),
+        ([2, 1, 1], 0),
+        ([1, 1, 2], 0),
+        ([3, 1, 0], 1),
+        ([0, 0, 0], 0),
+    ] {
+        let mut cluster = with(have);
+        let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+        assert_eq!(moves.len(), moved, "{have:?}");
+        carry_out(&mut cluster, &moves);
+        assert_eq!(rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new()), [], "{have:?}");
+    }
+}
+
+#[test]
+fn shares_go_by_slots_and_a_node_without_any_gives_back_what_it_has() {
+    let mut cluster = with([60, 10, 10]);
+    applied(cluster.propose(session(1, 10), slots(2, 2)));
+    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    assert_eq!((moves.len(), counts(&moves, |it| it.target)), (40, vec![(2, 30), (3, 10)]));
+    applied(cluster.propose(session(1, 10), slots(1, 0)));
+    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    assert_eq!(counts(&moves, |it| it.source), [(1, 60)]);
+    assert_eq!(counts(&moves, |it| it.target), [(2, 43), (3, 17)], "80 over shares of 2 and 1: 53 and 27");
+    applied(cluster.propose(session(1, 10), drain(1)));
+    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    assert_eq!(counts(&moves, |it| it.source), [(3, 3)], "what is emptied needs nobody: 13 and 7");
+    // Whom the policy would have them go to is asked for those of a node without slots, too.
+    applied(cluster.propose(session(1, 10), undrain(1)));
+    with_policy(&mut cluster);
+    let moves = rebalance(&cluster.state.view(), &all_to(3), Digest::BUILTIN, &BTreeMap::new());
+    assert_eq!(counts(&moves, |it| it.source), [(1, 60), (2, 10)]);
+    assert_eq!(counts(&moves, |it| it.target), [(3, 70)]);
+    for node in [2, 3] {
+        applied(cluster.propose(session(1, 10), slots(node, 0)));
+    }
+    for built_in in [Digest::BUILTIN, cluster.state.active_policy().policy] {
+        let moves = rebalance(&cluster.state.view(), &Native, built_in, &BTreeMap::new());
+        assert_eq!(moves, [], "there is nobody to take anything");
+    }
+}
+
+#[test]
+fn what_is_not_open_moves_first_and_then_what_was_opened_least() {
+    let mut cluster = with([3, 0, 0]);
+    let one = session(1, 10);
+    let close =
+        Command::Close { stream: StreamId(1), epoch: StreamEpoch(1), end: Position(0), touched_ms: 0 };
+    applied(cluster.propose(one, close));
+    applied(cluster.propose(one, Command::Open { stream: StreamId(1), epoch: StreamEpoch(1) }));
+    let placed = cluster.create(one, "/placed");
+    let here = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(1) };
+    applied(cluster.propose(one, here));
+    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [placed, StreamId(2)]);
+}
+
+#[test]
+fn another_policy_is_followed_and_the_built_in_one_is_not_asked() {
+    let mut cluster = with([4, 4, 4]);
+    with_policy(&mut cluster);
+    let active = cluster.state.active_policy().policy;
+    let moves = rebalance(&cluster.state.view(), &all_to(2), Digest::BUILTIN, &BTreeMap::new());
+    assert_eq!(counts(&moves, |it| it.source), [(1, 4), (3, 4)]);
+    assert_eq!(counts(&moves, |it| it.target), [(2, 8)]);
+    assert_eq!(
+        rebalance(&cluster.state.view(), &all_to(2), active, &BTreeMap::new()),
+        [],
+        "its shares are known"
+    );
+}
+
+#[test]
+fn what_a_failing_policy_has_placed_stays() {
+    let mut cluster = with([8, 4, 0]);
+    with_policy(&mut cluster);
+    assert_eq!(rebalance(&cluster.state.view(), &failing(), Digest::BUILTIN, &BTreeMap::new()), []);
+}
+
+#[test]
+fn a_policy_that_counts_gets_its_balance_with_the_fewest_moves() {
+    let mut cluster = with([150, 150, 0]);
+    with_policy(&mut cluster);
+    let moves = rebalance(&cluster.state.view(), &counting(), Digest::BUILTIN, &BTreeMap::new());
+    assert_eq!((moves.len(), counts(&moves, |it| it.target)), (100, vec![(3, 100)]));
+    carry_out(&mut cluster, &moves);
+    assert_eq!(rebalance(&cluster.state.view(), &counting(), Digest::BUILTIN, &BTreeMap::new()), []);
+}

@@ -1,0 +1,113 @@
+//! Live reads: long-polls, the cursors that keep caches from answering for ever, and when readers come
+//! again. `sse.rs` and `follow.rs` have the other kind of live read.
+
+use crate::answer;
+use crate::body::Body;
+use headwater_node_protocol::headers::names;
+use headwater_node_protocol::offset::{self, Family};
+use headwater_node_stream::Read;
+use http::{HeaderValue, Response, StatusCode, header};
+use std::time::Duration;
+
+/// Cursors count from here: 2024-10-09, as the protocol's default.
+const CURSOR_EPOCH_MS: u64 = 1_728_432_000_000;
+/// Length of a cursor's interval.
+const INTERVAL_MS: u64 = 20_000;
+/// A cursor that would not move is moved by up to an hour.
+const JITTER_INTERVALS: u64 = 3600 * 1000 / INTERVAL_MS;
+
+/// The cursor of a live answer: the number of the present interval, or when the client has that already, a
+/// later one.
+pub fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
+    let interval = now_ms.saturating_sub(CURSOR_EPOCH_MS) / INTERVAL_MS;
+    match client {
+        Some(client) if client >= interval => client.saturating_add(1 + random % JITTER_INTERVALS),
+        _ => interval,
+    }
+}
+
+/// The answer to a long-poll that saw nothing new, or the end.
+pub fn nothing_new(read: &Read, family: &Family, cursor: u64) -> Response<Body> {
+    let mut answer = answer::empty(StatusCode::NO_CONTENT);
+    let headers = answer.headers_mut();
+    headers.insert(names::NEXT_OFFSET, offset::header(family, read.next));
+    if read.up_to_date {
+        headers.insert(names::UP_TO_DATE, answer::TRUE);
+    }
+    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
+    if read.eof {
+        headers.insert(names::CLOSED, answer::TRUE);
+    } else {
+        headers.insert(names::CURSOR, HeaderValue::from(cursor));
+    }
+    answer
+}
+
+/// So many live readers come back in a second when all of a node have to go.
+const RETURNS: u64 = 1_000;
+/// The shortest time after which an event source comes again.
+const SOONEST: Duration = Duration::from_millis(500);
+
+/// A random moment of a span.
+pub fn within(span: Duration, random: u64) -> Duration {
+    let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
+    Duration::from_micros(random % micros.saturating_add(1))
+}
+
+/// How long one of so many readers stays when all of them have to go.
+pub fn spread(readers: u64, random: u64) -> Duration {
+    within(Duration::from_micros(readers.saturating_mul(1_000_000 / RETURNS)), random)
+}
+
+/// After how long an event source shall come again when its connection ends, as a field of its stream.
+pub fn retry(readers: u64, random: u64) -> String {
+    format!("retry:{}\n\n", (SOONEST + spread(readers.max(RETURNS), random)).as_millis())
+}
+
+/// To an event source, in place of a refusal that will pass: at any status but 200 it would give up for
+/// good.
+pub fn come_again(retry: String) -> Response<Body> {
+    let mut answer = Response::new(Body::Full(retry.into()));
+    let headers = answer.headers_mut();
+    headers.insert(header::CONTENT_TYPE, answer::EVENT_STREAM);
+    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn an_interval_is_twenty_seconds() {
+        assert_eq!(cursor(CURSOR_EPOCH_MS, None, 0), 0);
+        assert_eq!(cursor(CURSOR_EPOCH_MS + 59_999, None, 0), 2);
+        assert_eq!(cursor(CURSOR_EPOCH_MS + 60_000, Some(2), 0), 3);
+        assert_eq!(cursor(0, None, 0), 0);
+    }
+
+    #[test]
+    fn rte_08_a_thousand_readers_a_second_come_back() {
+        assert_eq!(spread(0, u64::MAX), Duration::ZERO);
+        let times: Vec<u64> = (0..4000u64)
+            .map(|n| spread(2000, n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).as_millis() as u64)
+            .collect();
+        assert!(times.iter().all(|ms| *ms <= 2000));
+        for half in 0..4 {
+            let then = times.iter().filter(|ms| **ms / 500 == half).count();
+            assert!((900..1100).contains(&then), "{then} of 4000 in half second {half} of 4");
+        }
+        assert_eq!(retry(3, 0), "retry:500\n\n");
+        assert_eq!(retry(5000, 5_000_000), "retry:5500\n\n");
+    }
+
+    proptest! {
+        #[test]
+        fn cursors_only_grow(now in CURSOR_EPOCH_MS..CURSOR_EPOCH_MS * 2, client: u32, random: u64) {
+            let next = cursor(now, Some(u64::from(client)), random);
+            prop_assert!(next >= (now - CURSOR_EPOCH_MS) / INTERVAL_MS);
+            prop_assert!(next > u64::from(client));
+        }
+    }
+}

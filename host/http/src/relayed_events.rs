@@ -1,0 +1,158 @@
+//! Server-sent events on their way through a node that does not have the stream: passed on only when they are
+//! whole, so that a stream of them can end cleanly although the node that sent it is gone. The client comes
+//! again by itself then, from its last offset.
+//!
+//! A client counts a `data` event as read once it has the `control` event behind it, so the two are one
+//! piece; see `sse.rs`, which writes them. One that is very large goes out in parts, so that readers cost a
+//! bounded memory here; when it breaks off, so does the answer.
+
+use crate::Shared;
+use crate::body::Body;
+use crate::counters::Gauge;
+use bytes::{Bytes, BytesMut};
+use headwater_env::count;
+use headwater_node_peer::ForwardBody;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use std::sync::Arc;
+
+/// The events of another node.
+pub fn events(body: ForwardBody, shared: Arc<Shared>) -> Body {
+    let waiting = Gauge::new(&shared.counters, |c| &c.live_readers);
+    let state = (body, Pieces::default(), shared, waiting);
+    let frames = futures_util::stream::unfold(state, |(mut body, mut pieces, shared, waiting)| async move {
+        loop {
+            let mut stop = shared.stop.subscribe();
+            let frame = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop), if !pieces.parted => return None,
+                frame = body.frame() => frame?,
+            };
+            match frame {
+                Ok(frame) => {
+                    let whole = frame.into_data().map(|bytes| pieces.take(&bytes)).unwrap_or_default();
+                    if !whole.is_empty() {
+                        return Some((Ok(Frame::data(whole)), (body, pieces, shared, waiting)));
+                    }
+                }
+                Err(error) if pieces.parted => return Some((Err(error), (body, pieces, shared, waiting))),
+                Err(error) => {
+                    tracing::debug!(%error, "relayed events broke off");
+                    count(&shared.counters.mended);
+                    shared.sent_away().await;
+                    return None;
+                }
+            }
+        }
+    });
+    Body::Stream(StreamBody::new(frames).boxed_unsync())
+}
+
+/// What came and is not passed on yet.
+#[derive(Default)]
+struct Pieces {
+    held: BytesMut,
+    /// Where the last event begins.
+    event: usize,
+    /// Up to where its end was looked for.
+    seen: usize,
+    /// The beginning of the last event was passed on already, or of the one before a `control` event.
+    parted: bool,
+    /// The last event itself is the one whose beginning is gone.
+    headless: bool,
+}
+
+impl Pieces {
+    /// Takes what came next; answers what is whole by now.
+    fn take(&mut self, bytes: &[u8]) -> Bytes {
+        self.held.extend_from_slice(bytes);
+        let mut whole = 0;
+        while let Some(end) = self.held[self.seen..].windows(2).position(|two| two == b"\n\n") {
+            let end = self.seen + end + 2;
+            // Only data is so large that it goes out in parts.
+            if !std::mem::take(&mut self.headless) && !self.held[self.event..end].starts_with(DATA) {
+                (whole, self.parted) = (end, false);
+            }
+            (self.event, self.seen) = (end, end);
+        }
+        // Half of an end may have come.
+        self.seen = self.seen.max(self.held.len().saturating_sub(1));
+        if self.held.len() - whole > MOST {
+            // But for the last byte, with which half of an end may have come.
+            whole = self.held.len() - 1;
+            self.headless |= self.event < whole;
+            (self.parted, self.event) = (true, self.event.max(whole));
+        }
+        self.event -= whole;
+        self.seen -= whole;
+        self.held.split_to(whole).freeze()
+    }
+}
+
+const DATA: &[u8] = b"event: data\n";
+/// What is held of one reader's events, in bytes.
+const MOST: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_metadata::{Position, StreamId};
+    use headwater_node_protocol::sse::{Encoder, Encoding, State};
+    use proptest::prelude::*;
+
+    /// What a node sends, piece by piece.
+    fn sent(texts: &[String]) -> Vec<String> {
+        let mut encoder = Encoder::new(Encoding::Text, StreamId(1).into(), Position(0));
+        let state = State { up_to_date: true, closed: false, cursor: 1 };
+        let mut all = vec!["retry:700\n\n".to_owned()];
+        for text in texts {
+            all.push(encoder.piece(text.as_bytes(), Some(state), 1));
+            all.push(":\n\n".to_owned());
+        }
+        all
+    }
+
+    /// A client that has a part of it is not to take the end of the connection for the end of the event.
+    #[test]
+    fn a_very_large_event_is_passed_on_in_parts() {
+        let text = "x".repeat(4 << 20);
+        let all = sent(std::slice::from_ref(&text)).concat();
+        let (mut relay, mut passed, mut parts) = (Pieces::default(), Vec::new(), 0);
+        let control = all.find("event: control").unwrap();
+        for part in all.as_bytes().chunks(70_001) {
+            passed.extend_from_slice(&relay.take(part));
+            assert!(relay.held.len() <= MOST);
+            parts += usize::from(relay.parted);
+            assert_eq!(relay.parted, passed.len() > 100 && passed.len() < control, "after {}", passed.len());
+        }
+        assert!(parts > 10 && passed == all.as_bytes(), "{parts} parts, {} bytes", passed.len());
+    }
+
+    proptest! {
+        #[test]
+        fn rte_08_events_pass_whole_wherever_they_are_cut_and_broken_off(
+            texts in prop::collection::vec("[a\n: ]{0,6}|event: control\n\n|event: data", 0..5),
+            cuts in prop::collection::vec(1usize..60, 1..6),
+            broken in 0usize..600,
+        ) {
+            let pieces = sent(&texts);
+            let all = pieces.concat();
+            let came = &all.as_bytes()[..broken.min(all.len())];
+            let (mut relay, mut passed, mut at, mut turn) = (Pieces::default(), Vec::new(), 0, 0);
+            while at < came.len() {
+                let end = (at + cuts[turn % cuts.len()]).min(came.len());
+                passed.extend_from_slice(&relay.take(&came[at..end]));
+                (at, turn) = (end, turn + 1);
+            }
+            // Everything that is whole, and nothing else.
+            let mut whole = String::new();
+            for piece in &pieces {
+                if whole.len() + piece.len() > came.len() {
+                    break;
+                }
+                whole.push_str(piece);
+            }
+            prop_assert_eq!(String::from_utf8(passed).unwrap(), whole);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! What clients send to the reserved paths, read: bodies of JSON and what they may say. Pure.
+//!
+//! Next: `mod.rs`, which does what is asked.
+
+use headwater_metadata::{Delivery, Interest, glob};
+use headwater_node_subscriptions::Said;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const LEASE_MS: std::ops::RangeInclusive<u64> = 1_000..=600_000;
+const DEFAULT_LEASE_MS: u64 = 30_000;
+
+/// Why a body was refused.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(String);
+
+fn invalid<T>(why: impl Into<String>) -> Result<T, Invalid> {
+    Err(Invalid(why.into()))
+}
+
+/// What a subscription shall be.
+pub struct Wanted {
+    /// What it follows.
+    pub interest: Interest,
+    /// How its wakes are told.
+    pub delivery: Delivery,
+    /// How long a worker has a wake without a word.
+    pub lease_ms: u64,
+    /// For people.
+    pub description: Option<Arc<str>>,
+}
+
+#[derive(Deserialize)]
+struct Create {
+    #[serde(rename = "type")]
+    kind: String,
+    pattern: Option<String>,
+    #[serde(default)]
+    streams: Option<Vec<String>>,
+    webhook: Option<Webhook>,
+    wake_stream: Option<String>,
+    lease_ttl_ms: Option<u64>,
+    description: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Webhook {
+    url: String,
+}
+
+/// The subscription that a body describes; its paths are below `root`.
+pub fn subscription(root: &str, body: &[u8]) -> Result<Wanted, Invalid> {
+    let create: Create = read(body)?;
+    let wake_stream = create.wake_stream.as_deref().map(plain).filter(|path| !path.is_empty());
+    let delivery = match (create.kind.as_str(), create.webhook, wake_stream) {
+        ("webhook", Some(webhook), _) => Delivery::Webhook(webhook.url.into()),
+        ("webhook", None, _) => return invalid("a webhook subscription needs webhook.url"),
+        ("pull-wake", _, Some(path)) => Delivery::WakeStream(path.into()),
+        ("pull-wake", _, None) => return invalid("a pull-wake subscription needs wake_stream"),
+        _ => return invalid("type is `webhook` or `pull-wake`"),
+    };
+    let never = match &delivery {
+        Delivery::WakeStream(path) => Some(path.clone()),
+        Delivery::Webhook(_) => None,
+    };
+    let pattern = create.pattern.as_deref().map(plain).filter(|pattern| !pattern.is_empty());
+    if pattern.is_some_and(|pattern| !glob::is_pattern(pattern)) {
+        return invalid("in a pattern `*` and `**` stand for whole segments");
+    }
+    let paths = paths(create.streams.unwrap_or_default())?;
+    if pattern.is_none() && paths.is_empty() {
+        return invalid("name a pattern, streams, or both");
+    }
+    let lease_ms = create.lease_ttl_ms.unwrap_or(DEFAULT_LEASE_MS);
+    if !LEASE_MS.contains(&lease_ms) {
+        return invalid("lease_ttl_ms is between 1000 and 600000");
+    }
+    let interest = Interest { root: root.into(), pattern: pattern.map(Arc::from), paths, never };
+    Ok(Wanted { interest, delivery, lease_ms, description: create.description.map(Arc::from) })
+}
+
+/// The paths of streams that a subscription shall follow, too.
+pub fn streams(body: &[u8]) -> Result<BTreeSet<Arc<str>>, Invalid> {
+    #[derive(Deserialize)]
+    struct Streams {
+        streams: Vec<String>,
+    }
+    paths(read::<Streams>(body)?.streams)
+}
+
+/// The name of a worker that claims a wake.
+pub fn worker(body: &[u8]) -> Result<Arc<str>, Invalid> {
+    #[derive(Deserialize)]
+    struct Claim {
+        worker: String,
+    }
+    let Claim { worker } = read(body)?;
+    if worker.is_empty() { invalid("`worker` is empty") } else { Ok(worker.into()) }
+}
+
+#[derive(Deserialize)]
+struct Acks {
+    wake_id: String,
+    generation: u64,
+    #[serde(default)]
+    acks: Vec<Ack>,
+    #[serde(default)]
+    done: bool,
+}
+
+#[derive(Deserialize)]
+struct Ack {
+    stream: String,
+    offset: String,
+}
+
+/// What a worker says of its wake. One that gives it back has acknowledged nothing.
+pub fn said(body: &[u8], released: bool) -> Result<Said, Invalid> {
+    let given: Acks = read(body)?;
+    let acks = if released { Vec::new() } else { given.acks };
+    Ok(Said {
+        wake: given.wake_id,
+        generation: given.generation,
+        acks: acks.into_iter().map(|ack| (plain(&ack.stream).to_owned(), ack.offset)).collect(),
+        done: given.done || released,
+    })
+}
+
+/// A path below the root, without the slash that some put before it.
+pub fn plain(path: &str) -> &str {
+    path.trim_start_matches('/')
+}
+
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Invalid> {
+    serde_json::from_slice(body).or_else(|why| invalid(format!("the body is not what is expected: {why}")))
+}
+
+fn paths(given: Vec<String>) -> Result<BTreeSet<Arc<str>>, Invalid> {
+    let paths: BTreeSet<Arc<str>> = given.iter().map(|path| Arc::from(plain(path))).collect();
+    if paths.contains("") { invalid("a stream has no path") } else { Ok(paths) }
+}

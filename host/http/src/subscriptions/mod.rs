@@ -1,0 +1,291 @@
+//! What the reserved paths answer: clients manage subscriptions there, workers answer wakes. Any node does it.
+//!
+//! `path.rs` and `body.rs` read a request. Errors are JSON as the protocol has it, `{"error":{"code":…}}`; the
+//! table is here. Next: `headwater_node_subscriptions`.
+
+pub mod body;
+pub mod path;
+
+use crate::Shared;
+use crate::answer;
+use crate::body::{Body, Upload};
+use crate::error::Problem;
+use body::{Invalid, Wanted};
+use headwater_metadata::*;
+use headwater_node_protocol::{headers, time};
+use headwater_node_subscriptions::{BadToken, Refused, Said, shown};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request};
+use path::{Action, Place};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Largest body.
+const MAX_BODY: usize = 1 << 20;
+/// Streams that a description lists at most.
+const MAX_LISTED: usize = 10_000;
+
+/// An answer, or an error in the protocol's form.
+type Answered = Result<Response<Body>, Error>;
+
+/// An error in the protocol's form.
+struct Error {
+    status: StatusCode,
+    code: &'static str,
+    message: String,
+    more: Value,
+}
+
+impl Error {
+    fn new(status: StatusCode, code: &'static str, message: impl ToString) -> Error {
+        Error { status, code, message: message.to_string(), more: json!({}) }
+    }
+
+    fn invalid(message: impl ToString) -> Error {
+        Error::new(StatusCode::BAD_REQUEST, "INVALID_REQUEST", message)
+    }
+
+    fn answer(self) -> Response<Body> {
+        let mut error = json!({ "code": self.code, "message": self.message });
+        if let (Value::Object(error), Value::Object(more)) = (&mut error, self.more) {
+            error.extend(more);
+        }
+        let mut answer = json_answer(self.status, &json!({ "error": error }));
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        answer
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(why: Invalid) -> Error {
+        Error::invalid(why)
+    }
+}
+
+/// The table from refusals to statuses. After 503 a request may have taken effect: repeat a creation or an
+/// acknowledgement as it was.
+impl From<Refused> for Error {
+    fn from(why: Refused) -> Error {
+        let conflict = |code| Error::new(StatusCode::CONFLICT, code, &why);
+        match &why {
+            Refused::ByState(NotSubscribed::Missing) => {
+                Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", why)
+            }
+            Refused::ByState(NotSubscribed::Taken) => conflict("SUBSCRIPTION_ALREADY_EXISTS"),
+            Refused::ByState(NotSubscribed::NotPullWake | NotSubscribed::TooLarge(_)) => Error::invalid(why),
+            Refused::ByState(NotSubscribed::NoRoom) => {
+                Error::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_SUBSCRIPTIONS", why)
+            }
+            Refused::ByState(NotSubscribed::Claimed { holder, generation }) => Error {
+                more: json!({ "current_holder": holder, "generation": generation }),
+                ..conflict("ALREADY_CLAIMED")
+            },
+            Refused::ByState(NotSubscribed::Fenced { .. }) => conflict("FENCED"),
+            Refused::ByState(NotSubscribed::NotFollowed(_)) | Refused::Offset(_) => {
+                conflict("INVALID_OFFSET")
+            }
+            Refused::NoWork => conflict("NO_PENDING_WORK"),
+            Refused::Forbidden(_) => Error::new(StatusCode::BAD_REQUEST, "WEBHOOK_URL_REJECTED", why),
+            Refused::Token(BadToken::Invalid) => Error::new(StatusCode::UNAUTHORIZED, "TOKEN_INVALID", why),
+            Refused::Token(BadToken::Expired) => Error::new(StatusCode::UNAUTHORIZED, "TOKEN_EXPIRED", why),
+            Refused::Unavailable(_) => Error::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", why),
+        }
+    }
+}
+
+/// One request to a reserved path.
+pub struct Reserved<'a> {
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) head: &'a request::Parts,
+    pub(super) root: &'a str,
+}
+
+impl Reserved<'_> {
+    /// Answers it.
+    pub async fn answer(&self, rest: &str, upload: &mut Upload) -> Result<Response<Body>, Problem> {
+        let Some(place) = Place::read(rest) else {
+            let text = "the reserved paths are __ds/jwks.json and __ds/subscriptions/{id}";
+            return Ok(Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", text).answer());
+        };
+        let method = &self.head.method;
+        let allowed: &[Method] = match place {
+            Place::Keys => &[Method::GET],
+            Place::Subscription(_) => &[Method::GET, Method::PUT, Method::DELETE],
+            Place::Stream(..) => &[Method::DELETE],
+            Place::Streams(_) | Place::Action(..) => &[Method::POST],
+        };
+        if !allowed.contains(method) {
+            let allowed = allowed.iter().map(Method::as_str).collect::<Vec<_>>().join(", ");
+            let mut answer =
+                Error::new(StatusCode::METHOD_NOT_ALLOWED, "INVALID_REQUEST", format!("use {allowed}"))
+                    .answer();
+            let allowed = HeaderValue::try_from(allowed).expect("methods are a header value");
+            answer.headers_mut().insert(header::ALLOW, allowed);
+            return Ok(answer);
+        }
+        let body = match *method {
+            Method::PUT | Method::POST => upload.read().await?,
+            _ => bytes::Bytes::new(),
+        };
+        let answered = match body.len() > MAX_BODY {
+            true => {
+                let text = format!("the body is larger than {MAX_BODY} bytes");
+                Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
+            }
+            false => self.shared.in_time(upload.until(), self.serve(place, &body)).await?,
+        };
+        Ok(answered.unwrap_or_else(Error::answer))
+    }
+
+    async fn serve(&self, place: Place, body: &[u8]) -> Answered {
+        let (service, root) = (&self.shared.subscriptions, self.root);
+        match (place, &self.head.method) {
+            (Place::Keys, _) => self.keys().await,
+            (Place::Subscription(id), &Method::PUT) => {
+                self.create(&id, body::subscription(root, body)?).await
+            }
+            (Place::Subscription(id), &Method::DELETE) => {
+                service.delete(root, &id).await?;
+                Ok(answer::empty(StatusCode::NO_CONTENT))
+            }
+            (Place::Subscription(id), _) => {
+                let (found, tails) = service.find(root, &id).await?;
+                Ok(json_answer(StatusCode::OK, &self.describe(&found, &tails)))
+            }
+            (Place::Streams(id), _) => {
+                service.link(root, &id, body::streams(body)?).await?;
+                Ok(answer::empty(StatusCode::NO_CONTENT))
+            }
+            (Place::Stream(id, path), _) => {
+                service.unlink(root, &id, &path).await?;
+                Ok(answer::empty(StatusCode::NO_CONTENT))
+            }
+            (Place::Action(id, Action::Claim), _) => self.claim(&id, body::worker(body)?).await,
+            (Place::Action(id, action), _) => {
+                let released = action == Action::Release;
+                self.ack(&id, released, body::said(body, released)?).await
+            }
+        }
+    }
+
+    async fn keys(&self) -> Answered {
+        let set = self.shared.subscriptions.keys().await?;
+        let none = set["keys"].as_array().is_none_or(Vec::is_empty);
+        let mut answer = json_answer(StatusCode::OK, &set);
+        let kind = HeaderValue::from_static("application/jwk-set+json");
+        answer.headers_mut().insert(header::CONTENT_TYPE, kind);
+        // The first key is made with the first subscription that needs it.
+        let kept = if none { answer::NO_STORE } else { HeaderValue::from_static("public, max-age=300") };
+        answer.headers_mut().insert(header::CACHE_CONTROL, kept);
+        Ok(answer)
+    }
+
+    async fn create(&self, id: &str, wanted: Wanted) -> Answered {
+        let new = NewSubscription {
+            name: id.into(),
+            interest: wanted.interest,
+            delivery: wanted.delivery,
+            lease_ms: wanted.lease_ms,
+            description: wanted.description,
+            origin: self.origin(),
+            tails: Tails::new(),
+            now_ms: 0,
+        };
+        let (found, new) = self.shared.subscriptions.create(new).await?;
+        let status = if new { StatusCode::CREATED } else { StatusCode::OK };
+        Ok(json_answer(status, &self.describe(&found, &Tails::new())))
+    }
+
+    /// Where the client has reached the cluster: there its workers will too.
+    fn origin(&self) -> Origin {
+        let Some(url) = headers::asked_at(self.head) else { return Origin::Node(self.shared.node) };
+        match url == self.address().trim_end_matches('/') {
+            true => Origin::Node(self.shared.node),
+            false => Origin::Url(url.into()),
+        }
+    }
+
+    /// This node's address for clients.
+    fn address(&self) -> String {
+        let view = self.shared.log.view();
+        let live = view.node(self.shared.node).and_then(|node| node.live.as_ref());
+        live.map(|live| live.info.address.clone()).unwrap_or_default()
+    }
+
+    fn describe(&self, subscription: &Subscription, tails: &Tails) -> Value {
+        let view = self.shared.log.view();
+        let interest = &subscription.interest;
+        let mut streams = shown::streams(&view, subscription, tails, MAX_LISTED);
+        streams.sort_by(|a, b| a.path.cmp(&b.path));
+        let there: BTreeSet<String> = streams.iter().map(|stream| stream.path.clone()).collect();
+        let absent = interest.paths.iter().filter(|path| !there.contains(&***path));
+        let absent = absent.map(|path| (path.to_string(), true, "-1".to_owned()));
+        let listed = streams.into_iter().map(|it| (it.path, it.by_name, it.acked)).chain(absent);
+        let listed = listed.map(|(path, by_name, acked)| {
+            json!({ "path": path, "link_type": shown::link_type(by_name), "acked_offset": acked })
+        });
+        let (kind, webhook, wake_stream) = match &subscription.delivery {
+            Delivery::Webhook(url) => {
+                let base = shown::base(&view, &subscription.origin, &self.address());
+                let signing = json!({
+                    "alg": "ed25519",
+                    "kid": self.shared.subscriptions.key_id(),
+                    "jwks_url": shown::keys_url(&base, &interest.root),
+                });
+                ("webhook", json!({ "url": url, "signing": signing }), Value::Null)
+            }
+            Delivery::WakeStream(path) => ("pull-wake", Value::Null, json!(path)),
+        };
+        json!({
+            "id": subscription.name,
+            "subscription_id": subscription.name,
+            "type": kind,
+            "pattern": interest.pattern,
+            "streams": listed.collect::<Vec<_>>(),
+            "webhook": webhook,
+            "wake_stream": wake_stream,
+            "lease_ttl_ms": subscription.lease_ms,
+            "created_at": time::format(subscription.created_ms),
+            "status": if subscription.retry.is_some() { "failed" } else { "active" },
+            "description": subscription.description,
+        })
+    }
+
+    async fn claim(&self, id: &str, worker: Arc<str>) -> Answered {
+        let claimed = self.shared.subscriptions.claim(self.root, id, worker).await?;
+        let claimed = json!({
+            "wake_id": shown::wake_id(claimed.wake),
+            "generation": claimed.generation,
+            "token": claimed.token,
+            "streams": claimed.streams.iter().map(shown::in_a_wake).collect::<Vec<_>>(),
+            "lease_ttl_ms": claimed.lease_ms,
+        });
+        Ok(json_answer(StatusCode::OK, &claimed))
+    }
+
+    async fn ack(&self, id: &str, released: bool, said: Said) -> Answered {
+        let token = bearer(&self.head.headers).ok_or(Refused::Token(BadToken::Invalid))?;
+        let next = self.shared.subscriptions.ack(self.root, id, token, said).await?;
+        Ok(match released {
+            true => answer::empty(StatusCode::NO_CONTENT),
+            false => json_answer(StatusCode::OK, &json!({ "ok": true, "next_wake": next })),
+        })
+    }
+}
+
+fn json_answer(status: StatusCode, body: &Value) -> Response<Body> {
+    let mut answer = answer::empty(status);
+    *answer.body_mut() = Body::Full(body.to_string().into());
+    let headers = answer.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
+    answer
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, token) = value.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}

@@ -1,0 +1,161 @@
+//! The client side of node RPCs.
+
+use crate::rpc::{self, Rpc};
+use crate::{ForwardBody, PeerService, Peers};
+use futures_util::future::join_all;
+use headwater_env::{BoxFuture, Env};
+use headwater_metadata::{Digest, Interest, NodeId, Position, StreamId, Tails};
+use headwater_node_stream::Busy;
+use headwater_policy::Findings;
+use headwater_raft::{Metadata, PeerError};
+use http::{Request, StatusCode};
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why an RPC returned no value.
+#[derive(Debug, thiserror::Error)]
+pub enum RpcError {
+    /// The node has no such value, or its version does not know the RPC.
+    #[error("peer has no such value")]
+    NotFound,
+    /// The node did not respond in time.
+    #[error("peer request timed out")]
+    Timeout,
+    /// The request could not be delivered.
+    #[error(transparent)]
+    Transport(#[from] PeerError),
+    /// The node rejected the request.
+    #[error("peer responded with status {0}")]
+    Status(StatusCode),
+    /// The response could not be read.
+    #[error("peer response is truncated or too large")]
+    Body,
+    /// The response has an unknown format.
+    #[error("failed to decode peer response: {0}")]
+    Decode(#[from] postcard::Error),
+}
+
+/// One result for each registered node.
+pub type PerNode<T> = BTreeMap<NodeId, Result<T, RpcError>>;
+
+/// Calls [`PeerService`] on any node, with a timeout. Calls to the local node skip the network.
+#[derive(Clone)]
+pub struct PeerClient {
+    node: NodeId,
+    env: Env,
+    metadata: Metadata,
+    local: Arc<dyn PeerService>,
+}
+
+impl PeerClient {
+    /// Creates the client of `node`, whose own service is `local`.
+    pub fn new(node: NodeId, env: Env, metadata: Metadata, local: Arc<dyn PeerService>) -> PeerClient {
+        PeerClient { node, env, metadata, local }
+    }
+
+    /// See [`PeerService::ready_policies`].
+    pub async fn ready_policies(&self) -> PerNode<BTreeSet<Digest>> {
+        self.broadcast(Rpc::ReadyPolicies, || Some(self.local.ready_policies())).await
+    }
+
+    /// See [`PeerService::settled_since`].
+    pub async fn settled_since(&self) -> PerNode<u64> {
+        self.broadcast(Rpc::Settled, || self.local.settled_since()).await
+    }
+
+    /// See [`PeerService::findings`].
+    pub async fn findings(&self) -> PerNode<(Digest, Findings)> {
+        self.broadcast(Rpc::Findings, || self.local.findings()).await
+    }
+
+    /// The busiest streams of all nodes that respond.
+    pub async fn busiest(&self) -> BTreeMap<StreamId, Busy> {
+        self.broadcast(Rpc::Busiest, || self.local.busiest())
+            .await
+            .into_values()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    /// See [`PeerService::tail`].
+    pub async fn tail(&self, owner: NodeId, stream: StreamId) -> Result<Position, RpcError> {
+        self.call(owner, Rpc::Tail(stream), self.local.tail(stream)).await
+    }
+
+    /// See [`PeerService::blocked_transfer`].
+    pub async fn blocked_transfer(&self, source: NodeId, stream: StreamId) -> Result<String, RpcError> {
+        self.call(source, Rpc::Held(stream), async { self.local.blocked_transfer(stream) }).await
+    }
+
+    /// See [`PeerService::blocked_transfers`].
+    pub async fn blocked_transfers(&self, source: NodeId) -> Result<BTreeMap<String, u64>, RpcError> {
+        self.call(source, Rpc::AllHeld, async { Some(self.local.blocked_transfers()) }).await
+    }
+
+    /// Whether a node is running and reachable.
+    pub async fn is_reachable(&self, node: NodeId) -> bool {
+        // The protocol has no ping. This RPC is cheap and always has a value.
+        self.blocked_transfers(node).await.is_ok()
+    }
+
+    async fn broadcast<T: DeserializeOwned>(&self, rpc: Rpc, local: impl Fn() -> Option<T>) -> PerNode<T> {
+        let (view, local) = (self.metadata.view(), &local);
+        let nodes = view.sessions().map(|live| live.session.node);
+        let calls = nodes.map(|node| async move { (node, self.call(node, rpc, async { local() }).await) });
+        join_all(calls).await.into_iter().collect()
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        rpc: Rpc,
+        local: impl Future<Output = Option<T>>,
+    ) -> Result<T, RpcError> {
+        let call = async {
+            if node == self.node {
+                return local.await.ok_or(RpcError::NotFound);
+            }
+            send(&self.metadata, node, rpc, rpc::encode(&())).await
+        };
+        self.env.timeout(RPC_TIMEOUT, call).await.ok_or(RpcError::Timeout)?
+    }
+}
+
+/// Announces this node's applied index to another node. The caller sets the timeout.
+pub async fn announce_index(peers: &dyn Peers, node: NodeId, index: u64) -> Result<(), RpcError> {
+    send(peers, node, Rpc::Seen(index), rpc::encode(&())).await
+}
+
+/// Calls [`PeerService::uncommitted_tails`] on another node. The caller sets the timeout.
+pub async fn uncommitted_tails(
+    peers: &dyn Peers,
+    node: NodeId,
+    interest: &Interest,
+) -> Result<Tails, RpcError> {
+    send(peers, node, Rpc::Ahead, rpc::encode(interest)).await
+}
+
+fn send<T: DeserializeOwned>(
+    peers: &dyn Peers,
+    node: NodeId,
+    rpc: Rpc,
+    body: ForwardBody,
+) -> BoxFuture<'_, Result<T, RpcError>> {
+    Box::pin(async move {
+        let request = Request::builder().method(rpc::method()).uri(rpc.path()).body(body);
+        let response = peers.forward(node, request.expect("RPC paths are valid URIs")).await?;
+        match response.status() {
+            StatusCode::OK => {
+                let body = rpc::read_body(response.into_body()).await.ok_or(RpcError::Body)?;
+                Ok(postcard::from_bytes(&body)?)
+            }
+            StatusCode::NOT_FOUND => Err(RpcError::NotFound),
+            status => Err(RpcError::Status(status)),
+        }
+    })
+}

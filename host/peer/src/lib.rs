@@ -1,0 +1,15 @@
+//! Node-to-node calls other than Raft: forwarded client requests and small RPCs.
+//!
+//! Both use the authenticated peer listener. [`PeerClient`] sends RPCs, and the server implements
+//! [`PeerService`] to handle them.
+
+mod client;
+pub mod rpc;
+mod service;
+mod transport;
+mod watermark;
+
+pub use client::{PeerClient, PerNode, RpcError, announce_index, uncommitted_tails};
+pub use service::{PeerService, serve};
+pub use transport::{ForwardBody, Peers};
+pub use watermark::Watermarks;

@@ -1,0 +1,58 @@
+//! The server side of node RPCs.
+
+use crate::rpc::{Rpc, read_body, response};
+use crate::{ForwardBody, Watermarks};
+use bytes::Bytes;
+use headwater_env::BoxFuture;
+use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
+use headwater_node_stream::Busy;
+use headwater_policy::Findings;
+use http::{Request, Response};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The local state that a node reports to its peers and to itself.
+pub trait PeerService: Send + Sync + 'static {
+    /// The policies compiled on this node.
+    fn ready_policies(&self) -> BTreeSet<Digest>;
+    /// The activation index of the active policy, unless a restart would replay an earlier policy.
+    fn settled_since(&self) -> Option<u64>;
+    /// The tail of a stream that is open on this node.
+    fn tail(&self, stream: StreamId) -> BoxFuture<'_, Option<Position>>;
+    /// The busiest streams. `None` without a session.
+    fn busiest(&self) -> Option<Vec<(StreamId, Busy)>>;
+    /// The shadow policy and its results.
+    fn findings(&self) -> Option<(Digest, Findings)>;
+    /// Why the last attempt to transfer a stream failed.
+    fn blocked_transfer(&self, stream: StreamId) -> Option<String>;
+    /// The number of blocked transfers by reason.
+    fn blocked_transfers(&self) -> BTreeMap<String, u64>;
+    /// Durable tails that are ahead of the metadata. `None` without a session.
+    fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
+}
+
+/// Handles one RPC from another node.
+pub async fn serve(
+    service: &dyn PeerService,
+    watermarks: &Watermarks,
+    request: Request<impl http_body::Body<Data = Bytes> + Unpin>,
+) -> Response<ForwardBody> {
+    let Some(rpc) = Rpc::parse(request.uri().path()) else { return response::<()>(None) };
+    match rpc {
+        Rpc::ReadyPolicies => response(Some(service.ready_policies())),
+        Rpc::Settled => response(service.settled_since()),
+        Rpc::Tail(stream) => response(service.tail(stream).await),
+        Rpc::Busiest => response(service.busiest()),
+        Rpc::Findings => response(service.findings()),
+        Rpc::Seen(index) => {
+            watermarks.hear(index);
+            response(Some(()))
+        }
+        Rpc::Held(stream) => response(service.blocked_transfer(stream)),
+        Rpc::AllHeld => response(Some(service.blocked_transfers())),
+        Rpc::Ahead => {
+            let body = read_body(request.into_body()).await;
+            let interest = body.and_then(|body| postcard::from_bytes(&body).ok());
+            response(interest.and_then(|interest| service.uncommitted_tails(&interest)))
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Syntax and limits of the Durable Streams protocol. Pure: no I/O, clock or randomness.
+
+pub mod headers;
+pub mod json;
+pub mod limits;
+pub mod media;
+pub mod messages;
+pub mod name;
+pub mod offset;
+pub mod query;
+pub mod sse;
+pub mod time;
+
+use std::sync::Arc;
+
+/// OpenAPI description of the client listener.
+pub const OPENAPI: &str = include_str!("openapi.json");
+
+/// The body is not what the stream's content type asks for.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidBody(pub String);
+
+/// One request of an idempotent producer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// The producer's own name; not empty.
+    pub id: Arc<str>,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Number of the request in that epoch, from 0.
+    pub seq: u64,
+}

@@ -1,0 +1,338 @@
+//! Offset tokens: what the protocol's `Stream-Next-Offset` carries and `?offset=` brings back.
+//!
+//! A token is the position as 16 hex digits, `_`, and 8 hex digits that tie it to the stream: fixed
+//! width, so that tokens sort as their positions do, and never `-1` or `now`. A token that this stream
+//! did not give out (another stream's, one of a deleted namesake, one with a digit changed) is refused
+//! rather than read from the middle of a record. It is a guard against mistakes, not a secret.
+//! Next: `query.rs`.
+
+use headwater_metadata::{Position, Stream, StreamId, View};
+use http::HeaderValue;
+use std::fmt;
+use std::sync::Arc;
+
+/// Where a read begins, as the client asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offset {
+    /// `-1` or nothing: from the first position kept.
+    Start,
+    /// `now`: from the tail.
+    Now,
+    /// A token.
+    Token(Token),
+}
+
+/// A well-formed token, not yet compared with a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Token {
+    position: Position,
+    check: u32,
+}
+
+/// Why an offset was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadOffset {
+    /// Not a token, `-1` or `now`.
+    #[error("the offset is malformed: use `-1`, `now`, or a value of Stream-Next-Offset as it was given")]
+    Malformed,
+    /// Well formed, and given out by something else.
+    #[error("the offset was not given out by this stream")]
+    Alien,
+    /// Given out for records that were lost since.
+    #[error("what the stream had there was lost: it goes on from {next}")]
+    Lost {
+        /// The last offset of the stream before them.
+        next: Token,
+    },
+}
+
+/// Length of a token.
+pub const TOKEN_LEN: usize = 25;
+
+/// Reads what a client sent.
+pub fn parse(text: &str) -> Result<Offset, BadOffset> {
+    match text {
+        "-1" => Ok(Offset::Start),
+        "now" => Ok(Offset::Now),
+        _ => token(text).map(Offset::Token).ok_or(BadOffset::Malformed),
+    }
+}
+
+/// The beginning of every stream, as a fork may name it: what the protocol's own servers give out for
+/// it, and clients have learnt.
+const ORIGIN: &str = "0000000000000000_0000000000000000";
+
+/// Reads where a fork shall begin.
+pub fn parse_fork(text: &str) -> Result<Offset, BadOffset> {
+    if text == ORIGIN { Ok(Offset::Start) } else { parse(text) }
+}
+
+fn token(text: &str) -> Option<Token> {
+    if text.len() != TOKEN_LEN {
+        return None;
+    }
+    let (position, check) = text.split_once('_')?;
+    let position = Position(hex(position, 16)?);
+    let check = u32::try_from(hex(check, 8)?).ok()?;
+    Some(Token { position, check })
+}
+
+/// Lower-case hex of exactly this many digits: one spelling for one value.
+fn hex(text: &str, digits: usize) -> Option<u64> {
+    let plain = text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+    plain.then(|| u64::from_str_radix(text, 16).ok()).flatten()
+}
+
+impl Token {
+    /// The position, if it is one of this stream's.
+    pub fn position(self, family: &Family) -> Result<Position, BadOffset> {
+        if self == Token::of(family.whose(self.position), self.position) {
+            return Ok(self.position);
+        }
+        let mut losses = family.sources.iter().take(family.losses);
+        let lost = losses.find(|(at, whose)| self.position > *at && self == Token::of(*whose, self.position));
+        let back = |(at, _): &(Position, _)| BadOffset::Lost { next: Token::of(family.whose(*at), *at) };
+        Err(lost.map_or(BadOffset::Alien, back))
+    }
+
+    fn of(whose: StreamId, position: Position) -> Token {
+        Token { position, check: check(whose, position) }
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}_{:08x}", self.position.0, self.check)
+    }
+}
+
+impl From<Token> for HeaderValue {
+    fn from(token: Token) -> HeaderValue {
+        HeaderValue::try_from(token.to_string()).expect("hex digits are a header value")
+    }
+}
+
+/// Whose the offsets of a stream are: a fork shares those of what it inherits with its source, and with
+/// nobody those of what came afterwards. Where records were lost the same holds for a stream and what it was before.
+#[derive(Clone, Debug, Default)]
+pub struct Family {
+    stream: StreamId,
+    /// Up to where it inherits from whom, the nearest first.
+    sources: Arc<[(Position, StreamId)]>,
+    /// So many of them, from the first on, are the stream itself before it lost something.
+    losses: usize,
+}
+
+impl Family {
+    /// Of a stream.
+    pub fn of(view: &View, stream: &Stream) -> Family {
+        let (mut sources, mut part) = (Vec::new(), stream);
+        loop {
+            sources.extend(part.losses.iter().rev());
+            let Some(fork) = part.fork else { break };
+            let Some(source) = view.stream(fork.source) else { break };
+            sources.push((fork.at, source.offsets));
+            part = source;
+        }
+        Family { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len() }
+    }
+
+    /// Names what the stream has now: another one after each loss.
+    pub fn id(&self) -> StreamId {
+        self.stream
+    }
+
+    /// The stream in which this position is its own.
+    fn whose(&self, position: Position) -> StreamId {
+        let inherited = self.sources.iter().take_while(|(until, _)| position <= *until);
+        inherited.last().map_or(self.stream, |(_, source)| *source)
+    }
+}
+
+/// One that inherits nothing.
+impl From<StreamId> for Family {
+    fn from(stream: StreamId) -> Family {
+        Family { stream, ..Family::default() }
+    }
+}
+
+/// The token of a position.
+pub fn encode(family: &Family, position: Position) -> String {
+    Token::of(family.whose(position), position).to_string()
+}
+
+/// The token as a header value.
+pub fn header(family: &Family, position: Position) -> HeaderValue {
+    Token::of(family.whose(position), position).into()
+}
+
+fn check(stream: StreamId, position: Position) -> u32 {
+    let mixed = mix(mix(stream.0) ^ position.0);
+    u32::try_from(mixed >> 32).unwrap_or_default()
+}
+
+/// The finaliser of SplitMix64.
+fn mix(mut value: u64) -> u64 {
+    value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn sentinels_are_read() {
+        assert_eq!(parse("-1"), Ok(Offset::Start));
+        assert_eq!(parse("now"), Ok(Offset::Now));
+    }
+
+    #[test]
+    fn a_fork_may_name_the_origin() {
+        assert_eq!(parse_fork(ORIGIN), Ok(Offset::Start));
+        assert_eq!(parse_fork("now"), Ok(Offset::Now));
+        assert_eq!(parse_fork("9999999999999999_9999999999999999"), Err(BadOffset::Malformed));
+        assert_eq!(parse(ORIGIN), Err(BadOffset::Malformed));
+    }
+
+    /// Clients that are made from the description send nothing else.
+    #[test]
+    fn what_is_taken_beside_tokens_is_described() {
+        let described: serde_json::Value = serde_json::from_str(crate::OPENAPI).unwrap();
+        for (name, taken) in [
+            ("Offset", &["-1", "now"][..]),
+            ("Last-Event-ID", &["-1", "now"][..]),
+            ("Stream-Fork-Offset", &["-1", "now", ORIGIN][..]),
+        ] {
+            let schema = &described["components"]["parameters"][name]["schema"];
+            assert_eq!(schema["anyOf"][0]["enum"], serde_json::json!(taken), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_fork_shares_the_offsets_of_what_it_inherits_alone() {
+        let grown = |stream: u64, sources: &[(u64, u64)]| Family {
+            stream: StreamId(stream),
+            sources: sources.iter().map(|(at, source)| (Position(*at), StreamId(*source))).collect(),
+            losses: 0,
+        };
+        let source = grown(1, &[]);
+        let (fork, sibling) = (grown(2, &[(20, 1)]), grown(3, &[(20, 1)]));
+        // Of the fork, from before where that began itself, and from behind it.
+        let (early, late) = (grown(4, &[(10, 2), (20, 1)]), grown(5, &[(30, 2), (20, 1)]));
+        for (at, shared) in [
+            (0, [true; 4]),
+            (10, [true; 4]),
+            (11, [true, true, false, true]),
+            (20, [true, true, false, true]),
+            (21, [false, false, false, false]),
+        ] {
+            let Ok(Offset::Token(token)) = parse(&encode(&source, Position(at))) else { panic!() };
+            assert_eq!([&fork, &sibling, &early, &late].map(|it| token.position(it).is_ok()), shared, "{at}");
+        }
+        let Ok(Offset::Token(own)) = parse(&encode(&fork, Position(25))) else { panic!() };
+        assert_eq!(
+            [&source, &sibling, &early, &late].map(|it| own.position(it).is_ok()),
+            [false, false, false, true]
+        );
+    }
+
+    #[test]
+    fn offsets_of_what_was_lost_lead_back_to_the_gap() {
+        let before = Family::from(StreamId(1));
+        let sources = [(Position(30), StreamId(8)), (Position(10), StreamId(1))];
+        let after = Family { stream: StreamId(9), sources: sources.into(), losses: 2 };
+        let once = Family { stream: StreamId(8), sources: [sources[1]].into(), losses: 1 };
+        let read = |family: &Family, at| match parse(&encode(family, Position(at))) {
+            Ok(Offset::Token(token)) => token.position(&after),
+            other => panic!("{other:?}"),
+        };
+        let lost = |family: &Family, at| {
+            let Ok(Offset::Token(next)) = parse(&encode(family, Position(at))) else { panic!() };
+            Err(BadOffset::Lost { next })
+        };
+        for at in [0, 10] {
+            assert_eq!(read(&before, at), Ok(Position(at)));
+        }
+        for at in [11, 30, 31] {
+            assert_eq!(read(&before, at), lost(&before, 10), "{at}");
+        }
+        for at in [10, 11, 30] {
+            assert_eq!(read(&once, at), Ok(Position(at)));
+        }
+        assert_eq!(read(&once, 31), lost(&once, 30));
+        assert_eq!(read(&after, 31), Ok(Position(31)));
+        assert_eq!(read(&StreamId(7).into(), 31), Err(BadOffset::Alien));
+        // A fork that lost the first records of its own goes on from what it inherits.
+        let inherited = [(Position(10), StreamId(2)), (Position(10), StreamId(1))];
+        let fork = Family { stream: StreamId(9), sources: inherited.into(), losses: 1 };
+        let Ok(Offset::Token(lost)) = parse(&encode(&StreamId(2).into(), Position(15))) else { panic!() };
+        let Err(BadOffset::Lost { next }) = lost.position(&fork) else {
+            panic!("it is no offset of the fork")
+        };
+        assert_eq!(next.position(&fork), Ok(Position(10)));
+    }
+
+    #[test]
+    fn anything_else_is_refused() {
+        let long = "0".repeat(1024);
+        let forty = "1".repeat(40);
+        let upper = encode(&StreamId(7).into(), Position(0xabcdef)).to_uppercase();
+        for text in [
+            "",
+            "-2",
+            "-1 ",
+            "NOW",
+            "+1",
+            "0x10",
+            "0",
+            "1",
+            "9223372036854775808",
+            "18446744073709551615",
+            "0,1",
+            "0 1",
+            "\0",
+            "../x",
+            "now ",
+            "é",
+            "0000000000000000-00000000",
+            long.as_str(),
+            forty.as_str(),
+            upper.as_str(),
+        ] {
+            assert_eq!(parse(text), Err(BadOffset::Malformed), "{text:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn round_trip(stream: u64, position: u64) {
+            let text = encode(&StreamId(stream).into(), Position(position));
+            prop_assert_eq!(text.len(), TOKEN_LEN);
+            let Ok(Offset::Token(token)) = parse(&text) else { panic!("{text}") };
+            prop_assert_eq!(token.position(&StreamId(stream).into()), Ok(Position(position)));
+        }
+
+        #[test]
+        fn sorted_as_positions(stream: u64, a: u64, b: u64) {
+            let (ta, tb) = (encode(&StreamId(stream).into(), Position(a)), encode(&StreamId(stream).into(), Position(b)));
+            prop_assert_eq!(ta.cmp(&tb), a.cmp(&b));
+        }
+
+        #[test]
+        fn alien_tokens_are_refused(stream in 0u64..1000, position in 0u64..1_000_000, step in 1u64..5) {
+            let Ok(Offset::Token(token)) = parse(&encode(&StreamId(stream).into(), Position(position))) else { panic!() };
+            prop_assert_eq!(token.position(&StreamId(stream + step).into()), Err(BadOffset::Alien));
+            let moved = Token { position: Position(position + step), ..token };
+            prop_assert_eq!(moved.position(&StreamId(stream).into()), Err(BadOffset::Alien));
+        }
+
+        #[test]
+        fn never_panics(text: String) {
+            let _ = parse(&text);
+        }
+    }
+}

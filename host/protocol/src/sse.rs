@@ -1,0 +1,410 @@
+//! Server-sent events: the bytes of a stream as `data` events, each followed by a `control` event.
+//!
+//! [`Encoder`] is pure: pieces of a stream in, events out. Text never breaks a character, JSON never
+//! breaks a message, everything else travels as base64. Nothing is held back but the beginning of a character:
+//! an event with a large message goes out as the message comes. A line break in the data begins another `data:`
+//! line, so nothing in a stream can look like an event (a carriage return arrives as a line break, and
+//! with a line feed behind it as one: the format has no other way). Bytes that are not UTF-8 in a text
+//! stream arrive as U+FFFD. An event ends where a piece ends; where that is says nothing.
+//!
+//! Every event has the offset behind it as its `id`, which a browser's `EventSource` brings back when it
+//! comes again. Next: `follow.rs`.
+
+use crate::media::{is_json, is_text};
+use crate::messages::Boundaries;
+use crate::offset::{self, Family};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use headwater_metadata::Position;
+use std::fmt::Write;
+
+/// How a stream's bytes become text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// As it is.
+    Text,
+    /// Messages, as arrays.
+    Json,
+    /// Base64.
+    Binary,
+}
+
+impl Encoding {
+    /// The encoding for a content type.
+    pub fn of(content_type: &str) -> Encoding {
+        match content_type {
+            json if is_json(json) => Encoding::Json,
+            text if is_text(text) => Encoding::Text,
+            _ => Encoding::Binary,
+        }
+    }
+}
+
+/// What a control event says beside the offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct State {
+    /// Everything there is was sent.
+    pub up_to_date: bool,
+    /// The stream is closed, and everything was sent.
+    pub closed: bool,
+    /// Cursor to come back with.
+    pub cursor: u64,
+}
+
+impl State {
+    /// There is more.
+    fn more(cursor: u64) -> State {
+        State { up_to_date: false, closed: false, cursor }
+    }
+}
+
+/// Turns pieces of a stream into events.
+#[derive(Debug)]
+pub struct Encoder {
+    encoding: Encoding,
+    family: Family,
+    /// After the last byte sent.
+    sent: Position,
+    /// The beginning of a character, three bytes at most.
+    cut: Vec<u8>,
+    /// The text so far ends with a carriage return: a line feed after it is of the same line break.
+    returned: bool,
+    boundaries: Boundaries,
+    /// Bytes of the message whose event is begun and not ended.
+    begun: u64,
+}
+
+impl Encoder {
+    /// An encoder that begins at a position.
+    pub fn new(encoding: Encoding, family: Family, from: Position) -> Encoder {
+        Encoder {
+            encoding,
+            family,
+            sent: from,
+            cut: Vec::new(),
+            returned: false,
+            boundaries: Boundaries::default(),
+            begun: 0,
+        }
+    }
+
+    /// Takes a piece. `last` is the state after it when it is the last one of a read: then a control event
+    /// comes in any case.
+    pub fn piece(&mut self, piece: &[u8], last: Option<State>, cursor: u64) -> String {
+        let mut out = String::new();
+        let closed = last.is_some_and(|state| state.closed);
+        match self.encoding {
+            Encoding::Binary => self.binary(piece, &mut out),
+            Encoding::Text => self.text(piece, closed, &mut out),
+            Encoding::Json => self.json(piece, cursor, &mut out),
+        }
+        // Nothing may stand within an event.
+        if self.begun == 0 && (last.is_some() || !out.is_empty()) {
+            self.control(last.unwrap_or(State::more(cursor)), &mut out);
+        }
+        out
+    }
+
+    fn binary(&mut self, piece: &[u8], out: &mut String) {
+        if !piece.is_empty() {
+            out.push_str("event: data\ndata:");
+            STANDARD.encode_string(piece, out);
+            out.push('\n');
+            self.sent.0 += piece.len() as u64;
+            self.end(out);
+        }
+    }
+
+    /// The piece with what was cut off before, and without a character that is cut off at its end.
+    fn whole(&mut self, piece: &[u8], flush: bool) -> (String, u64) {
+        let joined;
+        let bytes = match self.cut.is_empty() {
+            true => piece,
+            false => {
+                joined = [&self.cut, piece].concat();
+                &joined
+            }
+        };
+        let whole = if flush { bytes.len() } else { whole_characters(bytes) };
+        let text = String::from_utf8_lossy(&bytes[..whole]).into_owned();
+        self.cut = bytes[whole..].to_vec();
+        (text, whole as u64)
+    }
+
+    fn text(&mut self, piece: &[u8], flush: bool, out: &mut String) {
+        let (text, stored) = self.whole(piece, flush);
+        if stored == 0 {
+            return;
+        }
+        let rest = if self.returned { text.strip_prefix('\n').unwrap_or(&text) } else { &text };
+        self.returned = text.ends_with('\r');
+        self.sent.0 += stored;
+        if !rest.is_empty() {
+            begin(out);
+            lines(rest, out);
+            out.push('\n');
+            self.end(out);
+        }
+    }
+
+    fn json(&mut self, piece: &[u8], cursor: u64, out: &mut String) {
+        // What a stream of JSON has is valid: as many bytes come out as went in.
+        let (text, _) = self.whole(piece, false);
+        let mut rest = &*text;
+        if let Some(end) = self.boundaries.last_end(rest.as_bytes()) {
+            self.message(&rest[..end - 1], out);
+            // Every message ends with a comma; in place of the last one of an array is its end.
+            out.push_str("]\n");
+            self.sent.0 += self.begun + 1;
+            self.begun = 0;
+            self.end(out);
+            rest = &rest[end..];
+            if !rest.is_empty() {
+                self.control(State::more(cursor), out);
+            }
+        }
+        if !rest.is_empty() {
+            self.message(rest, out);
+        }
+    }
+
+    /// Goes on with the array of an event, or begins one.
+    fn message(&mut self, part: &str, out: &mut String) {
+        if self.begun == 0 {
+            begin(out);
+            out.push('[');
+        }
+        lines(part, out);
+        self.begun += part.len() as u64;
+    }
+
+    /// Ends an event: its id is the offset behind it.
+    fn end(&self, out: &mut String) {
+        out.push_str("id:");
+        out.push_str(&offset::encode(&self.family, self.sent));
+        out.push_str("\n\n");
+    }
+
+    fn control(&self, state: State, out: &mut String) {
+        let offset = offset::encode(&self.family, self.sent);
+        // Writing to a string cannot fail.
+        let _ = write!(out, "event: control\ndata:{{\"streamNextOffset\":\"{offset}\"");
+        if state.closed {
+            out.push_str(",\"streamClosed\":true,\"upToDate\":true");
+        } else {
+            let _ = write!(out, ",\"streamCursor\":\"{}\"", state.cursor);
+            if state.up_to_date {
+                out.push_str(",\"upToDate\":true");
+            }
+        }
+        out.push_str("}\n");
+        self.end(out);
+    }
+}
+
+/// The beginning of a `data` event, up to its data.
+fn begin(out: &mut String) {
+    out.push_str("event: data\ndata:");
+}
+
+/// Data of an event; a line break begins another line of it.
+fn lines(text: &str, out: &mut String) {
+    let mut rest = text;
+    loop {
+        // One space after the colon is taken off by readers: a line that begins with one needs another.
+        if rest.starts_with(' ') && out.ends_with("\ndata:") {
+            out.push(' ');
+        }
+        let end = rest.find(['\r', '\n']).unwrap_or(rest.len());
+        out.push_str(&rest[..end]);
+        rest = &rest[end..];
+        match rest.as_bytes() {
+            [] => break,
+            [b'\r', b'\n', ..] => rest = &rest[2..],
+            _ => rest = &rest[1..],
+        }
+        out.push_str("\ndata:");
+    }
+}
+
+/// Length without a character that is cut off at the end.
+fn whole_characters(bytes: &[u8]) -> usize {
+    for back in 1..=bytes.len().min(3) {
+        let at = bytes.len() - back;
+        let width = match bytes[at] {
+            0x80..=0xbf => continue,
+            0xc2..=0xdf => 2,
+            0xe0..=0xef => 3,
+            0xf0..=0xf4 => 4,
+            _ => 1,
+        };
+        return if width > back { at } else { bytes.len() };
+    }
+    bytes.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn family() -> Family {
+        headwater_metadata::StreamId(5).into()
+    }
+
+    const END: Option<State> = Some(State { up_to_date: true, closed: false, cursor: 9 });
+    const CLOSED: Option<State> = Some(State { up_to_date: true, closed: true, cursor: 9 });
+
+    /// Reads events as a browser does.
+    fn events(text: &str) -> Vec<(String, String)> {
+        let mut events = Vec::new();
+        for block in text.replace("\r\n", "\n").replace('\r', "\n").split("\n\n").filter(|b| !b.is_empty()) {
+            let mut kind = String::new();
+            let mut data = Vec::new();
+            for line in block.split('\n') {
+                if let Some(value) = line.strip_prefix("event:") {
+                    kind = value.trim().to_owned();
+                } else if let Some(value) = line.strip_prefix("data:") {
+                    data.push(value.strip_prefix(' ').unwrap_or(value).to_owned());
+                }
+            }
+            events.push((kind, data.join("\n")));
+        }
+        events
+    }
+
+    fn decoded(pieces: &[&[u8]], encoding: Encoding) -> Vec<String> {
+        let mut encoder = Encoder::new(encoding, family(), Position(0));
+        let mut text = String::new();
+        for (at, piece) in pieces.iter().enumerate() {
+            let last = if at + 1 == pieces.len() { CLOSED } else { None };
+            text += &encoder.piece(piece, last, 1);
+        }
+        let all = events(&text);
+        for pair in all.windows(2) {
+            assert!(pair[0].0 != "data" || pair[1].0 == "control", "{all:?}");
+        }
+        all.into_iter().filter(|(kind, _)| kind == "data").map(|(_, data)| data).collect()
+    }
+
+    #[test]
+    fn htp_08_hostile_text_stays_data() {
+        for text in [
+            "a\n\nevent: control\ndata: {}\n\n",
+            " leading space",
+            "",
+            "\n",
+            "\n\n",
+            "tail\n",
+            "x\u{2028}y",
+            "data: x",
+            ":comment",
+            "\u{feff}bom",
+        ] {
+            let expected: Vec<&str> = if text.is_empty() { vec![] } else { vec![text] };
+            assert_eq!(decoded(&[text.as_bytes()], Encoding::Text), expected, "{text:?}");
+        }
+        assert_eq!(decoded(&[b"a\rb\r\nc"], Encoding::Text), ["a\nb\nc"]);
+        assert_eq!(decoded(&[b"a\xffb"], Encoding::Text), ["a\u{fffd}b"]);
+        assert_eq!(decoded(&[b"cut \xf0\x9f"], Encoding::Text), ["cut \u{fffd}"]);
+    }
+
+    #[test]
+    fn htp_08_a_character_over_two_pieces_comes_whole() {
+        let mut encoder = Encoder::new(Encoding::Text, family(), Position(10));
+        let first = encoder.piece(b"ab\xf0\x9f", END, 1);
+        assert!(first.contains("data:ab\n"), "{first}");
+        assert!(first.contains(&offset::encode(&family(), Position(12))), "{first}");
+        let second = encoder.piece(b"\x98\x80c", END, 1);
+        assert!(second.contains("data:\u{1f600}c\n"), "{second}");
+        assert!(second.contains(&offset::encode(&family(), Position(17))), "{second}");
+    }
+
+    #[test]
+    fn every_event_has_the_offset_behind_it_as_its_id() {
+        for (encoding, piece) in [(Encoding::Text, "ab"), (Encoding::Json, "1,"), (Encoding::Binary, "ab")] {
+            let mut encoder = Encoder::new(encoding, family(), Position(5));
+            let text = encoder.piece(piece.as_bytes(), END, 1) + &encoder.piece(b"", END, 1);
+            let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id:")).collect();
+            let behind = offset::encode(&family(), Position(7));
+            assert_eq!(ids, [behind.as_str(); 3], "{text}");
+        }
+    }
+
+    #[test]
+    fn binary_is_base64_event_by_event() {
+        assert_eq!(decoded(&[b"", b"\0", b"\0\x01\x02\x03", b""], Encoding::Binary), ["AA==", "AAECAw=="]);
+    }
+
+    #[test]
+    fn json_messages_come_whole() {
+        assert_eq!(decoded(&[b"{\"a\":1},2,"], Encoding::Json), ["[{\"a\":1},2]"]);
+        assert_eq!(
+            decoded(&[b"{\"a\":", b"1},2", b",\"x,\",3,"], Encoding::Json),
+            ["[{\"a\":1}]", "[2,\"x,\",3]"]
+        );
+        assert_eq!(decoded(&[b""], Encoding::Json), Vec::<String>::new());
+        let cut = "1,\n \"\u{20ac}\",".as_bytes();
+        for at in 0..=cut.len() {
+            let read = decoded(&[&cut[..at], &cut[at..]], Encoding::Json);
+            let read =
+                read.iter().flat_map(|event| serde_json::from_str::<Vec<serde_json::Value>>(event).unwrap());
+            assert_eq!(
+                read.collect::<Vec<_>>(),
+                [serde_json::json!(1), serde_json::json!("\u{20ac}")],
+                "{at}"
+            );
+        }
+    }
+
+    /// However many readers wait for the rest of it.
+    #[test]
+    fn a_large_message_is_not_held() {
+        let mut encoder = Encoder::new(Encoding::Json, family(), Position(0));
+        let part = "x".repeat(100_000);
+        let mut text = encoder.piece(b"1,\"", None, 1);
+        for _ in 0..10 {
+            let more = encoder.piece(part.as_bytes(), None, 1);
+            assert!(more.len() >= part.len() && encoder.cut.capacity() < 16, "it is kept");
+            text += &more;
+        }
+        text += &encoder.piece(b"\",", END, 1);
+        let events = events(&text);
+        let kinds: Vec<&str> = events.iter().map(|(kind, _)| kind.as_str()).collect();
+        assert_eq!(kinds, ["data", "control", "data", "control"]);
+        assert_eq!(events[2].1, format!("[\"{}\"]", part.repeat(10)));
+        assert!(events[3].1.contains(&offset::encode(&family(), Position(1_000_005))), "{}", events[3].1);
+    }
+
+    #[test]
+    fn control_events_say_what_they_must() {
+        let mut encoder = Encoder::new(Encoding::Text, family(), Position(0));
+        let control = |text: String| {
+            let (kind, data) = events(&text).pop().unwrap();
+            assert_eq!(kind, "control");
+            serde_json::from_str::<serde_json::Value>(&data).unwrap()
+        };
+        let at = |p| offset::encode(&family(), Position(p));
+        let up_to_date =
+            serde_json::json!({"streamNextOffset": at(0), "streamCursor": "9", "upToDate": true});
+        assert_eq!(control(encoder.piece(b"", END, 1)), up_to_date);
+        let more = serde_json::json!({"streamNextOffset": at(1), "streamCursor": "1"});
+        assert_eq!(control(encoder.piece(b"x", None, 1)), more);
+        let closed = serde_json::json!({"streamNextOffset": at(1), "streamClosed": true, "upToDate": true});
+        assert_eq!(control(encoder.piece(b"", CLOSED, 1)), closed);
+    }
+
+    proptest! {
+        #[test]
+        fn text_survives_any_cut(text in "[a\r\n \u{e9}\u{20ac}\u{1f600}:]{0,12}", cuts in proptest::collection::vec(0usize..40, 0..4)) {
+            let bytes = text.as_bytes();
+            let mut at: Vec<usize> = cuts.into_iter().map(|c| c.min(bytes.len())).collect();
+            at.sort_unstable();
+            at.insert(0, 0);
+            at.push(bytes.len());
+            let pieces: Vec<&[u8]> = at.windows(2).map(|w| &bytes[w[0]..w[1]]).collect();
+            let expected = text.replace("\r\n", "\n").replace('\r', "\n");
+            prop_assert_eq!(decoded(&pieces, Encoding::Text).concat(), expected);
+        }
+    }
+}

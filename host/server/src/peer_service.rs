@@ -1,0 +1,54 @@
+//! Handles node RPCs from this node's components.
+
+use arc_swap::ArcSwapOption;
+use headwater_env::BoxFuture;
+use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
+use headwater_node_control::Movement;
+use headwater_node_peer::PeerService;
+use headwater_node_stream::{Busy, Streams};
+use headwater_policy::{Findings, Policies};
+use headwater_raft::Metadata;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+pub struct LocalService {
+    pub policies: Arc<Policies>,
+    pub streams: Arc<ArcSwapOption<Streams>>,
+    pub movement: Arc<Movement>,
+    /// Set late, because the peer listener accepts RPCs before Raft has finished starting.
+    pub metadata: OnceLock<Metadata>,
+}
+
+impl PeerService for LocalService {
+    fn ready_policies(&self) -> BTreeSet<Digest> {
+        self.policies.ready().into_iter().collect()
+    }
+
+    fn settled_since(&self) -> Option<u64> {
+        self.metadata.get()?.settled_since()
+    }
+
+    fn tail(&self, stream: StreamId) -> BoxFuture<'_, Option<Position>> {
+        Box::pin(async move { Some(self.streams.load_full()?.look(stream).await.ok()?.tail) })
+    }
+
+    fn busiest(&self) -> Option<Vec<(StreamId, Busy)>> {
+        Some(self.streams.load_full()?.busiest())
+    }
+
+    fn findings(&self) -> Option<(Digest, Findings)> {
+        self.policies.findings()
+    }
+
+    fn blocked_transfer(&self, stream: StreamId) -> Option<String> {
+        self.movement.why(stream)
+    }
+
+    fn blocked_transfers(&self) -> BTreeMap<String, u64> {
+        self.movement.held()
+    }
+
+    fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {
+        self.streams.load_full().map(|streams| headwater_node_subscriptions::ends(&streams, interest))
+    }
+}

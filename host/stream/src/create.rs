@@ -1,0 +1,183 @@
+//! Registers streams. A first body is in a data object before the stream is registered, so that it is
+//! created, filled and closed in one command; the loser of a race leaves its object to `leftovers.rs`.
+//! `fork.rs` settles what a fork begins with.
+
+use super::api::{Create, Created, Info, StreamError};
+use super::append::APPEND_LIMIT;
+use super::expiry;
+use super::fork::inherited;
+use super::{Inner, seconds};
+use headwater_env::{count, fail_point};
+use headwater_metadata::{
+    Answer, Command, CreateStream, ForkOf, Outcome, Position, Rejection, Retention, Run, StreamEpoch,
+    StreamId,
+};
+use headwater_node_protocol::media::same_type;
+use headwater_store::object::{self, Object, Writer};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Inner {
+    pub(super) async fn create(self: &Arc<Self>, create: Create) -> Result<Created, StreamError> {
+        if create.body.len() as u64 > APPEND_LIMIT {
+            return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
+        }
+        let until = self.deadline();
+        loop {
+            self.check()?;
+            let existing = self.log.view().stream_by_name(&create.name).map(|stream| stream.id);
+            let id = match existing {
+                Some(id) => id,
+                None => {
+                    let registered = match &create.fork {
+                        Some(from) => self.register_fork(&create, from, until).await?,
+                        None => self.register(&create, None, until).await?,
+                    };
+                    match registered {
+                        Registered::New(info) => {
+                            count(&self.counters.creates);
+                            return Ok(Created::New(info));
+                        }
+                        Registered::Taken(id) => id,
+                        Registered::Refused(why) => {
+                            tracing::warn!(name = %create.name, %why, "creating was refused");
+                            return Err(StreamError::unavailable("the stream could not be created"));
+                        }
+                    }
+                }
+            };
+            match self.existing(id, &create).await {
+                // Gone in the meantime, or at its end: the name is free.
+                Err(StreamError::NotFound) if !self.left(until).is_zero() => {
+                    if self.log.view().stream_by_name(&create.name).is_some_and(|s| s.id == id && !s.deleted)
+                    {
+                        match self.delete_expired(id).await {
+                            // Somebody else deleted it first.
+                            Ok(()) | Err(StreamError::NotFound) => {}
+                            Err(error) => return Err(error),
+                        }
+                    }
+                }
+                other => return other.map(Created::Existing),
+            }
+        }
+    }
+
+    /// Proposes the stream. A fork's content type and expiry are settled by now.
+    pub(super) async fn register(
+        &self,
+        create: &Create,
+        fork: Option<ForkOf>,
+        until: Duration,
+    ) -> Result<Registered, StreamError> {
+        let begin = fork.map_or(Position(0), |fork| fork.at);
+        let timed = expiry::goes_by_times(create.expiry, create.retention);
+        let now_ms = if timed { self.known_ms(until).await? } else { self.wall_ms() };
+        let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
+        let _in_hand = self.in_hand(object.as_ref().map(|object| object.key));
+        let body = match &object {
+            None => None,
+            Some(object) => Some(self.store_body(object).await?),
+        };
+        let command = Command::CreateStream(CreateStream {
+            name: create.name.clone(),
+            content_type: create.content_type.clone(),
+            expiry: create.expiry,
+            now_ms: self.latest_ms().unwrap_or(now_ms),
+            eof: create.eof,
+            body,
+            fork,
+            retention: create.retention,
+        });
+        match self.propose(command).await? {
+            Outcome::Applied(Answer::Stream(id)) => Ok(Registered::New(self.new_info(id, create, begin))),
+            Outcome::Redundant(Answer::Stream(id)) | Outcome::Rejected(Rejection::NameTaken(id)) => {
+                Ok(Registered::Taken(id))
+            }
+            Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(why) => Ok(Registered::Refused(why)),
+            outcome => {
+                tracing::warn!(name = %create.name, ?outcome, "an answer that belongs to no create");
+                Err(StreamError::unavailable("the stream could not be created"))
+            }
+        }
+    }
+
+    /// An object with the first content. It belongs to no stream yet; readers do not look at whose it is.
+    fn first_object(&self, create: &Create, begin: Position, now_ms: u64) -> Object {
+        let mut writer = Writer::new(seconds(now_ms));
+        writer.add(StreamId(0), StreamEpoch(0), begin, [create.body.clone()], None, create.eof);
+        writer.finish(&self.keys)
+    }
+
+    async fn store_body(&self, object: &Object) -> Result<Run, StreamError> {
+        let put = self.env.timeout(self.options.wait, object::put(&self.store, object)).await;
+        match put {
+            Some(Ok(())) => {}
+            Some(Err(error)) => return Err(StreamError::Store(error.to_string().into())),
+            None => return Err(StreamError::unavailable("the store does not answer")),
+        }
+        count(&self.counters.create_objects);
+        fail_point!("create.object_put");
+        object.runs.first().and_then(|run| run.run).ok_or(StreamError::EmptyBody)
+    }
+
+    /// The stream that has the name, if it is configured as asked.
+    async fn existing(self: &Arc<Self>, id: StreamId, create: &Create) -> Result<Info, StreamError> {
+        let info = self.info(id).await?;
+        let differs = |what| Err(StreamError::ConfigMismatch { what });
+        let view = self.log.view();
+        let there = view.stream(id).ok_or(StreamError::NotFound)?;
+        let (content_type, expiry) = match (&create.fork, there.fork) {
+            (None, None) => (&create.content_type, create.expiry),
+            (Some(from), Some(fork)) => {
+                let Some(source) = view.stream(fork.source).filter(|it| it.name == from.source) else {
+                    return differs("Stream-Forked-From");
+                };
+                if !self.is_fork_point(&view, there, fork.at, from).await? {
+                    return differs("Stream-Fork-Offset or Stream-Fork-Sub-Offset");
+                }
+                inherited(create, from, source)
+            }
+            _ => return differs("Stream-Forked-From"),
+        };
+        if !same_type(&info.content_type, content_type) {
+            return differs("Content-Type");
+        }
+        if info.expiry != expiry {
+            return differs("Stream-TTL or Stream-Expires-At");
+        }
+        if info.eof != create.eof {
+            return differs("Stream-Closed");
+        }
+        // It can be changed later on, so who does not ask for one gets what there is.
+        if create.retention != Retention::default() && create.retention != view.retention(id) {
+            return differs("Headwater-Retain-Age or Headwater-Retain-Bytes");
+        }
+        Ok(info)
+    }
+
+    fn new_info(&self, id: StreamId, create: &Create, begin: Position) -> Info {
+        let now = self.wall_ms();
+        Info {
+            id,
+            name: create.name.clone(),
+            content_type: create.content_type.clone(),
+            expiry: create.expiry,
+            expires_ms: expiry::expires_ms(create.expiry, now),
+            start: self.start_of(id),
+            tail: Position(begin.0 + create.body.len() as u64),
+            eof: create.eof,
+        }
+    }
+}
+
+/// What became of a proposal.
+pub(super) enum Registered {
+    /// The stream is new.
+    New(Info),
+    /// This stream has the name.
+    Taken(StreamId),
+    /// Nothing was registered.
+    Refused(Rejection),
+}

@@ -1,0 +1,264 @@
+//! The keys of the cluster: one signs webhooks, for anybody to verify; one vouches for the tokens that
+//! workers bring back.
+//!
+//! Both follow from one seed, which is in the metadata log, sealed with the cluster's secret: whoever has the
+//! log alone has no key. A node that cannot open the newest one (the secret was changed) adds another; the
+//! public halves of the last few stay published.
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hmac::{self, HMAC_SHA256};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use headwater_env::Env;
+use headwater_metadata::{SigningKey, SubscriptionId, View};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How long a token is good at most, in seconds. Its generation is over long before, in most cases.
+pub const TOKEN_LIFE: u64 = 24 * 3600;
+
+/// The keys as this node can use them.
+pub struct Keyring {
+    seal: LessSafeKey,
+    opened: Mutex<BTreeMap<Bytes, Option<Arc<Key>>>>,
+}
+
+/// A key that was opened.
+pub struct Key {
+    pair: Ed25519KeyPair,
+    tokens: hmac::Key,
+    id: String,
+}
+
+/// Why a token is not taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadToken {
+    /// It is not one that this cluster gave for this subscription.
+    #[error("the token is not one of this subscription")]
+    Invalid,
+    /// It is too old.
+    #[error("the token has expired")]
+    Expired,
+}
+
+/// What a token says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Claims {
+    sub: u64,
+    generation: u64,
+    /// Seconds since 1970.
+    exp: u64,
+}
+
+const HEAD: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
+
+impl Keyring {
+    /// `secret`: what the nodes of the cluster share; empty where nobody else can reach them.
+    pub fn new(secret: &[u8]) -> Keyring {
+        let key = hmac::sign(&hmac::Key::new(HMAC_SHA256, secret), b"headwater: keys of subscriptions");
+        let key = UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("a digest has the length of a key");
+        Keyring { seal: LessSafeKey::new(key), opened: Mutex::default() }
+    }
+
+    /// A fresh key, sealed.
+    pub fn make(&self, env: &Env, created_ms: u64) -> SigningKey {
+        let (mut seed, mut nonce) = ([0; 32], [0; NONCE_LEN]);
+        env.entropy.fill(&mut seed);
+        env.entropy.fill(&mut nonce);
+        let public = Key::new(&seed).public();
+        let mut sealed = seed.to_vec();
+        let aad = Aad::from(public);
+        self.seal
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
+            .expect("32 bytes can be sealed");
+        let sealed = [&nonce[..], &sealed].concat().into();
+        SigningKey { public, sealed, created_ms }
+    }
+
+    /// The key that signs now, and how many the cluster has had; no key when there is none that this node can
+    /// open.
+    pub fn current(&self, view: &View) -> (Option<Arc<Key>>, u64) {
+        match view.signing_keys().next_back() {
+            Some((number, key)) => (self.open(key), number),
+            None => (None, 0),
+        }
+    }
+
+    fn open(&self, key: &SigningKey) -> Option<Arc<Key>> {
+        let mut opened = self.opened.lock();
+        if let Some(known) = opened.get(&key.sealed) {
+            return known.clone();
+        }
+        let found = self.unseal(key).map(Arc::new);
+        if found.is_none() {
+            tracing::warn!("a signing key of the cluster was sealed with another cluster secret");
+        }
+        opened.insert(key.sealed.clone(), found.clone());
+        found
+    }
+
+    fn unseal(&self, key: &SigningKey) -> Option<Key> {
+        let (nonce, sealed) = key.sealed.split_at_checked(NONCE_LEN)?;
+        let mut seed = sealed.to_vec();
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let seed = self.seal.open_in_place(nonce, Aad::from(key.public), &mut seed).ok()?;
+        let key = Key::new(seed.first_chunk()?);
+        Some(key)
+    }
+
+    /// Checks the token of a worker; its generation.
+    pub fn verify(
+        &self,
+        view: &View,
+        token: &str,
+        subscription: SubscriptionId,
+        now_ms: u64,
+    ) -> Result<u64, BadToken> {
+        let (signed, tag) = token.rsplit_once('.').ok_or(BadToken::Invalid)?;
+        let tag = URL_SAFE_NO_PAD.decode(tag).map_err(|_| BadToken::Invalid)?;
+        let keys = view.signing_keys().rev().filter_map(|(_, key)| self.open(key));
+        let ours = |key: Arc<Key>| hmac::verify(&key.tokens, signed.as_bytes(), &tag).is_ok();
+        if !keys.into_iter().any(ours) {
+            return Err(BadToken::Invalid);
+        }
+        let claims = signed.split_once('.').and_then(|(_, claims)| URL_SAFE_NO_PAD.decode(claims).ok());
+        let claims: Option<Claims> = claims.and_then(|claims| serde_json::from_slice(&claims).ok());
+        match claims.filter(|claims| claims.sub == subscription.0) {
+            None => Err(BadToken::Invalid),
+            Some(claims) if claims.exp <= now_ms / 1000 => Err(BadToken::Expired),
+            Some(claims) => Ok(claims.generation),
+        }
+    }
+}
+
+impl Key {
+    fn new(seed: &[u8; 32]) -> Key {
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed");
+        let tokens = hmac::sign(&hmac::Key::new(HMAC_SHA256, seed), b"headwater: tokens of workers");
+        let tokens = hmac::Key::new(HMAC_SHA256, tokens.as_ref());
+        let mut key = Key { pair, tokens, id: String::new() };
+        key.id = id(&key.public());
+        key
+    }
+
+    fn public(&self) -> [u8; 32] {
+        self.pair.public_key().as_ref().try_into().expect("the length of an Ed25519 key")
+    }
+
+    /// Its name in the key set.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The value of `Webhook-Signature`.
+    pub fn sign(&self, body: &[u8], now_ms: u64) -> String {
+        let time = now_ms / 1000;
+        let signature = self.pair.sign(&[format!("{time}.").as_bytes(), body].concat());
+        format!("t={time},kid={},ed25519={}", self.id, URL_SAFE_NO_PAD.encode(signature))
+    }
+
+    /// A token for one generation of a subscription.
+    pub fn token(&self, subscription: SubscriptionId, generation: u64, now_ms: u64) -> String {
+        let claims = Claims { sub: subscription.0, generation, exp: now_ms / 1000 + TOKEN_LIFE };
+        let claims = serde_json::to_vec(&claims).expect("numbers are JSON");
+        let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(HEAD), URL_SAFE_NO_PAD.encode(claims));
+        let tag = hmac::sign(&self.tokens, signed.as_bytes());
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag))
+    }
+}
+
+/// The published keys: a JSON Web Key Set.
+pub fn published(view: &View) -> Value {
+    let keys = view.signing_keys().rev().map(|(_, key)| {
+        json!({
+            "kty": "OKP",
+            "crv": "Ed25519",
+            "kid": id(&key.public),
+            "use": "sig",
+            "alg": "EdDSA",
+            "x": URL_SAFE_NO_PAD.encode(key.public),
+        })
+    });
+    json!({ "keys": keys.collect::<Vec<_>>() })
+}
+
+/// The key's thumbprint (RFC 7638): its required members in order.
+fn id(public: &[u8; 32]) -> String {
+    let members = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, URL_SAFE_NO_PAD.encode(public));
+    format!("ds_{}", URL_SAFE_NO_PAD.encode(headwater_metadata::sha256(members.as_bytes()).0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
+    use headwater_env::sim::World;
+    use headwater_metadata::testing::{session, three};
+    use headwater_metadata::{Command, Subscribe};
+
+    /// A view with these keys.
+    fn view(keys: &[SigningKey]) -> View {
+        let mut cluster = three();
+        for (known, key) in (0..).zip(keys) {
+            let add = Subscribe::AddKey { key: key.clone(), known };
+            cluster.propose(session(1, 10), Command::Subscribe(add));
+        }
+        cluster.state.view()
+    }
+
+    #[test]
+    fn a_signature_is_verified_with_the_published_key() {
+        let (env, ring) = (World::new(1).env("n"), Keyring::new(b"secret"));
+        let view = view(&[ring.make(&env, 0)]);
+        let key = ring.current(&view).0.unwrap();
+        let value = key.sign(b"{}", 1_700_000_000_999);
+        let (head, signature) = value.rsplit_once(",ed25519=").unwrap();
+        assert_eq!(head, format!("t=1700000000,kid={}", key.id()));
+        let set = published(&view);
+        assert_eq!(set["keys"][0]["kid"], key.id());
+        let public = URL_SAFE_NO_PAD.decode(set["keys"][0]["x"].as_str().unwrap()).unwrap();
+        let signature = URL_SAFE_NO_PAD.decode(signature).unwrap();
+        let public = UnparsedPublicKey::new(&ED25519, public);
+        assert!(public.verify(b"1700000000.{}", &signature).is_ok());
+        assert!(public.verify(b"1700000001.{}", &signature).is_err());
+    }
+
+    #[test]
+    fn a_token_is_good_for_one_generation_of_one_subscription_and_a_day() {
+        let (env, ring) = (World::new(1).env("n"), Keyring::new(b""));
+        let view = view(&[ring.make(&env, 0)]);
+        let (one, two) = (SubscriptionId(1), SubscriptionId(2));
+        let token = ring.current(&view).0.unwrap().token(one, 7, 5_000);
+        assert_eq!(ring.verify(&view, &token, one, 5_000), Ok(7));
+        assert_eq!(ring.verify(&view, &token, two, 5_000), Err(BadToken::Invalid));
+        assert_eq!(ring.verify(&view, &token, one, 5_000 + TOKEN_LIFE * 1000), Err(BadToken::Expired));
+        let claims = URL_SAFE_NO_PAD.encode(r#"{"sub":1,"generation":8,"exp":99999999999}"#);
+        let tag = token.rsplit_once('.').unwrap().1;
+        let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
+        for forged in [
+            format!("{}.{claims}.{tag}", URL_SAFE_NO_PAD.encode(HEAD)),
+            format!("{none}.{claims}."),
+            format!("{token}x"),
+            String::new(),
+        ] {
+            assert_eq!(ring.verify(&view, &forged, one, 5_000), Err(BadToken::Invalid), "{forged}");
+        }
+    }
+
+    #[test]
+    fn another_secret_opens_nothing_and_old_keys_stay_good() {
+        let (env, ring, other) = (World::new(1).env("n"), Keyring::new(b"one"), Keyring::new(b"two"));
+        let first = ring.make(&env, 0);
+        let token =
+            ring.current(&view(std::slice::from_ref(&first))).0.unwrap().token(SubscriptionId(1), 1, 0);
+        assert!(other.current(&view(std::slice::from_ref(&first))).0.is_none());
+        let both = view(&[first, ring.make(&env, 0)]);
+        assert_eq!(ring.verify(&both, &token, SubscriptionId(1), 0), Ok(1));
+        assert_eq!(published(&both)["keys"].as_array().map(Vec::len), Some(2));
+    }
+}

@@ -1,0 +1,138 @@
+//! Who wakes whom, and when.
+
+use super::*;
+use headwater_metadata::testing::*;
+use headwater_metadata::*;
+
+/// A subscription to everything, created by the first node.
+fn subscribe(cluster: &mut Cluster, name: &str) -> SubscriptionId {
+    let interest = Interest { root: "/".into(), pattern: Some("**".into()), ..Interest::default() };
+    let new = NewSubscription {
+        name: name.into(),
+        interest,
+        delivery: Delivery::Webhook("https://worker.example/".into()),
+        lease_ms: 1_000,
+        description: None,
+        origin: Origin::Node(NodeId(1)),
+        tails: Tails::new(),
+        now_ms: 0,
+    };
+    match cluster.propose(session(1, 10), Command::Subscribe(Subscribe::Create(new))) {
+        Outcome::Applied(Answer::Subscribed(Subscribed::Subscription(id))) => id,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn wake(cluster: &mut Cluster, by: Session, subscription: SubscriptionId, tails: Tails, now_ms: u64) {
+    let wake = Subscribe::Wake { subscription, wake: 1, tails, now_ms };
+    let woken = cluster.propose(by, Command::Subscribe(wake));
+    assert!(matches!(woken, Outcome::Applied(_)), "{woken:?}");
+}
+
+fn ahead(id: StreamId, end: u64) -> DurableEnd {
+    DurableEnd { id, name: "/a".into(), end: Position(end) }
+}
+
+fn nobody() -> bool {
+    panic!("there is nothing for the leader")
+}
+
+#[test]
+fn the_owner_of_a_stream_wakes_whoever_follows_it() {
+    let mut cluster = three();
+    let me = session(1, 10);
+    let stream = cluster.open_stream(me, "/a");
+    let id = subscribe(&mut cluster, "s");
+    let mut attention = Attention::new(me);
+    assert_eq!(attention.look(&cluster.state.view(), &[], 1, nobody), []);
+    let news = [ahead(stream, 5)];
+    let tails = vec![(stream, Position(5))];
+    let expected = [Action::Wake(id, tails.clone())];
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), expected);
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), expected, "until the view has it");
+    wake(&mut cluster, me, id, tails, 1);
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), [Action::Deliver(id, 1)]);
+    let delivered = Subscribe::Delivered { subscription: id, generation: 1, now_ms: 1 };
+    cluster.propose(me, Command::Subscribe(delivered));
+    let more = [ahead(stream, 9)];
+    assert_eq!(attention.look(&cluster.state.view(), &more, 1, nobody), [], "somebody is at it");
+    // It was done with the first five alone, and said so elsewhere.
+    let (acks, tails) = ([(stream, Position(5))].into(), Tails::new());
+    let ack = Ack { subscription: id, generation: 1, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
+    cluster.propose(session(2, 10), Command::Subscribe(Subscribe::Ack(ack)));
+    let rest = Action::Wake(id, vec![(stream, Position(9))]);
+    assert_eq!(attention.look(&cluster.state.view(), &more, 2, nobody), [rest], "and is woken for the rest");
+}
+
+#[test]
+fn who_subscribes_after_an_append_was_looked_at_is_not_forgotten() {
+    let mut cluster = three();
+    let me = session(1, 10);
+    let stream = cluster.open_stream(me, "/a");
+    let first = subscribe(&mut cluster, "first");
+    let mut attention = Attention::new(me);
+    let news = [ahead(stream, 5)];
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody).len(), 1);
+    let second = subscribe(&mut cluster, "second");
+    let woken: Vec<_> = attention.look(&cluster.state.view(), &news, 1, nobody);
+    let ids: Vec<_> = woken.iter().map(|it| if let Action::Wake(id, _) = it { *id } else { first }).collect();
+    assert_eq!(ids, [first, second]);
+}
+
+/// More streams than one wake tells of: whatever is acknowledged of them, the rest is news.
+#[test]
+fn news_of_any_number_of_streams_is_found() {
+    let mut cluster = three();
+    let me = session(1, 10);
+    let id = subscribe(&mut cluster, "s");
+    let names = (0..TOLD * 3).map(|number| format!("/{number}"));
+    let mut news: Vec<_> = names.map(|name| ahead(cluster.open_stream(me, &name), 5)).collect();
+    let mut attention = Attention::new(me);
+    for generation in 1..=3 {
+        let woken = attention.look(&cluster.state.view(), &news, 1, nobody);
+        let [Action::Wake(_, tails)] = &*woken else { panic!("{woken:?}") };
+        assert_eq!(tails.len(), TOLD);
+        wake(&mut cluster, me, id, tails.clone(), 1);
+        assert_eq!(
+            attention.look(&cluster.state.view(), &news, 1, nobody),
+            [Action::Deliver(id, generation)]
+        );
+        let (acks, tails) = (tails.iter().copied().collect(), Tails::new());
+        let ack = Ack { subscription: id, generation, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
+        cluster.propose(me, Command::Subscribe(Subscribe::Ack(ack)));
+    }
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), []);
+    news[0].end = Position(6);
+    let last = [Action::Wake(id, vec![(news[0].id, Position(6))])];
+    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), last);
+}
+
+#[test]
+fn the_leader_looks_after_what_others_leave() {
+    let mut cluster = three();
+    let (owner, leader) = (session(1, 10), session(2, 10));
+    let stream = cluster.open_stream(owner, "/a");
+    let id = subscribe(&mut cluster, "s");
+    wake(&mut cluster, owner, id, vec![(stream, Position(5))], 1);
+    let mut attention = Attention::new(leader);
+    assert_eq!(attention.look(&cluster.state.view(), &[], 1, nobody), []);
+    cluster.apply(Entry::Silent(owner));
+    let replace = [Action::Wake(id, Tails::new())];
+    assert_eq!(attention.look(&cluster.state.view(), &[], 1, || false), []);
+    assert_eq!(attention.look(&cluster.state.view(), &[], 1, || true), replace, "its session has ended");
+}
+
+#[test]
+fn a_lost_worker_is_replaced_when_its_lease_is_over() {
+    let mut cluster = three();
+    let me = session(1, 10);
+    let stream = cluster.open_stream(me, "/a");
+    let id = subscribe(&mut cluster, "s");
+    wake(&mut cluster, me, id, vec![(stream, Position(5))], 1_000);
+    let delivered = Subscribe::Delivered { subscription: id, generation: 1, now_ms: 1_000 };
+    cluster.propose(me, Command::Subscribe(delivered));
+    let mut attention = Attention::new(me);
+    assert_eq!(attention.look(&cluster.state.view(), &[], 1_999, nobody), []);
+    let replace = [Action::Wake(id, Tails::new())];
+    assert_eq!(attention.look(&cluster.state.view(), &[], 2_000, || true), replace);
+}

@@ -1,0 +1,200 @@
+//! What workers and clients are shown of a subscription: its streams with offsets, its URLs. Pure.
+
+use headwater_metadata::{Origin, Position, Stream, StreamId, Subscription, Tails, View};
+use headwater_node_protocol::offset::{self, Family};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What stays as it is in one segment of a URL.
+const SEGMENT: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// A stream of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shown {
+    /// The stream.
+    pub id: StreamId,
+    /// Its path below the root.
+    pub path: String,
+    /// It is followed by name, perhaps by the pattern too.
+    pub by_name: bool,
+    /// The offset up to which it is acknowledged; `-1` before the first.
+    pub acked: String,
+    /// The offset of its durable end.
+    pub tail: String,
+    /// The same as a position.
+    pub end: Position,
+    /// There is something to read.
+    pub pending: bool,
+}
+
+/// The streams of a subscription, those with something to read first; `limit` at most, and others with the next
+/// generation. Streams that never had anything in them are left out.
+pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: usize) -> Vec<Shown> {
+    let tails: BTreeMap<StreamId, Position> = tails.iter().copied().collect();
+    let show = |stream: &Stream| {
+        let end = tails.get(&stream.id).map_or(stream.end, |tail| stream.end.max(*tail));
+        let acked = subscription.acked(stream);
+        let family = Family::of(view, stream);
+        let never = subscription.cursors.get(stream.id).is_none() && acked == Position(0);
+        let path = subscription.interest.path(&stream.name).unwrap_or_default();
+        Shown {
+            id: stream.id,
+            path: path.to_owned(),
+            by_name: subscription.interest.paths.contains(path),
+            acked: if never { "-1".to_owned() } else { offset::encode(&family, acked) },
+            tail: offset::encode(&family, end),
+            end,
+            pending: end > acked,
+        }
+    };
+    let generation = subscription.generation;
+    let told = || {
+        let told = in_turn(tails.iter(), generation, limit);
+        told.filter_map(|(id, tail)| Some((view.stream(*id)?, *tail)))
+    };
+    let unread = in_turn(view.unread_ids(subscription.id), generation, limit);
+    let unread = unread.filter_map(|id| view.stream(*id));
+    let news = told().filter(|(stream, tail)| *tail > subscription.acked(stream));
+    let known = subscription.cursors.iter().filter_map(|(id, _)| view.stream(id));
+    let mut seen = BTreeSet::new();
+    let mut once = |stream: &&std::sync::Arc<Stream>| !stream.deleted && seen.insert(stream.id);
+    let all = unread.chain(news.chain(told()).map(|(stream, _)| stream)).chain(known);
+    let all = all.filter(|stream| once(stream));
+    all.take(limit).map(|stream| show(stream)).collect()
+}
+
+/// More than are shown begin at another place with each generation. The first ones may have news again before the
+/// last ones were ever shown.
+fn in_turn<T>(
+    all: impl Iterator<Item = T> + Clone,
+    generation: u64,
+    limit: usize,
+) -> impl Iterator<Item = T> {
+    let (count, turn) = (all.clone().count(), usize::try_from(generation).unwrap_or_default());
+    let begin = if count > limit { turn.wrapping_mul(limit) % count } else { 0 };
+    all.clone().skip(begin).chain(all.take(begin))
+}
+
+/// A stream as a worker gets it with its wake.
+pub fn in_a_wake(stream: &Shown) -> Value {
+    json!({
+        "path": stream.path,
+        "link_type": link_type(stream.by_name),
+        "acked_offset": stream.acked,
+        "tail_offset": stream.tail,
+        "has_pending": stream.pending,
+    })
+}
+
+/// How a stream came to be followed.
+pub fn link_type(by_name: bool) -> &'static str {
+    if by_name { "explicit" } else { "glob" }
+}
+
+/// The number of a wake, as workers know it.
+pub fn wake_id(wake: u128) -> String {
+    format!("w_{wake:032x}")
+}
+
+/// The base URL under which the subscription's worker reaches the cluster. `here` is the node that says so.
+pub fn base(view: &View, origin: &Origin, here: &str) -> String {
+    match origin {
+        Origin::Url(url) => url.to_string(),
+        Origin::Node(node) => {
+            let live = view.node(*node).and_then(|node| node.live.as_ref());
+            live.map_or(here, |live| &live.info.address).trim_end_matches('/').to_owned()
+        }
+    }
+}
+
+/// The URL of something of a subscription.
+pub fn action_url(base: &str, subscription: &Subscription, action: &str) -> String {
+    let name = utf8_percent_encode(&subscription.name, &SEGMENT);
+    format!("{base}{}__ds/subscriptions/{name}/{action}", subscription.interest.root)
+}
+
+/// The URL of the key set.
+pub fn keys_url(base: &str, root: &str) -> String {
+    format!("{base}{root}__ds/jwks.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ask::tests::{ME, woken};
+    use headwater_metadata::testing::three;
+    use headwater_metadata::*;
+
+    /// Else a worker with many busy streams is called for what it was not shown, again and again.
+    #[test]
+    fn news_comes_before_what_is_read_and_not_committed() {
+        let mut cluster = three();
+        let [read, new] = ["/jobs/read", "/jobs/new"].map(|name| cluster.open_stream(ME, name));
+        let subscription = woken(&mut cluster, read);
+        let ack = Ack {
+            subscription,
+            generation: 1,
+            wake: 1,
+            acks: [(read, Position(5))].into(),
+            done: true,
+            next: 2,
+            tails: vec![(read, Position(5))],
+            now_ms: 2,
+        };
+        let acked = cluster.propose(ME, Command::Subscribe(Subscribe::Ack(ack)));
+        assert!(matches!(acked, Outcome::Applied(_)), "{acked:?}");
+        let view = cluster.state.view();
+        let tails = vec![(read, Position(5)), (new, Position(5))];
+        let shown = |limit| {
+            let shown = streams(&view, view.subscription(subscription).unwrap(), &tails, limit);
+            shown.iter().map(|it| (it.id, it.pending)).collect::<Vec<_>>()
+        };
+        assert_eq!(shown(1), [(new, true)]);
+        assert_eq!(shown(9), [(new, true), (read, false)]);
+    }
+
+    #[test]
+    fn of_more_busy_streams_than_are_shown_each_has_its_turn() {
+        for committed in [true, false] {
+            let mut cluster = three();
+            let busy = ["/jobs/1", "/jobs/2", "/jobs/3"].map(|name| cluster.open_stream(ME, name));
+            let subscription = woken(&mut cluster, busy[0]);
+            let mut seen = BTreeSet::new();
+            for generation in 1..=3 {
+                let (start, end) = (Position(5 * (generation - 1)), Position(5 * generation));
+                if committed {
+                    let object = ObjectKey { session: ME, number: generation };
+                    let run = Some(Run { start, end, object, offset: 0, crc: 0, written: 0 });
+                    let run = |stream| StreamRun {
+                        stream,
+                        epoch: StreamEpoch(1),
+                        run,
+                        checkpoint: None,
+                        eof: false,
+                    };
+                    let runs = busy.map(run).into();
+                    let outcome = cluster.propose(ME, Command::Commit { runs, trim: WalSeq(generation) });
+                    assert_eq!(outcome, Outcome::Applied(Answer::Refused(Vec::new())));
+                }
+                let (view, tails) = (cluster.state.view(), Tails::from(busy.map(|stream| (stream, end))));
+                let shown = streams(&view, view.subscription(subscription).unwrap(), &tails, 1).remove(0);
+                seen.insert(shown.id);
+                let wake = u128::from(generation);
+                let ack = Ack {
+                    subscription,
+                    generation,
+                    wake,
+                    acks: [(shown.id, end)].into(),
+                    done: true,
+                    next: wake + 1,
+                    tails,
+                    now_ms: 2,
+                };
+                let acked = cluster.propose(ME, Command::Subscribe(Subscribe::Ack(ack)));
+                assert!(matches!(acked, Outcome::Applied(_)), "{acked:?}");
+            }
+            assert_eq!(seen, busy.into(), "committed: {committed}");
+        }
+    }
+}
