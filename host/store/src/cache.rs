@@ -1,11 +1,11 @@
-//! A cache of blocks of data objects, within a budget of bytes.
+//! A size-bounded cache of data object blocks.
 //!
-//! Objects never change, so nothing is ever invalidated. A block is fetched once however many ask for
-//! it at a time. What was used since the hand of the clock last passed is spared by it.
+//! Objects are immutable, so nothing is invalidated. Concurrent reads of a block share one fetch. Eviction
+//! uses the CLOCK (second chance) algorithm.
 
 use crate::Store;
-use crate::object::format::{CHECK, Index};
-use crate::object::reader::{cut, in_data, read_blocks, read_index};
+use crate::object::format::{BLOCK_SIZE, Index};
+use crate::object::reader::{body_range, cut, read_blocks, read_index};
 use crate::object::{Index as ObjectIndex, ReadError};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -25,7 +25,7 @@ headwater_env::counters! {
         hits,
         /// Blocks that were fetched.
         misses,
-        /// Blocks that had to go.
+        /// Blocks that were evicted.
         evicted,
     }
 }
@@ -64,7 +64,7 @@ struct Slot {
     used: bool,
 }
 
-/// Somebody who waits for a slot to be filled. The last one to leave takes an empty slot with him.
+/// A reader waiting for a slot to be filled. The last one dropped removes the slot if it is still empty.
 struct Waiter<'a> {
     inner: &'a Inner,
     id: Id,
@@ -74,18 +74,18 @@ struct Waiter<'a> {
 #[derive(Default)]
 struct State {
     slots: BTreeMap<Id, Slot>,
-    /// Filled slots, in the order in which the hand reaches them.
+    /// Filled slots, in CLOCK order.
     clock: VecDeque<(Id, u64)>,
     bytes: u64,
 }
 
-/// Blocks asked for ahead of a reader.
-const AHEAD: usize = 3;
+/// Blocks prefetched per reader.
+const READ_AHEAD: usize = 3;
 
 impl BlockCache {
     /// Holds up to `budget` bytes in blocks of `block` bytes (rounded up to a multiple of 64 KiB).
     pub fn new(store: &Store, budget: u64, block: u64) -> BlockCache {
-        let block = block.max(1).div_ceil(CHECK) * CHECK;
+        let block = block.max(1).div_ceil(BLOCK_SIZE) * BLOCK_SIZE;
         let (store, counters) = (store.clone(), CacheCounters::default());
         BlockCache { inner: Arc::new(Inner { store, budget, block, state: Mutex::default(), counters }) }
     }
@@ -97,7 +97,7 @@ impl BlockCache {
         from: Position,
         to: Position,
     ) -> BoxStream<'static, Result<Bytes, ReadError>> {
-        let Some(wanted) = in_data(run, from, to) else { return stream::empty().boxed() };
+        let Some(wanted) = body_range(run, from, to) else { return stream::empty().boxed() };
         let (cache, key, size) = (self.clone(), run.object, self.inner.block);
         let numbers = stream::iter(wanted.start / size..wanted.end.div_ceil(size));
         let blocks = numbers.map(move |number| {
@@ -106,12 +106,12 @@ impl BlockCache {
                 let mut block = Box::pin(async move { cache.block(key, number).await });
                 let block = match (&mut block).now_or_never() {
                     Some(in_memory) => in_memory?,
-                    None => apart(block).await?,
+                    None => spawn_scoped(block).await?,
                 };
                 Ok(cut(block, number * size, &wanted))
             }
         });
-        blocks.buffered(AHEAD).boxed()
+        blocks.buffered(READ_AHEAD).boxed()
     }
 
     /// Bytes in memory.
@@ -119,7 +119,7 @@ impl BlockCache {
         self.inner.state.lock().bytes
     }
 
-    /// What it did so far.
+    /// Returns a snapshot of the counters.
     pub fn counters(&self) -> CacheCounterSnapshot {
         self.inner.counters.snapshot()
     }
@@ -136,7 +136,10 @@ impl BlockCache {
         };
         match self.load(id, fetch).await? {
             Value::Block(bytes) => Ok(bytes),
-            Value::Index(_) => Err(crate::object::reader::damaged(key, "a block is an index".into())),
+            Value::Index(_) => Err(crate::object::reader::damaged(
+                key,
+                "expected a block in the cache, found an index".into(),
+            )),
         }
     }
 
@@ -148,11 +151,14 @@ impl BlockCache {
         };
         match self.load(Id::Index(key), fetch).await? {
             Value::Index(index) => Ok(index),
-            Value::Block(_) => Err(crate::object::reader::damaged(key, "an index is a block".into())),
+            Value::Block(_) => Err(crate::object::reader::damaged(
+                key,
+                "expected an index in the cache, found a block".into(),
+            )),
         }
     }
 
-    /// What is in the slot, fetched by one of those who ask.
+    /// Returns the cached value. On a miss, only one of the concurrent callers runs `fetch`.
     async fn load(
         &self,
         id: Id,
@@ -180,16 +186,16 @@ impl BlockCache {
     }
 }
 
-/// Does this in a task, which ends with whoever waits for it. Nothing moves within the answer of a reader who
-/// stops taking his bytes, and others may wait for the same block.
-async fn apart<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+/// Runs `work` in a task that is aborted when the caller is dropped. A stalled client stops polling its
+/// response body, which must not block other readers of the same block.
+async fn spawn_scoped<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     let mut task = JoinSet::new();
     task.spawn(work);
     task.join_all().await.remove(0)
 }
 
 impl Inner {
-    /// Counts a slot that is being filled, and makes room for it.
+    /// Accounts for a newly filled slot and evicts until the cache fits its budget.
     fn admit(&self, id: Id, cell: &Cell, len: u64) {
         let mut state = self.state.lock();
         if !state.slots.get(&id).is_some_and(|slot| Arc::ptr_eq(&slot.cell, cell)) {

@@ -1,6 +1,6 @@
-//! Deletes what nothing refers to. It never decides that: keys and judgement are the caller's.
+//! Deletes unreferenced objects. The caller decides which objects are garbage.
 //!
-//! Deleting is slow on purpose: whoever reads or appends goes first.
+//! Deletion is rate-limited so that reads and appends take priority.
 
 use crate::layout;
 use crate::{Store, StoreError};
@@ -10,33 +10,33 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Objects deleted in one request.
-const BATCH: usize = 200;
-/// Pause after each.
-const PAUSE: Duration = Duration::from_millis(100);
+const BATCH_SIZE: usize = 200;
+/// Delay between batches.
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// Deletes data objects that were unlinked by a command that has been applied; gives those that are
-/// gone now. What fails is left out: ask again later.
+/// Deletes data objects that an applied command has unlinked. Returns the deleted keys; the caller retries
+/// the rest later.
 pub async fn delete(store: &Store, objects: &[ObjectKey]) -> Vec<ObjectKey> {
-    let mut gone = Vec::new();
-    let mut batches = objects.chunks(BATCH).peekable();
+    let mut deleted = Vec::new();
+    let mut batches = objects.chunks(BATCH_SIZE).peekable();
     while let Some(batch) = batches.next() {
         match store.delete_many(batch.iter().map(|key| layout::data(*key)).collect()).await {
-            Ok(()) => gone.extend_from_slice(batch),
+            Ok(()) => deleted.extend_from_slice(batch),
             Err(failure) => {
-                // A store that is overloaded gets no more work of this kind.
-                tracing::debug!(?failure, left = objects.len() - gone.len(), "deleting objects failed");
-                return gone;
+                // Do not add load to a store that may be overloaded.
+                tracing::debug!(?failure, left = objects.len() - deleted.len(), "deleting objects failed");
+                return deleted;
             }
         }
         if batches.peek().is_some() {
-            store.env().clock.sleep(PAUSE).await;
+            store.env().clock.sleep(BATCH_DELAY).await;
         }
     }
-    gone
+    deleted
 }
 
-/// Data objects of a session that `referenced` does not know. The caller's view must contain the
-/// session's recovery: until then a commit may still refer to any of them.
+/// Lists the session's data objects that are not `referenced`. The caller's view must include the session's
+/// recovery, because until then a commit may still reference any of them.
 pub async fn orphans(
     store: &Store,
     session: Session,
@@ -47,8 +47,7 @@ pub async fn orphans(
     Ok(keys.filter(|key| !referenced(*key)).collect())
 }
 
-/// Deletes unfinished files that a killed process of a recovered session left in a store that is a
-/// folder. Elsewhere there are none.
+/// Deletes temporary files left by the killed process of a recovered session. Only file stores have any.
 pub async fn delete_unfinished(store: &Store, session: Session) -> usize {
     let mut deleted = 0;
     for folder in [layout::wal_of(session), layout::data_of(session)] {
@@ -57,8 +56,8 @@ pub async fn delete_unfinished(store: &Store, session: Session) -> usize {
     deleted
 }
 
-/// Deletes what probes left whose process died halfway: those that were there at the last call too, long
-/// ago. `before` is what the last call saw.
+/// Deletes probe objects abandoned by crashed processes, meaning those that the previous call also saw.
+/// `before` carries that listing between calls, which must be far apart.
 pub async fn delete_probes(store: &Store, before: &mut BTreeSet<Path>) {
     let Ok(listed) = store.list(layout::probes()).await else { return };
     let (old, new): (Vec<_>, Vec<_>) = listed.into_iter().partition(|path| before.contains(path));

@@ -1,4 +1,4 @@
-//! Puts small adjacent runs of a stream together in one new object.
+//! Merges small adjacent runs of a stream into one new object.
 
 use crate::Store;
 use crate::object::reader::damaged;
@@ -8,29 +8,31 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_metadata::{Run, StreamEpoch, StreamId};
 use tokio::sync::Semaphore;
 
-/// Runs that are read at the same time, of all streams: each is a request of its own, and busy streams bring new
-/// ones all the while.
+/// Maximum concurrent run reads across all streams. Each run costs a request, and busy streams keep adding
+/// runs.
 pub const AT_ONCE: usize = 32;
 
-/// Reads the runs (adjacent, in order), verifies each against its checksum, and builds the object
-/// whose only run takes their place. The caller bounds their size, stores the object and proposes
-/// `Replace`; only what that unlinks may be deleted. Each read takes one of `turns`.
+/// Reads and verifies `runs` (adjacent, in order) and builds an object with one run that replaces them. Each
+/// read takes one of `permits`.
+///
+/// The caller bounds the total size, uploads the object and proposes `Replace`. Only objects that the command
+/// unlinks may be deleted.
 pub async fn concatenate(
     store: &Store,
-    turns: &Semaphore,
+    permits: &Semaphore,
     keys: &Keys,
     stream: StreamId,
     epoch: StreamEpoch,
     runs: &[Run],
 ) -> Result<Object, ReadError> {
     if let Some(pair) = runs.windows(2).find(|pair| pair[0].end != pair[1].start) {
-        return Err(damaged(pair[1].object, "its run is not adjacent to the one before".into()));
+        return Err(damaged(pair[1].object, "run is not adjacent to the previous run".into()));
     }
     let reads: Vec<_> = runs
         .iter()
         .map(|run| async move {
-            // Never closed.
-            let _turn = turns.acquire().await;
+            // The semaphore is never closed.
+            let _permit = permits.acquire().await;
             read_run(store, run).await
         })
         .collect();

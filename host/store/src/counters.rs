@@ -1,29 +1,29 @@
-//! What the store was asked and what it cost, counted since the start of the process.
+//! Store request counters, cumulative since process start.
 
 headwater_env::counters! {
     /// Counters of a store.
     Counters, CounterSnapshot {
-        /// Creates that were sent, repeats included.
+        /// Create requests, including retries.
         puts,
-        /// Bytes in them.
+        /// Bytes sent in create requests.
         put_bytes,
-        /// Reads that were sent, repeats included.
+        /// Read requests, including retries.
         gets,
-        /// Bytes that they gave.
+        /// Bytes read.
         get_bytes,
         /// Listings.
         lists,
         /// Objects that were deleted.
         deletes,
-        /// Requests that failed in passing and were repeated.
+        /// Retries after transient failures.
         retries,
-        /// Creates answered "already exists" that turned out to be our own.
+        /// Creates that got "already exists" because an earlier attempt had succeeded.
         lost_answers,
-        /// Milliseconds for which requests waited because the store wanted to be left alone.
+        /// Milliseconds that requests waited for `Retry-After`.
         held_ms,
-        /// Requests that were refused for want of a right: credentials that ended, or lack something.
+        /// Requests denied because of expired credentials or missing permissions.
         denied,
-        /// Times that garbage was not deleted because the store refused what somebody waited for.
+        /// Garbage deletions deferred because foreground requests were failing.
         deletes_put_off,
     }
 }

@@ -1,12 +1,13 @@
-//! The folders of a store that is a folder: made when something is put in them, and never in another place.
+//! Creates the directories of a file store on demand, and only inside the real store.
 //!
-//! A folder may vanish for a while under a running node: what it is on is unmounted, or somebody moves it. An empty one
-//! may be in its place then, and what is acknowledged there is lost when the store is back. Files are never made
-//! with their folders, therefore, and folders only inside one that is held and has the cluster's id in it.
+//! The root can be unmounted or moved under a running node, leaving an empty directory in its place. Writes
+//! acknowledged there would be lost when the store returns. So file creation never creates parents
+//! implicitly, and directories are created only through an open handle to a root that contains the cluster
+//! id.
 
+use crate::free_space::check_free_space;
 use crate::layout;
-use crate::room::has_room;
-use crate::store::Home;
+use crate::store::PinnedClusterId;
 use bytes::Bytes;
 use headwater_env::{Disk, Folder};
 use parking_lot::Mutex;
@@ -15,62 +16,67 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The folders of a store. All calls block.
+/// The directories of a file store. I/O is blocking.
 pub(crate) struct Folders {
     root: PathBuf,
     disk: Arc<dyn Disk>,
-    home: Home,
-    /// Those that are known to be on the medium with their names. One that exists may not be: who makes it has not
-    /// got there yet.
+    pinned_cluster: PinnedClusterId,
+    /// Directories whose entries are known to be durable. Existence is not enough: the creator may not have
+    /// synced yet.
     flushed: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl Folders {
-    /// Over an existing folder.
-    pub(crate) fn new(root: PathBuf, disk: Arc<dyn Disk>, home: Home) -> Folders {
-        Folders { root, disk, home, flushed: Mutex::default() }
+    /// `root` must exist.
+    pub(crate) fn new(root: PathBuf, disk: Arc<dyn Disk>, pinned_cluster: PinnedClusterId) -> Folders {
+        Folders { root, disk, pinned_cluster, flushed: Mutex::default() }
     }
 
-    /// Makes a new file ([`Disk::create_new`]), and the folders above it.
+    /// The file system path of a key. The empty key maps to the root.
+    pub(crate) fn path(&self, key: &object_store::path::Path) -> PathBuf {
+        key.parts().fold(self.root.clone(), |path, part| path.join(part.as_ref()))
+    }
+
+    /// Creates a file ([`Disk::create_new`]) after preparing its parents.
     pub(crate) fn create(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
-        self.inside(path, || self.disk.create_new(path, contents))
+        self.with_parent(path, || self.disk.create_new(path, contents))
     }
 
-    /// [`has_room`], on the disk of the store.
-    pub(crate) fn have_room(&self, len: u64) -> io::Result<()> {
-        // Who makes the file finds out that the store is away.
-        self.disk.open_folder(&self.root).map_or(Ok(()), |root| has_room(&*root, len))
+    /// Runs [`check_free_space`] on the store's disk.
+    pub(crate) fn check_free_space(&self, len: u64) -> io::Result<()> {
+        // If the root is missing, creating the file reports it.
+        self.disk.open_folder(&self.root).map_or(Ok(()), |root| check_free_space(&*root, len))
     }
 
-    /// Makes a new folder ([`Disk::make_folder`]), and those above it.
+    /// Creates a directory ([`Disk::make_folder`]) after preparing its parents.
     pub(crate) fn make(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
-        self.inside(path, || self.disk.make_folder(path))
+        self.with_parent(path, || self.disk.make_folder(path))
     }
 
-    /// Whether the store is on a file system of this machine alone.
-    pub(crate) fn are_local(&self) -> io::Result<bool> {
+    /// Whether the store is on a local, non-network file system.
+    pub(crate) fn is_local(&self) -> io::Result<bool> {
         self.disk.is_local(&self.root)
     }
 
-    fn inside<T>(&self, path: &Path, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let above = path.parent().unwrap_or(&self.root);
-        if !self.flushed.lock().contains(above) {
-            self.prepare(above)?;
-            self.flushed.lock().insert(above.to_owned());
+    fn with_parent<T>(&self, path: &Path, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let parent = path.parent().unwrap_or(&self.root);
+        if !self.flushed.lock().contains(parent) {
+            self.prepare(parent)?;
+            self.flushed.lock().insert(parent.to_owned());
         }
         make().inspect_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
-                self.flushed.lock().remove(above);
+                self.flushed.lock().remove(parent);
             }
         })
     }
 
-    /// Has a folder there, and its name on the medium.
+    /// Ensures that the directory exists and its entry is durable.
     fn prepare(&self, path: &Path) -> io::Result<()> {
         let mut folder = self.disk.open_folder(&self.root)?;
         let id = layout::cluster();
-        if self.home.get().is_some() && !folder.list()?.iter().any(|name| name == id.as_ref()) {
-            let why = format!("{} is not the store any more: is it mounted?", self.root.display());
+        if self.pinned_cluster.get().is_some() && !folder.list()?.iter().any(|name| name == id.as_ref()) {
+            let why = format!("{} no longer contains the cluster id: is it mounted?", self.root.display());
             return Err(io::Error::new(io::ErrorKind::NotFound, why));
         }
         for name in path.strip_prefix(&self.root).map_err(io::Error::other)? {

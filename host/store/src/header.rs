@@ -1,5 +1,4 @@
-//! The first bytes of every object of a log and every data object: who wrote it, as what number, and
-//! the digest of what follows. Versioned, with a checksum of its own.
+//! The versioned, checksummed header of WAL and data objects: writer, sequence number and body digest.
 
 use bytes::Bytes;
 use headwater_metadata::{Epoch, NodeId, Session};
@@ -10,10 +9,10 @@ pub(crate) const LEN: usize = 128;
 const MAGIC: &[u8; 8] = b"HEADWATR";
 const VERSION: u16 = 1;
 
-/// What an object is.
+/// The type of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Records of a write-ahead log; none is a proof of freshness.
+    /// WAL records. An object without records is a freshness proof.
     Records = 1,
     /// The end of a write-ahead log.
     Seal = 2,
@@ -25,19 +24,19 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub kind: Kind,
-    /// Whose log or data it is.
+    /// The session that owns the object.
     pub session: Session,
-    /// Random number of the process that wrote it.
+    /// Nonce of the writing process.
     pub nonce: u128,
-    /// Its number in the log, or among the data objects.
+    /// WAL sequence number or data object number.
     pub seq: u64,
-    /// Every number of the log below this one was durable when this was written; 0 in a data object.
+    /// All lower WAL sequence numbers were durable when this object was written. 0 in a data object.
     pub durable: u64,
-    /// Records, or runs.
+    /// Number of records or runs.
     pub count: u32,
-    /// Length of what follows.
+    /// Body length.
     pub body: u64,
-    /// SHA-256 of what follows (of the index alone in a data object, which has checksums of the rest).
+    /// SHA-256 of the body. In a data object it covers only the index, which has checksums of the rest.
     pub digest: [u8; 32],
 }
 
@@ -67,31 +66,31 @@ impl Header {
         out
     }
 
-    /// Reads a header; what is wrong with it otherwise.
+    /// Decodes and validates a header.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Header, String> {
         let Some(bytes) = bytes.first_chunk::<LEN>() else {
-            return Err(format!("{} bytes are too few for a header", bytes.len()));
+            return Err(format!("header is truncated to {} bytes", bytes.len()));
         };
         if bytes.iter().all(|byte| *byte == 0) {
-            return Err("it is filled with zeros".into());
+            return Err("header is filled with zeros".into());
         }
         if &bytes[0..8] != MAGIC {
-            return Err("it does not begin as an object of ours".into());
+            return Err("invalid magic number".into());
         }
         let mut unsigned = *bytes;
         unsigned[12..16].fill(0);
         if crc32c::crc32c(&unsigned) != u32_at(bytes, 12) {
-            return Err("the header's checksum does not match".into());
+            return Err("header checksum mismatch".into());
         }
         let version = u32_at(bytes, 8) & 0xffff;
         if version != u32::from(VERSION) {
-            return Err(format!("it is of version {version}, this build reads {VERSION}"));
+            return Err(format!("unsupported format version {version}, this build reads {VERSION}"));
         }
         let kind = match u32_at(bytes, 8) >> 16 {
             1 => Kind::Records,
             2 => Kind::Seal,
             3 => Kind::Data,
-            other => return Err(format!("unknown kind {other}")),
+            other => return Err(format!("unknown object kind {other}")),
         };
         let mut digest = [0; 32];
         digest.copy_from_slice(&bytes[80..112]);
@@ -108,12 +107,12 @@ impl Header {
     }
 }
 
-/// Reads a number; the caller knows that it is there.
+/// Reads a little-endian integer. The caller checks the bounds.
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes[at..at + 4].iter().rev().fold(0, |sum, byte| sum << 8 | u32::from(*byte))
 }
 
-/// Reads a number; the caller knows that it is there.
+/// Reads a little-endian integer. The caller checks the bounds.
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes[at..at + 8].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }

@@ -1,6 +1,6 @@
-//! Names of the objects: every key of the store is built here and parsed here.
+//! Builds and parses every object key in the store.
 //!
-//! Prefixes end at a segment border, so that node 1 never sees the objects of node 10.
+//! Prefixes end at a path segment boundary, so node 1 never matches the objects of node 10.
 
 use headwater_metadata::{Epoch, LogPoint, NodeId, ObjectKey, Session, WalSeq};
 use object_store::path::Path;
@@ -15,27 +15,27 @@ pub fn peer(node: NodeId) -> Path {
     Path::from(format!("peers/{node}"))
 }
 
-/// Where the peer addresses are.
+/// Prefix of the peer addresses.
 pub fn peers() -> Path {
     Path::from("peers")
 }
 
-/// Says that the metadata log had this entry.
+/// A GC watermark: records that the metadata log reached `point`.
 pub fn reached(point: LogPoint) -> Path {
     Path::from(format!("reached/{:020}-{:020}", point.term, point.index))
 }
 
-/// Where that is said.
+/// Prefix of the GC watermarks.
 pub fn all_reached() -> Path {
     Path::from("reached")
 }
 
-/// Where the probes are.
+/// Prefix of the probe objects.
 pub fn probes() -> Path {
     Path::from("probe")
 }
 
-/// An object made and deleted at start, to prove the store.
+/// A temporary object that tests the store at startup.
 pub fn probe(nonce: u128) -> Path {
     Path::from(format!("probe/{nonce:032x}"))
 }
@@ -45,18 +45,22 @@ pub fn wal(session: Session, seq: WalSeq) -> Path {
     Path::from(format!("wal/{}/{}/{seq:020}", session.node, session.epoch))
 }
 
-/// The folder of the write-ahead log of a session.
+/// Prefix of a session's WAL objects.
 pub fn wal_of(session: Session) -> Path {
     Path::from(format!("wal/{}/{}", session.node, session.epoch))
 }
 
-/// The folder of a log of append files. No object's key begins so: nothing can make it again.
+/// The directory of a file WAL. No object key has this prefix, so a put cannot recreate it after the seal.
 pub fn log_folder(session: Session) -> Path {
     Path::from(format!("files/{}/{}", session.node, session.epoch))
 }
 
-/// The same folder once it is sealed.
+/// The directory of a sealed file WAL.
 pub fn sealed_folder(session: Session) -> Path {
+    // Planted bug: see tests/simulation/planted.rs.
+    headwater_env::fail_point_blocking!("bug.skip_seal", {
+        return log_folder(session);
+    });
     Path::from(format!("files/{}/{}.sealed", session.node, session.epoch))
 }
 
@@ -65,31 +69,31 @@ pub fn data(key: ObjectKey) -> Path {
     Path::from(format!("data/{}/{}/{:020}", key.session.node, key.session.epoch, key.number))
 }
 
-/// The folder of the data objects of a session.
+/// Prefix of a session's data objects.
 pub fn data_of(session: Session) -> Path {
     Path::from(format!("data/{}/{}", session.node, session.epoch))
 }
 
-/// The key of a data object, if this is the exact name of one.
+/// Parses the canonical key of a data object.
 pub fn parse_data(path: &Path) -> Option<ObjectKey> {
     let (session, number) = parse("data", path)?;
     Some(ObjectKey { session, number })
 }
 
-/// The session and number of an object of a write-ahead log, if this is the exact name of one.
+/// Parses the canonical key of a WAL object.
 pub fn parse_wal(path: &Path) -> Option<(Session, WalSeq)> {
     let (session, number) = parse("wal", path)?;
     Some((session, WalSeq(number)))
 }
 
-/// The entry that this name says the metadata log had.
+/// Parses the key of a GC watermark.
 pub fn parse_reached(path: &Path) -> Option<LogPoint> {
     let (term, index) = path.as_ref().strip_prefix("reached/")?.split_once('-')?;
     let point = LogPoint { term: term.parse().ok()?, index: index.parse().ok()? };
     (reached(point) == *path).then_some(point)
 }
 
-/// The node whose peer addresses these are.
+/// Parses the key of a peer address.
 pub fn parse_peer(path: &Path) -> Option<NodeId> {
     let node = NodeId(path.as_ref().strip_prefix("peers/")?.parse().ok()?);
     (peer(node) == *path).then_some(node)

@@ -1,34 +1,35 @@
-//! The shared store: write-ahead logs, data objects, recovery and caches over one object store.
+//! The shared store: write-ahead logs (WALs), data objects, recovery and caches on top of an object store.
 //!
-//! Every record lives here, so that ownership of a stream moves without moving data. `layout.rs`
-//! names the objects, `store.rs` opens and proves a store, `wal/` is the log of a session and its
-//! seal, `recover.rs` reads a sealed log, `doubt.rs` says when something is lost, `object/` are the stream-major data objects, `tail.rs` and
-//! `cache.rs` keep bytes in memory, `compact.rs` and `collect.rs` keep the store small, `reached.rs` says for
-//! which metadata, and `room.rs` what is left of a disk.
+//! All records live here, so transferring a stream moves no data. This crate is independent of HTTP and the
+//! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
-//! Nothing here knows HTTP or the metadata log: what a checkpoint or a record's `meta` means is the
-//! caller's.
+//! - `store`, `layout`: opening and probing a store, and its keys
+//! - `request`, `throttle`, `loss`: timeouts, retries and loss confirmation
+//! - `wal`, `recover`: a session's WAL, its seal and its replay
+//! - `object`: stream-major data objects
+//! - `tail`, `cache`: in-memory bytes
+//! - `compact`, `collect`, `watermark`, `free_space`: space management
 
 pub mod cache;
 pub mod collect;
 pub mod compact;
 mod counters;
-mod doubt;
 mod folders;
+mod free_space;
 mod header;
 pub mod layout;
 mod local;
+mod loss;
 pub mod object;
-mod pace;
-mod reached;
 pub mod recover;
 mod request;
-mod room;
 mod s3;
 pub mod store;
 pub mod tail;
 pub mod testing;
+mod throttle;
 pub mod wal;
+mod watermark;
 
 pub use counters::{CounterSnapshot, Counters};
 pub use store::{Kind, Store, StoreError};

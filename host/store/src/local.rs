@@ -1,15 +1,15 @@
-//! A folder as an object store whose creates are durable: file and name are flushed before a put is
-//! answered, and a flush that failed is told from other errors.
+//! A directory as an object store with durable creates.
 //!
-//! Everything but creating goes to `object_store`'s own local store.
+//! A put returns after the file and its directory entry are synced, and fsync failures are distinguished from
+//! other errors. Other operations delegate to `object_store`'s local store.
 
 use crate::folders::Folders;
 use crate::layout;
-use crate::store::Home;
+use crate::store::PinnedClusterId;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use headwater_env::{Disk, is_flush_failure};
+use headwater_env::{Env, is_flush_failure};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
@@ -21,59 +21,57 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A folder on this machine.
+/// An object store in a local directory.
 pub(crate) struct LocalFiles {
-    root: PathBuf,
     files: LocalFileSystem,
-    disk: Arc<dyn Disk>,
+    env: Env,
     pub(crate) folders: Arc<Folders>,
 }
 
-/// A flush failed: what is on the medium is unknown, and asking again would not tell.
+/// An fsync failed. The on-disk state is unknown, and a retry would not reveal it.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub(crate) struct Unflushed(io::Error);
+pub(crate) struct SyncError(io::Error);
 
 impl LocalFiles {
-    /// Over an existing folder.
-    pub(crate) fn new(root: &std::path::Path, disk: Arc<dyn Disk>, home: Home) -> Result<LocalFiles> {
+    /// `root` must exist.
+    pub(crate) fn new(
+        root: &std::path::Path,
+        env: Env,
+        pinned_cluster: PinnedClusterId,
+    ) -> Result<LocalFiles> {
         let files = LocalFileSystem::new_with_prefix(root)?.with_fsync(true);
-        // As the library has it: without links on the way.
+        // Use the library's canonical root, with symlinks resolved.
         let inside = files.path_to_filesystem(&layout::cluster())?;
         let root = inside.parent().unwrap_or(root).to_owned();
-        let folders = Arc::new(Folders::new(root.clone(), disk.clone(), home));
-        Ok(LocalFiles { root, files, disk, folders })
+        let folders = Arc::new(Folders::new(root, env.disk.clone(), pinned_cluster));
+        Ok(LocalFiles { files, env, folders })
     }
 
-    /// Where a key is; the folder itself for the empty one.
-    pub(crate) fn path(&self, location: &Path) -> PathBuf {
-        location.parts().fold(self.root.clone(), |path, part| path.join(part.as_ref()))
-    }
-
-    /// Flushes an object and its name once more.
+    /// Syncs an existing object and its directory entry.
     pub(crate) async fn flush(&self, location: &Path) -> Result<()> {
-        let disk = self.disk.clone();
+        let disk = self.env.disk.clone();
         let path = self.files.path_to_filesystem(location)?;
-        let flushed = tokio::task::spawn_blocking(move || disk.flush(&path)).await?;
+        let flushed = self.env.spawn_blocking(move || disk.flush(&path)).await?;
         flushed.map_err(|error| translate(location, error))
     }
 
-    /// Gives an object another name in its folder, durably. Needs no room.
+    /// Durably renames an object within its directory. Needs no free space.
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (disk, from, to) = (self.disk.clone(), self.path(from), self.path(to));
-        tokio::task::spawn_blocking(move || disk.rename(&from, &to)).await?
+        let (disk, from, to) = (self.env.disk.clone(), self.folders.path(from), self.folders.path(to));
+        self.env.spawn_blocking(move || disk.rename(&from, &to)).await?
     }
 
-    /// Deletes files whose names end in `#` and digits: what a killed process was writing.
+    /// Deletes temporary files (ending in `#` and digits) left by a killed process.
     pub(crate) async fn delete_unfinished(&self, folder: &Path) -> usize {
-        let disk = self.disk.clone();
-        let folder = self.path(folder);
+        let disk = self.env.disk.clone();
+        let folder = self.folders.path(folder);
         let delete = move || {
             let names = disk.list(&folder).unwrap_or_default();
             let unfinished = names.iter().filter(|path| is_unfinished(path));
             unfinished.filter(|path| disk.remove(path).is_ok()).count()
         };
-        tokio::task::spawn_blocking(delete).await.unwrap_or_default()
+        self.env.spawn_blocking(delete).await.unwrap_or_default()
     }
 
     async fn create(&self, location: &Path, payload: PutPayload) -> Result<PutResult> {
@@ -81,15 +79,15 @@ impl LocalFiles {
         let path: PathBuf = self.files.path_to_filesystem(location)?;
         let parts: Vec<Bytes> = payload.iter().cloned().collect();
         let len = payload.content_length() as u64;
-        // Nothing is deleted before this is noted.
+        // The GC watermark may use the reserve, because nothing can be deleted until it is written.
         let frees = location.prefix_matches(&layout::all_reached());
         let create = move || {
             if !frees {
-                folders.have_room(len)?;
+                folders.check_free_space(len)?;
             }
             folders.create(&path, &parts)
         };
-        let created = tokio::task::spawn_blocking(create).await?;
+        let created = self.env.spawn_blocking(create).await?;
         created.map_err(|error| translate(location, error))?;
         Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
     }
@@ -104,7 +102,7 @@ fn is_unfinished(path: &std::path::Path) -> bool {
 fn translate(location: &Path, error: io::Error) -> Error {
     let path = location.to_string();
     match error.kind() {
-        _ if is_flush_failure(&error) => Error::Generic { store: "file", source: Box::new(Unflushed(error)) },
+        _ if is_flush_failure(&error) => Error::Generic { store: "file", source: Box::new(SyncError(error)) },
         io::ErrorKind::AlreadyExists => Error::AlreadyExists { path, source: error.into() },
         io::ErrorKind::NotFound => Error::NotFound { path, source: error.into() },
         io::ErrorKind::PermissionDenied => Error::PermissionDenied { path, source: error.into() },

@@ -1,7 +1,7 @@
-//! Reads a sealed log, object by object, and says what is missing.
+//! Replays a sealed WAL and reports missing records.
 //!
-//! A damaged object is reported and the reading goes on: what it means is a question of each stream.
-//! Whose records it held is known from the object after it.
+//! Replay continues past a damaged object, because the consequences are decided per stream. The following
+//! object lists the streams that the damaged one contained.
 
 use crate::Store;
 use crate::layout;
@@ -17,54 +17,57 @@ use headwater_metadata::{Session, WalForm, WalSeq};
 pub enum Replayed {
     /// Its records, in order.
     Records {
-        /// Number of the object.
+        /// The object's sequence number.
         seq: WalSeq,
-        /// All of them.
+        /// All records in the object.
         records: Vec<Record>,
     },
-    /// The object does not read well, or is absent: records were lost.
+    /// The object is corrupt or missing, so records were lost.
     Damaged {
-        /// Number of the object.
+        /// The object's sequence number.
         seq: WalSeq,
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// What is wrong.
+        /// The cause.
         reason: String,
-        /// The records that do read, in order.
+        /// The intact records, in order.
         salvaged: Vec<Record>,
-        /// What it held, as its successor in the log says; `None` when that is not known: then any
-        /// stream open in the session may have lost records here.
+        /// Its extents, as listed by the next object. If `None`, any stream open in the session may have lost
+        /// records here.
         held: Option<Vec<Extent>>,
     },
 }
 
-/// Objects asked for at a time.
-const AHEAD: usize = 8;
+/// Objects read concurrently.
+const READ_AHEAD: usize = 8;
 
 type Read = (WalSeq, Result<Decoded, Damage>);
 
-/// The objects from the trim point to the seal, in order. Sealing has just found them, so none is lost for one bad
-/// answer. A failing store is waited out; the caller bounds it.
+/// Streams the objects from the trim point to the seal, in order. Sealing has just seen them, so one bad
+/// response does not count as loss. Retries transient failures indefinitely; the caller sets the timeout.
 pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Replayed> {
     let SealedLog { session, form, .. } = *log;
     let (from, end) = (log.from, log.end);
     let objects = match log.form {
         WalForm::Objects => stream::iter(from.0..end.0)
             .map(move |seq| {
-                store.insist(move || read(store, session, WalSeq(seq)), |(_, read): &Read| read.is_err())
+                store.confirm_loss_with_retry(
+                    move || read(store, session, WalSeq(seq)),
+                    |(_, read): &Read| read.is_err(),
+                )
             })
-            .buffered(AHEAD)
-            // Nothing at or behind a seal was ever acknowledged.
+            .buffered(READ_AHEAD)
+            // Nothing at or after a seal was ever acknowledged.
             .take_while(|(_, read)| std::future::ready(!matches!(read, Ok(Decoded::Seal { .. }))))
             .boxed(),
         WalForm::Files => folder::read(store, log),
     };
-    // Each object waits for its successor, which may have to say what it held.
+    // Delay each object by one: if it is damaged, its successor supplies its extents.
     let paired = objects.map(Some).chain(stream::iter([None])).scan(None::<Read>, move |last, object| {
         let before = last.take();
-        let held = object.as_ref().and_then(|(_, read)| before_of(read));
+        let held = object.as_ref().and_then(|(_, read)| previous_extents(read));
         *last = object;
-        let replayed = before.and_then(|(seq, read)| judge(session, form, seq, read, held));
+        let replayed = before.and_then(|(seq, read)| to_replayed(session, form, seq, read, held));
         std::future::ready(Some(replayed))
     });
     paired.filter_map(std::future::ready).boxed()
@@ -74,14 +77,14 @@ async fn read(store: &Store, session: Session, seq: WalSeq) -> Read {
     let damaged = |reason: String| Damage { reason, ..Damage::default() };
     let read = match store.get(&layout::wal(session, seq)).await {
         Ok(Some(object)) => format::decode(session, seq, &object),
-        Ok(None) => Err(damaged("it is absent".into())),
+        Ok(None) => Err(damaged("object not found".into())),
         Err(reason) => Err(damaged(reason)),
     };
     (seq, read)
 }
 
-/// What an object says of the one before it.
-fn before_of(read: &Result<Decoded, Damage>) -> Option<Vec<Extent>> {
+/// The extents that an object lists for its predecessor.
+fn previous_extents(read: &Result<Decoded, Damage>) -> Option<Vec<Extent>> {
     match read {
         Ok(Decoded::Records { before, .. }) => before.clone(),
         Ok(Decoded::Seal { .. }) => None,
@@ -89,7 +92,7 @@ fn before_of(read: &Result<Decoded, Damage>) -> Option<Vec<Extent>> {
     }
 }
 
-fn judge(
+fn to_replayed(
     session: Session,
     form: WalForm,
     seq: WalSeq,
@@ -106,19 +109,19 @@ fn judge(
         WalForm::Objects => layout::wal(session, seq).to_string(),
         WalForm::Files => format!("{} (number {seq})", layout::sealed_folder(session)),
     };
-    tracing::error!(object, reason = damage.reason, "an object of a sealed log is damaged");
+    tracing::error!(object, reason = damage.reason, "sealed WAL contains a damaged object");
     Some(Replayed::Damaged { seq, object, reason: damage.reason, salvaged: damage.salvaged, held })
 }
 
-/// Deletes the log of a session after the last part of its recovery was applied; false when some of it
-/// could not be deleted yet. A seal stays for ever.
+/// Deletes a session's WAL once the last part of its recovery is applied. Returns false if a retry is needed.
+/// The seal is never deleted.
 pub async fn delete_log(store: &Store, log: &SealedLog) -> bool {
     if log.form == WalForm::Objects {
         let path = |seq| layout::wal(log.session, WalSeq(seq));
         let numbers: Vec<_> = (log.from.0..log.end.0).map(path).collect();
         for chunk in numbers.chunks(500) {
             if let Err(failure) = store.delete_many(chunk.to_vec()).await {
-                tracing::debug!(?failure, session = %log.session, "deleting a recovered log failed; later again");
+                tracing::debug!(?failure, session = %log.session, "failed to delete a recovered WAL; will retry");
                 return false;
             }
         }
@@ -126,9 +129,9 @@ pub async fn delete_log(store: &Store, log: &SealedLog) -> bool {
     delete_rest(store, log.session, log.form).await
 }
 
-/// Deletes what is left of the log of a recovered session: uploads that overlapped lie behind the seal,
-/// what its owner did not get to delete lies before the trim point. A listing that misses some leaves
-/// garbage, nothing worse. What may be a seal stays, so an object that does not read well does.
+/// Deletes the remains of a recovered WAL: concurrent uploads after the seal and undeleted objects before the
+/// trim point. An incomplete listing only leaves garbage. Undecodable objects are kept because they may be
+/// seals.
 pub async fn delete_rest(store: &Store, session: Session, form: WalForm) -> bool {
     if form == WalForm::Files {
         return folder::delete(store, session).await;

@@ -1,7 +1,9 @@
-//! An S3-compatible store: credentials and endpoint from the environment (`AWS_*`), no retries of the
-//! library's own (ours go by the seams), and `Retry-After` seen.
+//! The S3-compatible backend, configured by `AWS_*` variables.
+//!
+//! The library's retries are disabled because ours use the `Env` clock. A custom connector observes
+//! `Retry-After`.
 
-use crate::pace::Pace;
+use crate::throttle::Throttle;
 use async_trait::async_trait;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
@@ -19,20 +21,20 @@ use url::Url;
 
 #[derive(Debug)]
 struct Connector {
-    pace: Pace,
+    throttle: Throttle,
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> Result<HttpClient> {
         let client = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(Client { client, pace: self.pace.clone() }))
+        Ok(HttpClient::new(Client { client, throttle: self.throttle.clone() }))
     }
 }
 
 #[derive(Debug)]
 struct Client {
     client: HttpClient,
-    pace: Pace,
+    throttle: Throttle,
 }
 
 #[async_trait]
@@ -42,7 +44,7 @@ impl HttpService for Client {
         if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             let after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
             if let Some(seconds) = after.and_then(|text| text.trim().parse().ok()) {
-                self.pace.leave_alone(Duration::from_secs(seconds));
+                self.throttle.set_retry_after(Duration::from_secs(seconds));
             }
         }
         Ok(response)
@@ -53,13 +55,13 @@ impl HttpService for Client {
 pub(crate) fn open(
     url: &Url,
     settings: impl IntoIterator<Item = (String, String)>,
-    pace: Pace,
+    throttle: Throttle,
 ) -> Result<Arc<dyn ObjectStore>> {
     let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: 0, ..RetryConfig::default() };
     let store = builder(settings)
         .with_bucket_name(url.host_str().unwrap_or_default())
         .with_retry(retry)
-        .with_http_connector(Connector { pace })
+        .with_http_connector(Connector { throttle })
         .build()?;
     let prefix = object_store::path::Path::from_url_path(url.path())?;
     if prefix.as_ref().is_empty() {
@@ -70,8 +72,8 @@ pub(crate) fn open(
 }
 
 fn builder(settings: impl IntoIterator<Item = (String, String)>) -> AmazonS3Builder {
-    // Each request has a limit of ours, by its size. The library's own is the same for all: a large object
-    // behind a slow uplink would never be stored.
+    // Our timeouts scale with request size. With the library's fixed timeout, a large upload on a slow link
+    // would never finish.
     let options = ClientOptions::new().with_timeout_disabled();
     let mut builder = AmazonS3Builder::new().with_client_options(options);
     for (name, value) in settings {

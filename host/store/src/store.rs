@@ -1,13 +1,13 @@
-//! Opens a store, proves that it can fence, and holds what the whole cluster shares in it: the
-//! cluster's id and the addresses of its peers. `request.rs` is how single objects are asked for.
+//! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
 use crate::counters::Counters;
+use crate::folders::Folders;
 use crate::layout;
 use crate::local::LocalFiles;
-use crate::pace::Pace;
-use crate::reached::Known;
 use crate::request::{Created, Failure, is_full};
 use crate::s3;
+use crate::throttle::Throttle;
+use crate::watermark::Watermarks;
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
 use headwater_env::{Env, Folder, add};
@@ -25,10 +25,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use url::Url;
 
-/// What kind of store it is: how a write becomes durable depends on it.
+/// The store backend, which determines how writes become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A folder on this machine.
+    /// A local directory.
     File,
     /// An S3-compatible object store.
     S3,
@@ -44,146 +44,168 @@ pub struct Store {
 
 struct Inner {
     objects: Arc<dyn ObjectStore>,
-    /// Set when the store is a folder: for flushing once more.
+    /// Set for file stores, which need explicit syncs.
     files: Option<Arc<LocalFiles>>,
+    /// Set if the store supports file WALs.
+    wal_folders: Option<Arc<Folders>>,
     kind: Kind,
     env: Env,
-    pace: Pace,
+    throttle: Throttle,
     counters: Arc<Counters>,
     prepared: Arc<Mutex<Prepared>>,
-    reached: Arc<Known>,
-    home: Home,
+    watermarks: Arc<Watermarks>,
+    pinned_cluster: PinnedClusterId,
 }
 
-/// The cluster that lives in the store, as this process found it first.
-pub(crate) type Home = Arc<OnceLock<u128>>;
+/// The first cluster id that this process saw in the store.
+pub(crate) type PinnedClusterId = Arc<OnceLock<u128>>;
 
-/// Folders that were made for sessions; `None` once a log was started in one.
+/// WAL directories created for sessions. An entry becomes `None` once its WAL has started.
 type Prepared = BTreeMap<Session, Option<(Box<dyn Folder>, PathBuf)>>;
 
 /// Why the store cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The URL is not one of a store.
-    #[error("{url} is not a store: {reason}")]
+    /// The store URL is invalid.
+    #[error("invalid store URL {url}: {reason}")]
     Url {
-        /// As given.
+        /// The URL as given.
         url: String,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// A request failed for good.
+    /// A request failed permanently or ran out of retries.
     #[error("the store failed to {what}: {reason}")]
     Failed {
-        /// What was asked.
+        /// The operation.
         what: String,
-        /// What it said.
+        /// The cause.
         reason: String,
     },
-    /// The store does what it must not.
-    #[error("the store cannot fence: {0}")]
+    /// The store does not implement conditional puts correctly.
+    #[error("the store does not support fencing: {0}")]
     CannotFence(String),
-    /// The start-up proof failed at this right.
-    #[error("the store refuses to {right}: {reason}")]
+    /// An operation of the startup probe failed, usually for lack of permission.
+    #[error("store probe failed to {right}: {reason}")]
     Right {
-        /// create, read, list or delete.
+        /// The operation: create, read, list or delete.
         right: &'static str,
-        /// What it said.
+        /// The cause.
         reason: String,
     },
-    /// It may be sound, and has no room for the start-up proof.
+    /// The store has no space for the probe object, but may otherwise work.
     #[error("the store is full: {0}")]
     Full(String),
-    /// The folder of a log exists: another process has this very session.
+    /// The WAL directory already exists, so another process has the same session.
     #[error("{folder} exists: it belongs to another process with the same epoch")]
     Taken {
-        /// The folder.
+        /// The directory.
         folder: String,
     },
-    /// Another cluster lives in the store.
+    /// The store belongs to another cluster.
     #[error("the store belongs to cluster {found:032x}, not {wanted:032x}")]
     ForeignCluster {
-        /// In the store.
+        /// The id in the store.
         found: u128,
-        /// Asked for.
+        /// The expected id.
         wanted: u128,
     },
-    /// An object does not read as what its name says.
+    /// An object cannot be decoded.
     #[error("object {object} is damaged: {reason}")]
     Damaged {
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
 }
 
 impl Store {
-    /// Opens `file:///path`, `s3://bucket/prefix` (credentials and endpoint from `AWS_*`) or `memory://`
-    /// (of this process alone). A folder is made when it is absent.
+    /// Opens `file:///path` (created if missing), `s3://bucket/prefix` (credentials and endpoint from
+    /// `AWS_*`) or `memory://` (private to this process).
     pub fn open(url: &str, env: Env) -> Result<Store, StoreError> {
         let text =
             |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
         Store::open_with(url, env, std::env::vars_os().filter_map(text))
     }
 
-    /// [`Store::open`] with other settings than the process's environment.
+    /// Like [`Store::open`], with explicit settings instead of environment variables.
     pub fn open_with(
         url: &str,
         env: Env,
         settings: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Store, StoreError> {
-        let refuse = |reason: String| StoreError::Url { url: url.to_owned(), reason };
-        let parsed = Url::parse(url).map_err(|error| refuse(error.to_string()))?;
-        let (pace, home) = (Pace::new(env.clone()), Home::default());
+        let invalid = |reason: String| StoreError::Url { url: url.to_owned(), reason };
+        let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
+        let (throttle, pinned_cluster) = (Throttle::new(env.clone()), PinnedClusterId::default());
         let (objects, files, kind): (Arc<dyn ObjectStore>, _, _) = match parsed.scheme() {
             "memory" => (Arc::new(InMemory::new()), None, Kind::Memory),
             "s3" if parsed.host_str().is_none_or(str::is_empty) => {
-                return Err(refuse("it names no bucket".into()));
+                return Err(invalid("missing bucket name".into()));
             }
             "s3" => (
-                s3::open(&parsed, settings, pace.clone()).map_err(|e| refuse(e.to_string()))?,
+                s3::open(&parsed, settings, throttle.clone()).map_err(|e| invalid(e.to_string()))?,
                 None,
                 Kind::S3,
             ),
             "file" => {
-                let path = parsed.to_file_path().map_err(|()| refuse("not a path of this machine".into()))?;
-                env.disk.create_dir_all(&path).map_err(|e| refuse(e.to_string()))?;
-                let files = LocalFiles::new(&path, env.disk.clone(), home.clone());
-                let files = Arc::new(files.map_err(|e| refuse(e.to_string()))?);
+                let path = parsed.to_file_path().map_err(|()| invalid("not a local file path".into()))?;
+                env.disk.create_dir_all(&path).map_err(|e| invalid(e.to_string()))?;
+                let files = LocalFiles::new(&path, env.clone(), pinned_cluster.clone());
+                let files = Arc::new(files.map_err(|e| invalid(e.to_string()))?);
                 (files.clone(), Some(files), Kind::File)
             }
-            other => return Err(refuse(format!("{other}: none of file, s3, memory"))),
+            other => return Err(invalid(format!("unsupported scheme {other}; use file, s3 or memory"))),
         };
         Ok(Store {
             inner: Arc::new(Inner {
                 objects,
+                wal_folders: files.as_ref().map(|files| files.folders.clone()),
                 files,
                 kind,
                 env,
-                pace,
+                throttle,
                 counters: Arc::default(),
                 prepared: Arc::default(),
-                reached: Arc::default(),
-                home,
+                watermarks: Arc::default(),
+                pinned_cluster,
             }),
         })
     }
 
     /// A store over any object store, for tests and simulations.
     pub fn from_object_store(objects: Arc<dyn ObjectStore>, kind: Kind, env: Env) -> Store {
-        let pace = Pace::new(env.clone());
+        Store::from_parts(objects, kind, None, env)
+    }
+
+    /// A store for simulations: objects live in `objects`, and file WALs in the existing directory `root` of
+    /// `env.disk`.
+    #[cfg(feature = "faults")]
+    pub fn with_file_wal(objects: Arc<dyn ObjectStore>, root: &std::path::Path, env: Env) -> Store {
+        // The cluster id is not on that disk, so the directories must not check for it.
+        let folders = Folders::new(root.to_owned(), env.disk.clone(), PinnedClusterId::default());
+        Store::from_parts(objects, Kind::File, Some(Arc::new(folders)), env)
+    }
+
+    fn from_parts(
+        objects: Arc<dyn ObjectStore>,
+        kind: Kind,
+        wal_folders: Option<Arc<Folders>>,
+        env: Env,
+    ) -> Store {
+        let throttle = Throttle::new(env.clone());
         Store {
             inner: Arc::new(Inner {
                 objects,
                 files: None,
+                wal_folders,
                 kind,
                 env,
-                pace,
+                throttle,
                 counters: Arc::default(),
                 prepared: Arc::default(),
-                reached: Arc::default(),
-                home: Home::default(),
+                watermarks: Arc::default(),
+                pinned_cluster: PinnedClusterId::default(),
             }),
         }
     }
@@ -195,98 +217,101 @@ impl Store {
             inner: Arc::new(Inner {
                 objects: wrap(inner.objects.clone()),
                 files: inner.files.clone(),
+                wal_folders: inner.wal_folders.clone(),
                 kind: inner.kind,
                 env: inner.env.clone(),
-                pace: inner.pace.clone(),
+                throttle: inner.throttle.clone(),
                 counters: Arc::default(),
                 prepared: inner.prepared.clone(),
-                reached: inner.reached.clone(),
-                home: inner.home.clone(),
+                watermarks: inner.watermarks.clone(),
+                pinned_cluster: inner.pinned_cluster.clone(),
             }),
         }
     }
 
-    /// Proves the store: creates an object, reads it, creates it again (which must be refused and change
-    /// nothing), finds it in a listing, deletes it. Names the right that is missing. Once the process knows its
-    /// cluster, that has to live there.
+    /// Tests the store: creates an object, reads it, checks that a second create is rejected and changes
+    /// nothing, lists it and deletes it. The error names the failed operation. Also verifies the cluster id
+    /// once it is known.
     pub async fn probe(&self) -> Result<(), StoreError> {
         let nonce = self.env().entropy.u128();
         let path = layout::probe(nonce);
         let body = [Bytes::copy_from_slice(&nonce.to_le_bytes())];
-        let refused = |right: &'static str| move |reason: String| StoreError::Right { right, reason };
-        let created = match self.patiently(|| self.create_once(&path, &body)).await {
+        let probe_failed = |right: &'static str| move |reason: String| StoreError::Right { right, reason };
+        let created = match self.retry(|| self.create_once(&path, &body)).await {
             Err(reason) if is_full(&reason) => {
-                // It may be another one that is full.
+                // The full store may not be ours.
                 self.check_cluster().await?;
                 return Err(StoreError::Full(reason));
             }
-            created => created.map_err(refused("create"))?,
+            created => created.map_err(probe_failed("create"))?,
         };
         if !matches!(created, Some(Created::Stored)) {
-            return Err(StoreError::CannotFence("a new name is taken by something else".into()));
+            return Err(StoreError::CannotFence(
+                "a new probe key already exists with different contents".into(),
+            ));
         }
-        let found = self.patiently(|| self.get_once(&path, None)).await.map_err(refused("read"))?;
+        let found = self.retry(|| self.get_once(&path, None)).await.map_err(probe_failed("read"))?;
         if found.as_ref() != Some(&body[0]) {
-            return Err(refused("read")("what was written is not what is read".into()));
+            return Err(probe_failed("read")("the contents read back differ from those written".into()));
         }
         let other = [Bytes::from_static(b"overwritten")];
-        let again = self.patiently(|| self.create_once(&path, &other)).await.map_err(refused("create"))?;
+        let again = self.retry(|| self.create_once(&path, &other)).await.map_err(probe_failed("create"))?;
         if !matches!(again, Some(Created::Taken(found)) if found == body[0]) {
-            let why = "creating an object that exists succeeded: it has no conditional puts (If-None-Match)";
+            let why = "an existing object was overwritten; conditional puts (If-None-Match) are required";
             return Err(StoreError::CannotFence(why.into()));
         }
-        let listed = self.patiently(|| self.list_once(layout::probes())).await.map_err(refused("list"))?;
+        let listed = self.retry(|| self.list_once(layout::probes())).await.map_err(probe_failed("list"))?;
         if !listed.unwrap_or_default().contains(&path) {
-            // Listings may lag behind; nothing rests on them. But the right is there.
-            tracing::warn!("the store's listing does not show the newest object");
+            // Listings may lag, and correctness does not depend on them. The permission is confirmed.
+            tracing::warn!("store listing is stale: the probe object is missing from it");
         }
-        self.patiently(|| self.delete_once(&path)).await.map_err(refused("delete"))?;
+        self.retry(|| self.delete_once(&path)).await.map_err(probe_failed("delete"))?;
         self.check_cluster().await
     }
 
-    /// Repeats a request a few times.
-    pub(crate) async fn patiently<T, F>(&self, request: impl Fn() -> F) -> Result<Option<T>, String>
+    /// Tries a request up to five times. Returns `None` if the object does not exist.
+    pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<Option<T>, String>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let mut backoff = self.backoff();
         loop {
             match request().await {
-                Ok(answer) => return Ok(Some(answer)),
-                Err(Failure::Absent) => return Ok(None),
-                Err(Failure::Final(reason)) => return Err(reason),
-                Err(Failure::Passing(reason)) if backoff.attempts() >= 4 => return Err(reason),
-                Err(Failure::Passing(reason)) => backoff.wait(&reason).await,
+                Ok(response) => return Ok(Some(response)),
+                Err(Failure::NotFound) => return Ok(None),
+                Err(Failure::Permanent(reason)) => return Err(reason),
+                Err(Failure::Transient(reason)) if backoff.attempts() >= 4 => return Err(reason),
+                Err(Failure::Transient(reason)) => backoff.wait(&reason).await,
             }
         }
     }
 
-    /// The id of the cluster that lives here.
+    /// Reads the id of the cluster that owns the store.
     pub async fn cluster_id(&self) -> Result<Option<u128>, StoreError> {
         let path = layout::cluster();
-        let found = self.patiently(|| self.get_once(&path, None)).await;
+        let found = self.retry(|| self.get_once(&path, None)).await;
         let found =
-            found.map_err(|reason| StoreError::Failed { what: "read the cluster's id".into(), reason })?;
+            found.map_err(|reason| StoreError::Failed { what: "read the cluster id".into(), reason })?;
         let found = found.map(|text| parse_cluster(&text)).transpose()?;
-        found.into_iter().for_each(|id| self.found(id));
+        found.into_iter().for_each(|id| self.pin_cluster(id));
         Ok(found)
     }
 
-    fn found(&self, cluster: u128) {
-        // What was found first stays.
-        let _ = self.inner.home.set(cluster);
+    fn pin_cluster(&self, cluster: u128) {
+        // The first id wins.
+        let _ = self.inner.pinned_cluster.set(cluster);
     }
 
-    /// Fails while the store does not say that it is the one in which this process found its cluster: another one is
-    /// in its place, or what is in front of it answers.
+    /// Fails unless the store still returns the pinned cluster id. Detects a swapped store, or a proxy
+    /// responding in its place.
     pub(crate) async fn check_cluster(&self) -> Result<(), StoreError> {
-        let Some(wanted) = self.inner.home.get().copied() else { return Ok(()) };
+        let Some(wanted) = self.inner.pinned_cluster.get().copied() else { return Ok(()) };
         match self.cluster_id().await? {
             Some(found) if found == wanted => Ok(()),
             Some(found) => Err(StoreError::ForeignCluster { found, wanted }),
             None => Err(StoreError::Failed {
-                what: "show the cluster's id".into(),
-                reason: "it is gone: is this still the same store?".into(),
+                what: "return the cluster id".into(),
+                reason: "object not found: is this still the same store?".into(),
             }),
         }
     }
@@ -295,28 +320,26 @@ impl Store {
     pub async fn claim_cluster(&self, id: u128) -> Result<(), StoreError> {
         let path = layout::cluster();
         let body = [Bytes::from(format!("{id:032x}\n"))];
-        let created = self.patiently(|| self.create_once(&path, &body)).await;
-        match created
-            .map_err(|reason| StoreError::Failed { what: "claim it for the cluster".into(), reason })?
-        {
+        let created = self.retry(|| self.create_once(&path, &body)).await;
+        match created.map_err(|reason| StoreError::Failed { what: "write the cluster id".into(), reason })? {
             Some(Created::Taken(text)) => {
                 Err(StoreError::ForeignCluster { found: parse_cluster(&text)?, wanted: id })
             }
             _ => {
-                self.found(id);
+                self.pin_cluster(id);
                 Ok(())
             }
         }
     }
 
-    /// Publishes the peer address of a node, for nodes that join through the store. A hint: the last
-    /// one written stands.
+    /// Publishes a node's peer address for discovery through the store. It is only a hint, and the last write
+    /// wins.
     pub async fn put_peer(&self, node: NodeId, address: &str) -> Result<(), StoreError> {
         let path = layout::peer(node);
         let put = || async {
             let payload = PutPayload::from(address.to_owned());
             let options = PutOptions { mode: PutMode::Overwrite, ..PutOptions::default() };
-            self.turn().await;
+            self.wait_for_throttle().await;
             add(&self.counters().puts, 1);
             match self
                 .env()
@@ -324,11 +347,11 @@ impl Store {
                 .await
             {
                 Some(Ok(_)) => Ok(()),
-                Some(Err(error)) => Err(Failure::Passing(error.to_string())),
-                None => Err(Failure::Passing("no answer".into())),
+                Some(Err(error)) => Err(Failure::Transient(error.to_string())),
+                None => Err(Failure::Transient("request timed out".into())),
             }
         };
-        let done = self.patiently(put).await;
+        let done = self.retry(put).await;
         done.map(|_| ())
             .map_err(|reason| StoreError::Failed { what: "publish a peer address".into(), reason })
     }
@@ -336,11 +359,11 @@ impl Store {
     /// The peer addresses that nodes have published.
     pub async fn peers(&self) -> Result<Vec<(NodeId, String)>, StoreError> {
         let failed = |reason| StoreError::Failed { what: "read the peer addresses".into(), reason };
-        let listed = self.patiently(|| self.list_once(layout::peers())).await.map_err(failed)?;
+        let listed = self.retry(|| self.list_once(layout::peers())).await.map_err(failed)?;
         let mut peers = Vec::new();
         for path in listed.unwrap_or_default() {
             let Some(node) = layout::parse_peer(&path) else { continue };
-            let found = self.patiently(|| self.get_once(&path, None)).await.map_err(failed)?;
+            let found = self.retry(|| self.get_once(&path, None)).await.map_err(failed)?;
             if let Some(Ok(address)) = found.map(|bytes| String::from_utf8(bytes.to_vec())) {
                 peers.push((node, address));
             }
@@ -349,25 +372,25 @@ impl Store {
         Ok(peers)
     }
 
-    /// Gets the log of a session ready, before the session is registered, and says in which form it
-    /// will be: that is what `Register` must carry. Append files need a folder of this machine alone,
-    /// which is made here, once; elsewhere (and if `wanted` says so) the log is objects. The log must be
-    /// started through this very store or a clone of it.
+    /// Prepares a session's WAL before registration and returns the format that `Register` must carry.
+    ///
+    /// A file WAL needs a local file system, and its directory is created here exactly once. On other stores,
+    /// or if `wanted` says so, the WAL uses objects. The WAL must be started through this `Store` or a clone.
     pub async fn prepare_log(&self, session: Session, wanted: WalForm) -> Result<WalForm, StoreError> {
-        let Some(files) = self.inner.files.as_ref().filter(|_| wanted == WalForm::Files) else {
+        let Some(folders) = self.inner.wal_folders.clone().filter(|_| wanted == WalForm::Files) else {
             return Ok(WalForm::Objects);
         };
-        let (folders, path) = (files.folders.clone(), files.path(&layout::log_folder(session)));
+        let path = folders.path(&layout::log_folder(session));
         let to = path.clone();
-        let make = move || match folders.are_local()? {
+        let make = move || match folders.is_local()? {
             true => folders.make(&to).map(Some),
             false => Ok(None),
         };
-        let made = tokio::task::spawn_blocking(make).await.map_err(io::Error::other).flatten();
+        let made = self.env().spawn_blocking(make).await.map_err(io::Error::other).flatten();
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::AlreadyExists => StoreError::Taken { folder: path.display().to_string() },
             _ => {
-                let what = format!("make {}", path.display());
+                let what = format!("create {}", path.display());
                 StoreError::Failed { what, reason: error.to_string() }
             }
         };
@@ -376,54 +399,54 @@ impl Store {
         Ok(WalForm::Files)
     }
 
-    /// The folder that was made for the session's log, if one was. It is given out once.
+    /// Takes the directory prepared for the session's WAL, if any. Panics if it was already taken.
     pub(crate) fn take_folder(&self, session: Session) -> Option<(Box<dyn Folder>, PathBuf)> {
         let mut prepared = self.inner.prepared.lock();
         let folder = prepared.get_mut(&session)?.take();
-        Some(folder.expect("the log of a session is started once"))
+        Some(folder.expect("a session's WAL is started only once"))
     }
 
-    /// Where a key is in the file system, if this store is a folder.
+    /// The file system path of a key, if this store supports file WALs.
     pub(crate) fn file_path(&self, path: &Path) -> Option<PathBuf> {
-        self.inner.files.as_ref().map(|files| files.path(path))
+        self.inner.wal_folders.as_ref().map(|folders| folders.path(path))
     }
 
-    /// Everything below a prefix, all pages of it, one attempt.
+    /// One attempt to list all pages under a prefix.
     pub(crate) async fn list_once(&self, prefix: Path) -> Result<Vec<Path>, Failure> {
-        self.turn().await;
+        self.wait_for_throttle().await;
         add(&self.counters().lists, 1);
         let pages = self.objects().list(Some(&prefix)).map_ok(|meta| meta.location).try_collect::<Vec<_>>();
         match self.env().timeout(Duration::from_secs(60), pages).await {
             Some(Ok(mut paths)) => {
-                // A page may come twice; a gateway may match prefixes by letters.
+                // Pages may repeat, and a gateway may ignore segment boundaries when matching prefixes.
                 paths.retain(|path| path.prefix_matches(&prefix));
                 paths.sort();
                 paths.dedup();
                 Ok(paths)
             }
             Some(Err(error)) => {
-                self.note(Some(&error));
-                Err(Failure::Passing(error.to_string()))
+                self.record_failure(Some(&error));
+                Err(Failure::Transient(error.to_string()))
             }
-            None => Err(self.unanswered(|| format!("no end to the listing of {prefix}"))),
+            None => Err(self.timed_out(|| format!("timed out listing {prefix}"))),
         }
     }
 
-    /// Everything below a prefix. Never to be believed where something may be missing from it.
+    /// Lists a prefix. The result may be incomplete, so it never proves that an object is missing.
     pub(crate) async fn list(&self, prefix: Path) -> Result<Vec<Path>, StoreError> {
-        let listed = self.patiently(|| self.list_once(prefix.clone())).await;
+        let listed = self.retry(|| self.list_once(prefix.clone())).await;
         let failed = |reason| StoreError::Failed { what: format!("list {prefix}"), reason };
         listed.map(Option::unwrap_or_default).map_err(failed)
     }
 
-    /// Flushes an object that exists, where flushing is ours to do.
+    /// Syncs an existing object of a file store. Does nothing on other backends.
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
         let Some(files) = &self.inner.files else { return Ok(()) };
-        files.flush(path).await.map_err(|error| Failure::Final(error.to_string()))
+        files.flush(path).await.map_err(|error| Failure::Permanent(error.to_string()))
     }
 
-    /// Gives an object another name in its folder, durably and without any room. False when it did not work, and
-    /// where the store is no folder.
+    /// Durably renames an object within its directory, without needing free space. Returns false on failure
+    /// or if this is not a file store.
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> bool {
         match &self.inner.files {
             Some(files) => files.rename(from, to).await.is_ok(),
@@ -431,7 +454,7 @@ impl Store {
         }
     }
 
-    /// Deletes unfinished files in a folder of the store.
+    /// Deletes temporary files in a directory of the store.
     pub(crate) async fn delete_unfinished(&self, folder: &Path) -> usize {
         match &self.inner.files {
             Some(files) => files.delete_unfinished(folder).await,
@@ -439,31 +462,30 @@ impl Store {
         }
     }
 
-    pub(crate) fn known_reached(&self) -> &Known {
-        &self.inner.reached
+    pub(crate) fn watermarks(&self) -> &Watermarks {
+        &self.inner.watermarks
     }
 
-    /// What the store said of its load.
-    pub(crate) fn pace(&self) -> &Pace {
-        &self.inner.pace
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.inner.throttle
     }
 
-    /// What kind of store it is.
+    /// The store backend.
     pub fn kind(&self) -> Kind {
         self.inner.kind
     }
 
-    /// The surroundings.
+    /// The clock, network and disk.
     pub fn env(&self) -> &Env {
         &self.inner.env
     }
 
-    /// What it was asked so far.
+    /// The request counters.
     pub fn counters(&self) -> &Counters {
         &self.inner.counters
     }
 
-    /// The object store below.
+    /// The underlying object store.
     pub fn objects(&self) -> &Arc<dyn ObjectStore> {
         &self.inner.objects
     }
@@ -478,8 +500,6 @@ impl fmt::Debug for Store {
 fn parse_cluster(text: &Bytes) -> Result<u128, StoreError> {
     let parsed =
         std::str::from_utf8(text).ok().and_then(|text| u128::from_str_radix(text.trim_end(), 16).ok());
-    parsed.ok_or_else(|| StoreError::Damaged {
-        object: "cluster".into(),
-        reason: "not the id of a cluster".into(),
-    })
+    parsed
+        .ok_or_else(|| StoreError::Damaged { object: "cluster".into(), reason: "invalid cluster id".into() })
 }

@@ -1,7 +1,7 @@
-//! The newest bytes of open streams in memory: everything that is not committed, and as much of what
-//! is as a shared budget allows.
+//! In-memory tails of open streams: all uncommitted bytes, plus as many committed bytes as a shared budget
+//! allows.
 //!
-//! A tail knows nothing of durability: its reader says up to where it may read.
+//! A tail does not track durability. Callers bound their reads.
 
 use bytes::{Bytes, BytesMut};
 use headwater_metadata::Position;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 /// A budget of memory shared by the tails of a node.
 pub struct TailBudget {
     limit: u64,
-    /// What committed bytes that are still here take.
+    /// Memory used by cached committed bytes.
     used: AtomicU64,
     holders: Mutex<Holders>,
 }
@@ -26,12 +26,12 @@ struct Holders {
 }
 
 impl TailBudget {
-    /// What is committed is kept as long as it takes no more bytes than this; what is not committed always is.
+    /// Caches up to `bytes` of committed data. Uncommitted data is always kept.
     pub fn new(bytes: u64) -> Arc<TailBudget> {
         Arc::new(TailBudget { limit: bytes, used: AtomicU64::new(0), holders: Mutex::default() })
     }
 
-    /// Bytes of memory that committed bytes take.
+    /// Memory used by committed data, in bytes.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
@@ -46,7 +46,7 @@ impl TailBudget {
     }
 }
 
-/// The tail of one stream. Cheap to clone; short locks inside.
+/// The tail of one stream. Cheap to clone. Locks are held only briefly.
 #[derive(Clone)]
 pub struct Tail {
     inner: Arc<Mutex<Inner>>,
@@ -54,25 +54,25 @@ pub struct Tail {
 
 struct Inner {
     budget: Arc<TailBudget>,
-    /// Position of the first byte that is still here.
+    /// Position of the first byte in memory.
     start: Position,
     end: Position,
     committed: Position,
     /// Pieces with the position of their first byte.
     pieces: VecDeque<(Position, Bytes)>,
-    /// What is counted in the budget.
+    /// Bytes charged to the budget.
     counted: u64,
-    /// Its number among the holders.
+    /// This tail's key in [`Holders`].
     holder: Option<u64>,
 }
 
-/// What a piece takes beside its bytes, about: its place in the queue and two allocations.
-const PIECE: u64 = 128;
+/// Approximate overhead of a piece: a queue slot and two allocations.
+const PIECE_OVERHEAD: u64 = 128;
 
-/// Pieces below this length are joined when read.
-const SMALL: usize = 4 << 10;
-/// Joined pieces reach about this length.
-const JOINED: usize = 64 << 10;
+/// Reads coalesce pieces shorter than this.
+const COALESCE_BELOW: usize = 4 << 10;
+/// Target size of a coalesced piece.
+const COALESCED_SIZE: usize = 64 << 10;
 
 impl Tail {
     /// An empty tail at the committed end of a stream that was just opened.
@@ -99,7 +99,7 @@ impl Tail {
         }
     }
 
-    /// Position of the first byte that is still here.
+    /// Position of the first byte in memory.
     pub fn start(&self) -> Position {
         self.inner.lock().start
     }
@@ -109,7 +109,7 @@ impl Tail {
         self.inner.lock().end
     }
 
-    /// Everything before `end` is committed: it may be dropped.
+    /// Marks everything before `end` as committed, and therefore evictable.
     pub fn committed(&self, end: Position) {
         let budget = {
             let mut inner = self.inner.lock();
@@ -130,8 +130,8 @@ impl Tail {
         budget.shrink();
     }
 
-    /// Where a read from `from` of about `limit` bytes ends: where a piece ends, after at least one of
-    /// them, and at most at `to`. `None` when `from` is before the first byte here.
+    /// Finds the end of a read of about `limit` bytes: a piece boundary, at least one piece after `from`,
+    /// capped at `to`. Returns `None` if `from` is no longer in memory.
     pub fn cut(&self, from: Position, to: Position, limit: u64) -> Option<Position> {
         let inner = self.inner.lock();
         if from < inner.start {
@@ -146,8 +146,8 @@ impl Tail {
         Some(Position(end.min(to.0)))
     }
 
-    /// The bytes from `from` to `to` (cut at the end), as slices of what was pushed, small ones
-    /// joined; `None` when `from` is before the first byte here: look in the objects.
+    /// Returns the bytes from `from` to `to` (capped at the end) as slices, coalescing small ones. Returns
+    /// `None` if `from` is no longer in memory and must be read from data objects.
     pub fn read(&self, from: Position, to: Position) -> Option<Vec<Bytes>> {
         let inner = self.inner.lock();
         if from < inner.start {
@@ -164,13 +164,13 @@ impl Tail {
             if cut >= end {
                 break;
             }
-            if end - cut < SMALL {
+            if end - cut < COALESCE_BELOW {
                 joined.extend_from_slice(&bytes[cut..end]);
             }
-            if end - cut >= SMALL || joined.len() >= JOINED {
+            if end - cut >= COALESCE_BELOW || joined.len() >= COALESCED_SIZE {
                 flush(&mut joined, &mut out);
             }
-            if end - cut >= SMALL {
+            if end - cut >= COALESCE_BELOW {
                 out.push(bytes.slice(cut..end));
             }
         }
@@ -186,13 +186,13 @@ fn flush(joined: &mut BytesMut, out: &mut Vec<Bytes>) {
 }
 
 impl Inner {
-    /// Bytes of memory that what is committed takes.
+    /// Memory used by committed pieces.
     fn committed_size(&self) -> u64 {
         let pieces = self.pieces.partition_point(|(start, _)| *start < self.committed);
-        self.committed.0.saturating_sub(self.start.0) + pieces as u64 * PIECE
+        self.committed.0.saturating_sub(self.start.0) + pieces as u64 * PIECE_OVERHEAD
     }
 
-    /// Drops the pieces that are committed as a whole.
+    /// Evicts fully committed pieces.
     fn drop_committed(&mut self) {
         self.holder = None;
         while let Some((start, bytes)) = self.pieces.front() {
@@ -229,17 +229,17 @@ mod tests {
 
     #[test]
     fn what_is_not_committed_stays_whatever_the_budget() {
-        let budget = TailBudget::new(PIECE + 10);
+        let budget = TailBudget::new(PIECE_OVERHEAD + 10);
         let tail = Tail::new(&budget, Position(100));
         for _ in 0..10 {
             tail.push(Bytes::from_static(b"0123456789"));
         }
         assert_eq!((tail.start(), tail.end()), (Position(100), Position(200)));
         tail.committed(Position(110));
-        assert_eq!((tail.start(), budget.used()), (Position(100), PIECE + 10));
+        assert_eq!((tail.start(), budget.used()), (Position(100), PIECE_OVERHEAD + 10));
         tail.committed(Position(135));
         // Over the budget: whole pieces go, the one that is committed in part stays.
-        assert_eq!((tail.start(), budget.used()), (Position(130), PIECE + 5));
+        assert_eq!((tail.start(), budget.used()), (Position(130), PIECE_OVERHEAD + 5));
         assert_eq!(all(&tail, 129, 140), None);
         assert_eq!(all(&tail, 132, 141).as_deref(), Some(&b"234567890"[..]));
         drop(tail);
@@ -273,14 +273,14 @@ mod tests {
 
     #[test]
     fn the_oldest_holder_goes_first() {
-        let budget = TailBudget::new(2 * (PIECE + 10) + 5);
+        let budget = TailBudget::new(2 * (PIECE_OVERHEAD + 10) + 5);
         let tails: Vec<_> = (0..3).map(|_| Tail::new(&budget, Position(0))).collect();
         for tail in &tails {
             tail.push(Bytes::from_static(b"0123456789"));
             tail.committed(Position(10));
         }
         let starts: Vec<_> = tails.iter().map(|tail| tail.start().0).collect();
-        assert_eq!((starts, budget.used()), (vec![10, 0, 0], 2 * (PIECE + 10)));
+        assert_eq!((starts, budget.used()), (vec![10, 0, 0], 2 * (PIECE_OVERHEAD + 10)));
     }
 
     #[test]
@@ -321,7 +321,7 @@ mod tests {
             }
             tail.committed(Position(commit));
             prop_assert!(tail.start().0 <= commit);
-            prop_assert!(budget.used() <= limit.max(9000 + PIECE));
+            prop_assert!(budget.used() <= limit.max(9000 + PIECE_OVERHEAD));
             match all(&tail, from, from + len) {
                 None => prop_assert!(from < tail.start().0),
                 Some(bytes) => {

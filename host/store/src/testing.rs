@@ -1,7 +1,7 @@
-//! An object store that fails as a test says, over any other. For tests, of this crate and others.
+//! A fault-injecting object store wrapper for tests.
 //!
-//! Faults say what the store did before it failed: the difference between a request that was lost and
-//! an answer that was lost is the one that a writer must never guess.
+//! Each fault specifies whether the request took effect, because writers must handle both lost requests and
+//! lost responses.
 
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -32,29 +32,29 @@ pub enum Op {
 /// How a request fails.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// 503, nothing was done.
+    /// 503 without effect.
     Unavailable,
-    /// It was done, the answer is lost (a reset connection, a 500).
+    /// Takes effect, but the response is lost (a connection reset or a 500).
     AnswerLost,
-    /// 409 although nothing was done: two conditional requests met.
+    /// 409 without effect, as when two conditional requests race.
     Conflict,
-    /// It was done, and the answer is 409.
+    /// Takes effect, then responds with 409.
     DoneThenConflict,
-    /// It was done, and the answer is 412.
+    /// Takes effect, then responds with 412.
     DoneThenPrecondition,
-    /// 403, nothing was done.
+    /// 403 without effect.
     Denied,
-    /// The quota is used up, nothing was done.
+    /// Quota exceeded, without effect.
     Full,
-    /// The medium below a folder does not give the bytes.
+    /// A disk I/O error (`EIO`).
     Unreadable,
-    /// Nothing is done and no answer ever comes.
+    /// Has no effect and never responds.
     Hang,
-    /// It was done and no answer ever comes.
+    /// Takes effect and never responds.
     DoneThenHang,
-    /// It is done when the gate opens.
+    /// Takes effect when the gate opens.
     Late(Gate),
-    /// It is done at once, the answer comes when the gate opens.
+    /// Takes effect immediately and responds when the gate opens.
     AnswerLate(Gate),
     /// The condition of a create is ignored: it overwrites.
     IgnoreCondition,
@@ -86,7 +86,7 @@ struct Rule {
     op: Op,
     prefix: String,
     fault: Fault,
-    /// It strikes each time that so many requests have come.
+    /// The rule fires on every nth matching request.
     every: u64,
     seen: u64,
     left: u64,
@@ -95,7 +95,7 @@ struct Rule {
 type Hidden = Box<dyn Fn(&Path) -> bool + Send>;
 
 impl Rule {
-    fn strikes(&mut self, op: Op, path: &Path) -> bool {
+    fn fires(&mut self, op: Op, path: &Path) -> bool {
         if self.op != op || self.left == 0 || !path.as_ref().starts_with(&self.prefix) {
             return false;
         }
@@ -112,31 +112,31 @@ struct Plan {
     failed: u64,
 }
 
-/// The plan of a faulty store. Cheap to clone.
+/// The fault rules of a store. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Faults(Arc<Mutex<Plan>>);
 
 impl Faults {
-    /// The next `times` requests of this kind, for keys that begin so, fail so.
+    /// Injects `fault` into the next `times` requests that match `op` and `prefix`.
     pub fn add(&self, op: Op, prefix: impl ToString, fault: Fault, times: u64) {
         let prefix = prefix.to_string();
         self.0.lock().rules.push(Rule { op, prefix, fault, every: 1, seen: 0, left: times });
     }
 
-    /// One of so many requests of this kind, for keys that begin so, fails so, until [`Faults::clear`].
+    /// Injects `fault` into one in `every` requests that match `op` and `prefix`, until [`Faults::clear`].
     pub fn one_in(&self, every: u64, op: Op, prefix: impl ToString, fault: Fault) {
         let prefix = prefix.to_string();
         self.0.lock().rules.push(Rule { op, prefix, fault, every, seen: 0, left: u64::MAX });
     }
 
-    /// No more faults.
+    /// Removes all faults.
     pub fn clear(&self) {
         let mut plan = self.0.lock();
         plan.rules.clear();
         plan.hidden = None;
     }
 
-    /// Listings leave these out.
+    /// Omits matching keys from listings.
     pub fn hide(&self, hidden: impl Fn(&Path) -> bool + Send + 'static) {
         self.0.lock().hidden = Some(Box::new(hidden));
     }
@@ -146,7 +146,7 @@ impl Faults {
         self.0.lock().asked.get(&op).copied().unwrap_or_default()
     }
 
-    /// How many requests failed by plan.
+    /// Number of faults injected.
     pub fn failed(&self) -> u64 {
         self.0.lock().failed
     }
@@ -159,7 +159,7 @@ impl Faults {
     fn next(&self, op: Op, path: &Path) -> Option<Fault> {
         let mut plan = self.0.lock();
         *plan.asked.entry(op).or_default() += 1;
-        let rule = plan.rules.iter_mut().filter_map(|rule| rule.strikes(op, path).then_some(rule)).next()?;
+        let rule = plan.rules.iter_mut().filter_map(|rule| rule.fires(op, path).then_some(rule)).next()?;
         rule.left -= 1;
         let fault = rule.fault.clone();
         plan.failed += 1;
@@ -176,7 +176,7 @@ fn generic(text: &'static str) -> Error {
     Error::Generic { store: "faulty", source: text.into() }
 }
 
-/// Does a request, or not, and answers, or not.
+/// Applies `fault` to a request.
 async fn fail<T>(fault: Option<Fault>, path: &Path, request: impl Future<Output = Result<T>>) -> Result<T> {
     let path = path.to_string();
     let Some(fault) = fault else { return request.await };
@@ -195,9 +195,9 @@ async fn fail<T>(fault: Option<Fault>, path: &Path, request: impl Future<Output 
             request.await
         }
         Fault::AnswerLate(gate) => {
-            let answer = request.await;
+            let response = request.await;
             gate.pass().await;
-            answer
+            response
         }
         Fault::IgnoreCondition => request.await,
         Fault::AnswerLost | Fault::DoneThenHang | Fault::DoneThenConflict | Fault::DoneThenPrecondition => {
@@ -233,7 +233,7 @@ impl ObjectStore for Faulty {
         if matches!(fault, Some(Fault::IgnoreCondition)) {
             options.mode = object_store::PutMode::Overwrite;
         }
-        // A request that is on its way arrives, whether or not its sender still waits.
+        // An in-flight request arrives even if its sender stops waiting.
         let (inner, to) = (self.inner.clone(), path.clone());
         let request = async move { inner.put_opts(&to, payload, options).await };
         let path = path.clone();

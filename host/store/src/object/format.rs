@@ -1,24 +1,23 @@
-//! The stored form of a data object.
+//! The data object format.
 //!
-//! A header, the bytes of each run one after the other, the checkpoints, then an index with a checksum
-//! of every block, so that a reader of any range can tell zeros from data, and a short trailer by which
-//! the index is found from the end. `writer.rs` writes this, `reader.rs` reads it.
+//! An object holds a header, the runs, the checkpoints, an index, and a short trailer that locates the index.
+//! The index has a checksum per block, so any range read can tell zeroed blocks from data.
 
 use crate::header::{self, u32_at};
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, StreamEpoch, StreamId};
 use serde::{Deserialize, Serialize};
 
-/// Bytes that one checksum covers. Counted from the end of the header.
-pub(crate) const CHECK: u64 = 64 << 10;
-/// Length, checksum and mark at the very end.
+/// Bytes per checksum, counted from the end of the header.
+pub(crate) const BLOCK_SIZE: u64 = 64 << 10;
+/// Size of the trailer: index length, checksum and magic number.
 pub(crate) const TRAILER: usize = 16;
-const MARK: &[u8; 8] = b"HWINDEX1";
+const MAGIC: &[u8; 8] = b"HWINDEX1";
 
-/// What a data object holds.
+/// The table of contents of a data object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
-    /// In the order of the bytes.
+    /// Entries in storage order.
     pub entries: Vec<Entry>,
     /// Length of runs and checkpoints together.
     pub(crate) data: u64,
@@ -44,24 +43,24 @@ pub struct Entry {
 impl Index {
     /// Encodes the index and the trailer.
     pub(crate) fn encode(&self) -> Bytes {
-        // Encoding plain data into memory does not fail.
+        // Serializing to memory cannot fail.
         let index = postcard::to_stdvec(self).unwrap_or_default();
         let mut out = BytesMut::from(&index[..]);
         out.put_u32_le(index.len() as u32);
         out.put_u32_le(crc32c::crc32c(&index));
-        out.put_slice(MARK);
+        out.put_slice(MAGIC);
         out.freeze()
     }
 
     /// Length of the index that ends with this trailer.
     pub(crate) fn len_in(trailer: &[u8]) -> Result<u64, String> {
-        let start = trailer.len().checked_sub(TRAILER).ok_or("it is too short for a data object")?;
+        let start = trailer.len().checked_sub(TRAILER).ok_or("too short for a data object")?;
         let trailer = &trailer[start..];
         if trailer.iter().all(|byte| *byte == 0) {
-            return Err("it ends in zeros".into());
+            return Err("trailer is filled with zeros".into());
         }
-        if &trailer[8..] != MARK {
-            return Err("it does not end as a data object".into());
+        if &trailer[8..] != MAGIC {
+            return Err("invalid magic number in the trailer".into());
         }
         Ok(u64::from(u32_at(trailer, 0)))
     }
@@ -70,42 +69,43 @@ impl Index {
     pub(crate) fn decode(suffix: &[u8]) -> Result<Index, String> {
         let len = usize::try_from(Self::len_in(suffix)?).unwrap_or(usize::MAX);
         let end = suffix.len() - TRAILER;
-        let start = end.checked_sub(len).ok_or("its index is cut off")?;
+        let start = end.checked_sub(len).ok_or("index is truncated")?;
         let (index, trailer) = (&suffix[start..end], &suffix[end..]);
         if crc32c::crc32c(index) != u32_at(trailer, 4) {
-            return Err("its index's checksum does not match".into());
+            return Err("index checksum mismatch".into());
         }
-        let index: Index = postcard::from_bytes(index).map_err(|error| format!("its index: {error}"))?;
-        if index.blocks.len() as u64 != index.data.div_ceil(CHECK) {
-            return Err("its index is inconsistent".into());
+        let index: Index =
+            postcard::from_bytes(index).map_err(|error| format!("cannot decode index: {error}"))?;
+        if index.blocks.len() as u64 != index.data.div_ceil(BLOCK_SIZE) {
+            return Err("index is inconsistent".into());
         }
         Ok(index)
     }
 
-    /// Checks bytes that begin at `at` behind the header, a multiple of [`CHECK`], and cuts off what
-    /// is not data.
+    /// Verifies bytes that start at body offset `at`, a multiple of [`BLOCK_SIZE`]. Drops anything past the
+    /// data section.
     pub(crate) fn verify(&self, at: u64, mut bytes: Bytes) -> Result<Bytes, String> {
         let have = self.data.saturating_sub(at);
         if (bytes.len() as u64) > have {
             bytes.truncate(have as usize);
         }
-        let first = (at / CHECK) as usize;
-        for (n, block) in bytes.chunks(CHECK as usize).enumerate() {
+        let first = (at / BLOCK_SIZE) as usize;
+        for (n, block) in bytes.chunks(BLOCK_SIZE as usize).enumerate() {
             let number = first + n;
-            let end = (number as u64 + 1) * CHECK;
-            let whole = block.len() as u64 == CHECK.min(self.data - (end - CHECK));
+            let end = (number as u64 + 1) * BLOCK_SIZE;
+            let whole = block.len() as u64 == BLOCK_SIZE.min(self.data - (end - BLOCK_SIZE));
             if !whole || self.blocks.get(number) != Some(&crc32c::crc32c(block)) {
                 let zeros = if block.iter().all(|byte| *byte == 0) { " (zeros)" } else { "" };
-                return Err(format!("its bytes from {} on do not match{zeros}", end - CHECK));
+                return Err(format!("checksum mismatch in the block at offset {}{zeros}", end - BLOCK_SIZE));
             }
         }
         Ok(bytes)
     }
 }
 
-/// Checksums of the blocks that several pieces make up together.
+/// Block checksums of the concatenation of `parts`.
 pub(crate) fn checksums(parts: &[Bytes]) -> Vec<u32> {
-    let (mut blocks, mut crc, mut left) = (Vec::new(), 0, CHECK as usize);
+    let (mut blocks, mut crc, mut left) = (Vec::new(), 0, BLOCK_SIZE as usize);
     for part in parts {
         let mut rest = &part[..];
         while !rest.is_empty() {
@@ -114,19 +114,19 @@ pub(crate) fn checksums(parts: &[Bytes]) -> Vec<u32> {
             left -= piece.len();
             if left == 0 {
                 blocks.push(std::mem::take(&mut crc));
-                left = CHECK as usize;
+                left = BLOCK_SIZE as usize;
             }
             rest = next;
         }
     }
-    if left < CHECK as usize {
+    if left < BLOCK_SIZE as usize {
         blocks.push(crc);
     }
     blocks
 }
 
-/// Offset in the object of the first byte behind the header.
-pub(crate) const FIRST: u64 = header::LEN as u64;
+/// Offset of the first byte after the header.
+pub(crate) const BODY_OFFSET: u64 = header::LEN as u64;
 
 /// Name of an object in messages.
 pub(crate) fn name(key: ObjectKey) -> String {
@@ -167,9 +167,9 @@ mod tests {
             let index = Index { entries, data, blocks: checksums(&parts) };
             prop_assert_eq!(Index::decode(&index.encode()), Ok(index.clone()));
             let all: Bytes = parts.concat().into();
-            for at in (0..data).step_by(CHECK as usize) {
+            for at in (0..data).step_by(BLOCK_SIZE as usize) {
                 // One block, and all from there with the index behind it.
-                let block = all.slice(at as usize..(at + CHECK).min(data) as usize);
+                let block = all.slice(at as usize..(at + BLOCK_SIZE).min(data) as usize);
                 prop_assert_eq!(index.verify(at, block.clone()), Ok(block));
                 let more: Bytes = [&all[at as usize..], b"index"].concat().into();
                 prop_assert_eq!(index.verify(at, more), Ok(all.slice(at as usize..)));
@@ -193,7 +193,7 @@ mod tests {
                 bytes.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
                 let crc = crc32c::crc32c(&bytes[..bytes.len() - 4]);
                 bytes.extend_from_slice(&crc.to_le_bytes());
-                bytes.extend_from_slice(MARK);
+                bytes.extend_from_slice(MAGIC);
             }
             if let Ok(index) = Index::decode(&bytes) {
                 let _ = index.verify(0, Bytes::from(bytes));

@@ -1,7 +1,5 @@
-//! Data objects: the committed bytes of many streams, one contiguous piece per stream and object.
-//!
-//! Readers get plain ranges: nothing is parsed. `format.rs` is the stored form, `writer.rs` builds
-//! and stores one, `reader.rs` reads.
+//! Data objects hold the committed bytes of many streams as contiguous runs, so a read is a plain byte range
+//! that needs no parsing.
 
 pub(crate) mod format;
 pub(crate) mod reader;

@@ -1,4 +1,4 @@
-//! Data objects, their cache, compaction and collection, against a store that fails.
+//! Tests of data objects, caching, compaction and garbage collection under store faults.
 
 use super::*;
 use crate::cache::BlockCache;
@@ -97,7 +97,7 @@ async fn a_block_is_fetched_once_for_all_who_ask() {
     assert_eq!(cache.counters().misses, 1);
 }
 
-/// He may do so for ever, and they may come for another stream.
+/// The reader may stall forever, while others need the block for a different stream.
 #[tokio::test(start_paused = true)]
 async fn a_reader_who_stops_taking_his_bytes_keeps_no_block_from_others() {
     let (store, _, faults) = stores();
@@ -137,7 +137,7 @@ async fn obj_03_lost_answers_of_data_objects() {
     assert!(matches!(rival, Err(PutError::Foreign { .. })), "{rival:?}");
 }
 
-/// Behind a slow line, what it is compared with takes as long to come as it took to go.
+/// On a slow link, reading the object back takes as long as uploading it.
 #[tokio::test(start_paused = true)]
 async fn obj_03_a_large_object_whose_answer_is_lost_is_read_once() {
     let (store, _, faults) = stores();
@@ -174,7 +174,7 @@ async fn obj_04_a_damaged_object_is_named_and_never_read_as_data() {
         let ReadError::Damaged { object, .. } = error else { panic!("{error}") };
         assert_eq!(object, path.to_string());
     }
-    // What is beside the damage reads on.
+    // Blocks next to the damage remain readable.
     sound.objects().put(&path, hole.into()).await.expect("damaged by hand");
     assert_eq!(whole(&store, &run, 1000, 1100).await.expect("read"), text(100, 1));
     sound.objects().delete(&path).await.expect("deleted");
@@ -204,7 +204,7 @@ async fn obj_04_what_is_on_a_bad_sector_is_lost_while_the_store_takes_what_is_wr
     faults.one_in(1, Op::Get, "data/", Fault::Unreadable);
     let error = read_checkpoint(&store, &checkpoint).await.expect_err("unreadable");
     assert!(matches!(error, ReadError::Damaged { .. }), "{error}");
-    // The whole medium may be gone, and come back.
+    // The whole disk may be temporarily unavailable.
     faults.one_in(1, Op::Put, "probe/", Fault::Unavailable);
     let error = read_checkpoint(&store, &checkpoint).await.expect_err("unreadable");
     assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");

@@ -1,6 +1,6 @@
-//! Reads ranges and checkpoints of data objects, verified.
+//! Checksum-verified reads of data objects.
 
-use super::format::{self, CHECK, FIRST, Index};
+use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
 use crate::layout;
 use crate::request::{Failure, is_unreadable};
@@ -9,52 +9,52 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run};
 use std::ops::Range;
 
-/// Why bytes of a data object cannot be had.
+/// An error reading a data object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The object is not there (any more): the metadata has moved on, look again.
-    #[error("object {object} is gone")]
+    /// The object does not exist. The caller's metadata view may be stale and should be refreshed.
+    #[error("object {object} not found")]
     Gone {
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// The same.
+        /// The object's key.
         key: ObjectKey,
     },
-    /// What is there is not what the metadata says.
+    /// The contents do not match the metadata.
     #[error("object {object} is damaged: {reason}")]
     Damaged {
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// The store does not answer, or refuses.
+    /// The store timed out or rejected the request.
     #[error("object {object} cannot be read: {reason}")]
     Unavailable {
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// What the store said.
+        /// The cause.
         reason: String,
     },
 }
 
 impl ReadError {
-    /// Whether the bytes are lost, as far as the store tells.
+    /// Whether the store reports the bytes as missing or corrupt.
     pub fn is_loss(&self) -> bool {
         matches!(self, ReadError::Gone { .. } | ReadError::Damaged { .. })
     }
 }
 
-/// Bytes asked for at a time.
-const PIECE: u64 = 1 << 20;
-/// Pieces asked for ahead.
-const AHEAD: usize = 2;
-/// A read is not given up for one bad answer.
-const ATTEMPTS: u32 = 6;
+/// Bytes per range request.
+const CHUNK_SIZE: u64 = 1 << 20;
+/// Chunks prefetched per reader.
+const READ_AHEAD: usize = 2;
+/// Attempts before a read fails.
+const MAX_ATTEMPTS: u32 = 6;
 /// Enough for most indexes.
-const SUFFIX: u64 = 64 << 10;
+const INDEX_READ_SIZE: u64 = 64 << 10;
 
-/// The bytes of `run` from position `from` to position `to`, in pieces, each verified.
+/// Streams the bytes of `run` between `from` and `to` in verified chunks.
 pub fn read_range(
     store: &Store,
     run: &Run,
@@ -62,20 +62,20 @@ pub fn read_range(
     to: Position,
 ) -> BoxStream<'static, Result<Bytes, ReadError>> {
     let (store, key) = (store.clone(), run.object);
-    let Some(wanted) = in_data(run, from, to) else { return stream::empty().boxed() };
-    let whole = wanted.start / CHECK * CHECK..wanted.end;
+    let Some(wanted) = body_range(run, from, to) else { return stream::empty().boxed() };
+    let whole = wanted.start / BLOCK_SIZE * BLOCK_SIZE..wanted.end;
     let pieces = async move {
         let index = read_index(&store, key).await?;
-        let starts = stream::iter(whole.clone().step_by(PIECE as usize));
+        let starts = stream::iter(whole.clone().step_by(CHUNK_SIZE as usize));
         let pieces = starts.map(move |start| {
             let (store, index) = (store.clone(), index.clone());
-            let (end, wanted) = ((start + PIECE).min(whole.end), wanted.clone());
+            let (end, wanted) = ((start + CHUNK_SIZE).min(whole.end), wanted.clone());
             async move {
                 let bytes = read_blocks(&store, key, &index, start..end).await?;
                 Ok(cut(bytes, start, &wanted))
             }
         });
-        Ok(pieces.buffered(AHEAD))
+        Ok(pieces.buffered(READ_AHEAD))
     };
     stream::once(pieces).flat_map(|pieces| pieces.map_or_else(failed, StreamExt::boxed)).boxed()
 }
@@ -84,14 +84,14 @@ fn failed<T: Send + 'static>(error: ReadError) -> BoxStream<'static, Result<T, R
     stream::iter([Err(error)]).boxed()
 }
 
-/// Where the positions are, behind the header; `None` when there is nothing.
-pub(crate) fn in_data(run: &Run, from: Position, to: Position) -> Option<Range<u64>> {
+/// Maps stream positions to body offsets. Returns `None` for an empty range.
+pub(crate) fn body_range(run: &Run, from: Position, to: Position) -> Option<Range<u64>> {
     let (from, to) = (from.max(run.start), to.min(run.end));
-    let first = run.offset.checked_sub(FIRST)?;
+    let first = run.offset.checked_sub(BODY_OFFSET)?;
     (from < to).then(|| first + (from.0 - run.start.0)..first + (to.0 - run.start.0))
 }
 
-/// The part of bytes that begin at `at` which lies in `wanted`.
+/// Returns the part of `bytes`, which start at offset `at`, that lies in `wanted`.
 pub(crate) fn cut(bytes: Bytes, at: u64, wanted: &Range<u64>) -> Bytes {
     let len = bytes.len() as u64;
     let start = wanted.start.saturating_sub(at).min(len);
@@ -99,28 +99,27 @@ pub(crate) fn cut(bytes: Bytes, at: u64, wanted: &Range<u64>) -> Bytes {
     bytes.slice(start as usize..end as usize)
 }
 
-/// Reads blocks of an object whose index is known, in one request. The range begins at a block; it is
-/// widened to the end of one.
+/// Reads blocks in one request. `range` must start at a block boundary and is extended to end at one.
 pub(crate) async fn read_blocks(
     store: &Store,
     key: ObjectKey,
     index: &Index,
     range: Range<u64>,
 ) -> Result<Bytes, ReadError> {
-    let end = (range.end.div_ceil(CHECK) * CHECK).min(index.data);
+    let end = (range.end.div_ceil(BLOCK_SIZE) * BLOCK_SIZE).min(index.data);
     if end <= range.start {
-        return Err(damaged(key, "it is shorter than the metadata says".into()));
+        return Err(damaged(key, "shorter than the length in the metadata".into()));
     }
-    let bytes = get(store, key, Some(FIRST + range.start..FIRST + end)).await?;
+    let bytes = get(store, key, Some(BODY_OFFSET + range.start..BODY_OFFSET + end)).await?;
     if bytes.len() as u64 != end - range.start {
-        return Err(damaged(key, "it is shorter than its index says".into()));
+        return Err(damaged(key, "shorter than the length in its index".into()));
     }
     index.verify(range.start, bytes).map_err(|reason| damaged(key, reason))
 }
 
 /// Reads the index of an object.
 pub async fn read_index(store: &Store, key: ObjectKey) -> Result<Index, ReadError> {
-    let mut suffix = get_suffix(store, key, SUFFIX).await?;
+    let mut suffix = get_suffix(store, key, INDEX_READ_SIZE).await?;
     let needed = Index::len_in(&suffix).map_err(|reason| damaged(key, reason))? + format::TRAILER as u64;
     if needed > suffix.len() as u64 {
         suffix = get_suffix(store, key, needed).await?;
@@ -128,12 +127,12 @@ pub async fn read_index(store: &Store, key: ObjectKey) -> Result<Index, ReadErro
     Index::decode(&suffix).map_err(|reason| damaged(key, reason))
 }
 
-/// A checkpoint, verified. That it is lost is said only when the store has said so for a while.
+/// Reads and verifies a checkpoint. Reports loss only if it persists for several seconds.
 pub async fn read_checkpoint(store: &Store, checkpoint: &Checkpoint) -> Result<Bytes, ReadError> {
     read_whole(store, checkpoint.object, checkpoint.offset, checkpoint.len.into(), checkpoint.crc).await
 }
 
-/// A whole run in one request, verified; as with a checkpoint.
+/// Reads and verifies a whole run in one request. Confirms loss like [`read_checkpoint`].
 pub async fn read_run(store: &Store, run: &Run) -> Result<Bytes, ReadError> {
     read_whole(store, run.object, run.offset, run.bytes(), run.crc).await
 }
@@ -148,14 +147,14 @@ async fn read_whole(
     if len == 0 {
         return Ok(Bytes::new());
     }
-    let look = || async move {
+    let attempt = || async move {
         let bytes = get(store, key, Some(offset..offset + len)).await?;
         if bytes.len() as u64 != len || crc32c::crc32c(&bytes) != crc {
-            return Err(damaged(key, "what a stream has there does not match its checksum".into()));
+            return Err(damaged(key, "checksum mismatch in a run or checkpoint".into()));
         }
         Ok(bytes)
     };
-    let read = store.doubt(look, |read| read.as_ref().is_err_and(ReadError::is_loss)).await;
+    let read = store.confirm_loss(attempt, |read| read.as_ref().is_err_and(ReadError::is_loss)).await;
     read.unwrap_or_else(|error| Err(unavailable(key, error.to_string())))
 }
 
@@ -167,15 +166,15 @@ pub(crate) fn damaged(key: ObjectKey, reason: String) -> ReadError {
 
 async fn get(store: &Store, key: ObjectKey, range: Option<Range<u64>>) -> Result<Bytes, ReadError> {
     let path = layout::data(key);
-    patiently(store, key, || store.get_once(&path, range.clone())).await
+    retry(store, key, || store.get_once(&path, range.clone())).await
 }
 
 async fn get_suffix(store: &Store, key: ObjectKey, len: u64) -> Result<Bytes, ReadError> {
     let path = layout::data(key);
-    patiently(store, key, || store.get_suffix(&path, len)).await
+    retry(store, key, || store.get_suffix(&path, len)).await
 }
 
-async fn patiently<F>(store: &Store, key: ObjectKey, request: impl Fn() -> F) -> Result<Bytes, ReadError>
+async fn retry<F>(store: &Store, key: ObjectKey, request: impl Fn() -> F) -> Result<Bytes, ReadError>
 where
     F: Future<Output = Result<Bytes, Failure>>,
 {
@@ -183,18 +182,18 @@ where
     loop {
         let reason = match request().await {
             Ok(bytes) => return Ok(bytes),
-            Err(Failure::Absent) => return Err(ReadError::Gone { object: format::name(key), key }),
-            Err(Failure::Final(reason)) => return Err(unavailable(key, reason)),
-            Err(Failure::Passing(reason)) => reason,
+            Err(Failure::NotFound) => return Err(ReadError::Gone { object: format::name(key), key }),
+            Err(Failure::Permanent(reason)) => return Err(unavailable(key, reason)),
+            Err(Failure::Transient(reason)) => reason,
         };
-        if backoff.attempts() + 1 >= ATTEMPTS {
-            // A bad sector never heals, and everything else on the same medium goes on.
+        if backoff.attempts() + 1 >= MAX_ATTEMPTS {
+            // A persistent I/O error on an otherwise working disk is a bad sector, which will not recover.
             let lost = is_unreadable(&reason) && store.probe().await.is_ok();
-            // Asking for bytes of an object without any is answered as an error of the request.
+            // A range request on an empty object fails as an invalid request, so check for truncation.
             let path = layout::data(key);
             return Err(match store.get_once(&path, None).await {
                 Ok(bytes) if bytes.len() < header_and_trailer() => {
-                    damaged(key, format!("it has {} bytes", bytes.len()))
+                    damaged(key, format!("truncated to {} bytes", bytes.len()))
                 }
                 _ if lost => damaged(key, reason),
                 _ => unavailable(key, reason),
@@ -205,7 +204,7 @@ where
 }
 
 fn header_and_trailer() -> usize {
-    FIRST as usize + format::TRAILER
+    BODY_OFFSET as usize + format::TRAILER
 }
 
 fn unavailable(key: ObjectKey, reason: String) -> ReadError {

@@ -1,6 +1,6 @@
 //! Builds a data object in memory and stores it under a key of its session.
 
-use super::format::{self, Entry, FIRST, Index};
+use super::format::{self, BODY_OFFSET, Entry, Index};
 use crate::Store;
 use crate::header::{self, Header, Kind};
 use crate::layout;
@@ -10,7 +10,7 @@ use headwater_env::fail_point;
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, Session, StreamEpoch, StreamId, StreamRun};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Gives out the keys of a session's data objects.
+/// Allocates the keys of a session's data objects.
 pub struct Keys {
     session: Session,
     nonce: u128,
@@ -18,12 +18,12 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Of a session that has written none yet.
+    /// Creates the allocator for a session that has no objects yet.
     pub fn new(session: Session, nonce: u128) -> Keys {
         Keys { session, nonce, next: AtomicU64::new(0) }
     }
 
-    /// A key that was not given out before.
+    /// Allocates an unused key.
     pub fn next(&self) -> ObjectKey {
         ObjectKey { session: self.session, number: self.next.fetch_add(1, Ordering::Relaxed) }
     }
@@ -36,7 +36,7 @@ impl Keys {
 
 /// Collects the pieces of a data object.
 pub struct Writer {
-    /// When the newest of what is added was stored first, seconds since 1970.
+    /// When the newest added bytes were first stored, in Unix seconds.
     written: u32,
     pieces: Vec<Piece>,
     len: u64,
@@ -55,7 +55,7 @@ struct Piece {
 pub struct Object {
     /// Its key.
     pub key: ObjectKey,
-    /// What a `Commit` says of it, in the order in which streams were added.
+    /// The runs to put in a `Commit`, in insertion order.
     pub runs: Vec<StreamRun>,
     parts: Vec<Bytes>,
 }
@@ -63,29 +63,29 @@ pub struct Object {
 /// Why a data object could not be stored.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PutError {
-    /// Something else is stored under the key.
-    #[error("object {object} exists and is not ours")]
+    /// The key exists with different contents.
+    #[error("object {object} already exists with different contents")]
     Foreign {
-        /// Its key.
+        /// The object's path.
         object: String,
     },
-    /// The store refuses for good.
+    /// The store failed permanently.
     #[error("object {object} cannot be stored: {reason}")]
     Failed {
-        /// Its key.
+        /// The object's path.
         object: String,
-        /// What it said.
+        /// The cause.
         reason: String,
     },
 }
 
 impl Writer {
-    /// Empty. Nothing that is added was stored after `written`, seconds since 1970.
+    /// Creates an empty writer. All added bytes must have been first stored by `written` (Unix seconds).
     pub fn new(written: u32) -> Writer {
         Writer { written, pieces: Vec::new(), len: 0 }
     }
 
-    /// Adds a stream's bytes from `start` on (none is fine), and the checkpoint as of their end.
+    /// Adds a stream's bytes (possibly none) starting at `start`, and the checkpoint as of their end.
     pub fn add(
         &mut self,
         stream: StreamId,
@@ -114,7 +114,7 @@ impl Writer {
     pub fn finish(self, keys: &Keys) -> Object {
         let key = keys.next();
         let mut parts = Vec::with_capacity(self.pieces.len() * 2 + 2);
-        let mut offset = FIRST;
+        let mut offset = BODY_OFFSET;
         let mut runs = Vec::with_capacity(self.pieces.len());
         for piece in &self.pieces {
             let len = total(&piece.bytes);
@@ -146,8 +146,11 @@ impl Writer {
             run: run.run,
             checkpoint: run.checkpoint,
         });
-        let index =
-            Index { entries: entries.collect(), data: offset - FIRST, blocks: format::checksums(&parts) };
+        let index = Index {
+            entries: entries.collect(),
+            data: offset - BODY_OFFSET,
+            blocks: format::checksums(&parts),
+        };
         parts.push(index.encode());
         let header = Header {
             kind: Kind::Data,
@@ -174,13 +177,14 @@ impl Object {
         total(&self.parts)
     }
 
-    /// Never: there is always a header.
+    /// Always false, because every object has a header.
     pub fn is_empty(&self) -> bool {
         false
     }
 }
 
-/// Stores the object, durably. Waits out a failing store; the caller bounds it, and may repeat it.
+/// Durably stores the object. Idempotent. Retries transient failures indefinitely; the caller sets the
+/// timeout.
 pub async fn put(store: &Store, object: &Object) -> Result<(), PutError> {
     let path = layout::data(object.key);
     fail_point!("store.data.before_put");

@@ -1,25 +1,25 @@
-//! What a log did, counted.
+//! WAL counters.
 
 headwater_env::counters! {
     /// Counters of a write-ahead log.
     WalCounters, WalCounterSnapshot {
         /// Objects that were acknowledged.
         objects,
-        /// Records in them: divided by the objects, the mean group.
+        /// Records acknowledged. Divide by `objects` for the mean group size.
         records,
         /// Bytes of the records.
         bytes,
         /// The largest group.
         largest_group,
-        /// Objects begun while others were on their way.
+        /// Uploads started while others were in flight.
         overlapping,
-        /// The most objects on their way at a time.
+        /// Peak number of uploads in flight.
         in_flight_max,
-        /// Objects that carried no record, only a proof.
+        /// Objects written only as freshness proofs.
         empty,
-        /// Callers that asked for a proof and got it.
+        /// Successful freshness proofs.
         proofs,
-        /// Records refused because the log had ended.
+        /// Records rejected because the WAL had ended.
         refused,
     }
 }

@@ -1,11 +1,11 @@
-//! The task of a log: groups what waits into objects, has several on their way, acknowledges in order.
+//! The WAL's group commit task: batches queued records, pipelines uploads and acknowledges in order.
 //!
-//! There is no timer: whatever arrived while the allowed number of objects was on its way goes into
-//! the next one. When an object at number N ends the session, everything from N on is refused, and
-//! what is below N may still be acknowledged, because it is before any seal.
+//! There is no timer. Records that arrive while all upload slots are busy form the next group. If object N
+//! ends the session, everything from N on fails. Objects below N precede any seal and may still be
+//! acknowledged.
 
 use super::format::{self, extents};
-use super::writer::{Answer, Durable, Permit, Shared};
+use super::writer::{Durable, Permit, Responder, Shared};
 use super::{Extent, Record, WalError};
 use headwater_env::{add, fail_point, raise};
 use headwater_metadata::WalSeq;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// An object on its way.
-struct Flight {
+/// An upload in flight.
+struct Upload {
     seq: WalSeq,
     records: Arc<[Record]>,
     extents: Arc<[Extent]>,
-    answers: Vec<Answer>,
-    provers: Vec<Answer>,
+    responders: Vec<Responder>,
+    proof_waiters: Vec<Responder>,
     _memory: Vec<Permit>,
     done: bool,
     task: AbortHandle,
@@ -29,11 +29,11 @@ struct Flight {
 struct Flusher {
     shared: Arc<Shared>,
     next: WalSeq,
-    flights: VecDeque<Flight>,
+    pending: VecDeque<Upload>,
     uploads: JoinSet<(WalSeq, Result<(), WalError>)>,
     /// Extents of the newest object.
     newest: Option<Arc<[Extent]>>,
-    over: bool,
+    stopped: bool,
 }
 
 /// Runs until the session is over, or the log is shut down or abandoned.
@@ -41,43 +41,43 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut flusher = Flusher {
         shared: shared.clone(),
         next: WalSeq(0),
-        flights: VecDeque::new(),
+        pending: VecDeque::new(),
         uploads: JoinSet::new(),
         newest: None,
-        over: false,
+        stopped: false,
     };
     let in_flight = match shared.log.overlaps() {
         true => shared.options.in_flight.unwrap_or_else(|| shared.log.in_flight()).max(1),
         false => 1,
     };
     loop {
-        while !flusher.over && flusher.flights.len() < in_flight && flusher.launch() {}
+        while !flusher.stopped && flusher.pending.len() < in_flight && flusher.start_upload() {}
         let (idle, closing, abandoned) = {
             let queue = shared.queue.lock();
-            flusher.over |= queue.ended.is_some();
-            (queue.records.is_empty() && queue.provers.is_empty(), queue.closing, queue.abandoned)
+            flusher.stopped |= queue.ended.is_some();
+            (queue.records.is_empty() && queue.proof_waiters.is_empty(), queue.closing, queue.abandoned)
         };
-        if abandoned || flusher.over && flusher.flights.is_empty() {
+        if abandoned || flusher.stopped && flusher.pending.is_empty() {
             break;
         }
-        if closing && idle && flusher.flights.is_empty() {
+        if closing && idle && flusher.pending.is_empty() {
             break;
         }
         tokio::select! {
             biased;
-            Some(joined) = flusher.uploads.join_next() => flusher.landed(joined),
+            Some(joined) = flusher.uploads.join_next() => flusher.finish_upload(joined),
             () = shared.wake.notified() => {}
         }
     }
-    // Dropping the flusher aborts what is still on its way.
+    // Dropping the flusher aborts the remaining uploads.
 }
 
 impl Flusher {
-    /// Begins the next object, if anything waits for one.
-    fn launch(&mut self) -> bool {
-        let (mut records, mut answers, mut memory) = (Vec::new(), Vec::new(), Vec::new());
+    /// Starts the next upload. Returns false if nothing is queued.
+    fn start_upload(&mut self) -> bool {
+        let (mut records, mut responders, mut memory) = (Vec::new(), Vec::new(), Vec::new());
         let mut bytes = 0;
-        let provers = {
+        let proof_waiters = {
             let mut queue = self.shared.queue.lock();
             while let Some(first) = queue.records.front() {
                 let size = first.record.size();
@@ -87,13 +87,13 @@ impl Flusher {
                 bytes += size;
                 if let Some(waiting) = queue.records.pop_front() {
                     records.push(waiting.record);
-                    answers.push(waiting.answer);
+                    responders.push(waiting.responder);
                     memory.push(waiting.permit);
                 }
             }
-            std::mem::take(&mut queue.provers)
+            std::mem::take(&mut queue.proof_waiters)
         };
-        if records.is_empty() && provers.is_empty() {
+        if records.is_empty() && proof_waiters.is_empty() {
             return false;
         }
         let seq = self.next;
@@ -107,75 +107,80 @@ impl Flusher {
             let (session, nonce) = (shared.session, shared.nonce);
             let parts = format::encode(session, nonce, seq, durable, before.as_deref(), &group);
             fail_point!("store.wal.before_put");
+            // Planted bug: see tests/simulation/planted.rs.
+            fail_point!("bug.ack_before_put", {
+                tokio::spawn(async move { shared.log.write(seq, parts).await });
+                return (seq, Ok(()));
+            });
             let written = shared.log.write(seq, parts).await;
             fail_point!("store.wal.after_put");
             (seq, written)
         });
         let counters = &self.shared.counters;
-        add(&counters.overlapping, u64::from(!self.flights.is_empty()));
-        self.flights.push_back(Flight {
+        add(&counters.overlapping, u64::from(!self.pending.is_empty()));
+        self.pending.push_back(Upload {
             seq,
             records,
             extents,
-            answers,
-            provers,
+            responders,
+            proof_waiters,
             _memory: memory,
             done: false,
             task,
         });
-        raise(&counters.in_flight_max, self.flights.len() as u64);
+        raise(&counters.in_flight_max, self.pending.len() as u64);
         true
     }
 
-    /// An upload has ended.
-    fn landed(&mut self, joined: Result<(WalSeq, Result<(), WalError>), tokio::task::JoinError>) {
+    /// Handles a finished upload.
+    fn finish_upload(&mut self, joined: Result<(WalSeq, Result<(), WalError>), tokio::task::JoinError>) {
         match joined {
             Ok((seq, Ok(()))) => {
-                if let Some(flight) = self.flights.iter_mut().find(|flight| flight.seq == seq) {
-                    flight.done = true;
+                if let Some(upload) = self.pending.iter_mut().find(|upload| upload.seq == seq) {
+                    upload.done = true;
                 }
                 self.acknowledge();
             }
             Ok((seq, Err(error))) => self.end(seq, error),
             Err(error) if error.is_cancelled() => {}
             Err(error) => {
-                // Which one is unknown: none that is not acknowledged can be trusted.
-                let first = self.flights.front().map_or(self.next, |flight| flight.seq);
+                // We do not know which upload panicked, so fail all unacknowledged ones.
+                let first = self.pending.front().map_or(self.next, |upload| upload.seq);
                 self.end(first, WalError::Failed(format!("an upload panicked: {error}").into()));
             }
         }
     }
 
-    /// Acknowledges what is stored together with everything before it.
+    /// Acknowledges the contiguous prefix of finished uploads.
     fn acknowledge(&mut self) {
-        while self.flights.front().is_some_and(|flight| flight.done) {
-            let Some(flight) = self.flights.pop_front() else { return };
+        while self.pending.front().is_some_and(|upload| upload.done) {
+            let Some(upload) = self.pending.pop_front() else { return };
             let counters = &self.shared.counters;
-            let bytes = flight.records.iter().map(|record| record.bytes.len() as u64).sum();
+            let bytes = upload.records.iter().map(|record| record.bytes.len() as u64).sum();
             add(&counters.objects, 1);
-            add(&counters.records, flight.records.len() as u64);
+            add(&counters.records, upload.records.len() as u64);
             add(&counters.bytes, bytes);
-            add(&counters.empty, u64::from(flight.records.is_empty()));
-            add(&counters.proofs, flight.provers.len() as u64);
-            raise(&counters.largest_group, flight.records.len() as u64);
-            self.shared.sink.durable(flight.seq, &flight.records);
-            let durable = Durable { seq: flight.seq, bytes, extents: flight.extents.to_vec() };
+            add(&counters.empty, u64::from(upload.records.is_empty()));
+            add(&counters.proofs, upload.proof_waiters.len() as u64);
+            raise(&counters.largest_group, upload.records.len() as u64);
+            self.shared.sink.durable(upload.seq, &upload.records);
+            let durable = Durable { seq: upload.seq, bytes, extents: upload.extents.to_vec() };
             self.shared.ledger.lock().push_back(durable);
-            self.shared.durable.store(flight.seq.0 + 1, Ordering::Release);
-            for answer in flight.answers.into_iter().chain(flight.provers) {
-                // Nobody may be waiting any more.
-                let _ = answer.send(Ok(flight.seq));
+            self.shared.durable.store(upload.seq.0 + 1, Ordering::Release);
+            for responder in upload.responders.into_iter().chain(upload.proof_waiters) {
+                // The receiver may have been dropped.
+                let _ = responder.send(Ok(upload.seq));
             }
         }
     }
 
-    /// The session is over from this number on.
+    /// Ends the session and fails every upload at or after `from`.
     fn end(&mut self, from: WalSeq, error: WalError) {
-        self.over = true;
-        while self.flights.back().is_some_and(|flight| flight.seq >= from) {
-            let Some(flight) = self.flights.pop_back() else { break };
-            flight.task.abort();
-            refuse(&self.shared, flight.answers.into_iter().chain(flight.provers), &error);
+        self.stopped = true;
+        while self.pending.back().is_some_and(|upload| upload.seq >= from) {
+            let Some(upload) = self.pending.pop_back() else { break };
+            upload.task.abort();
+            reject(&self.shared, upload.responders.into_iter().chain(upload.proof_waiters), &error);
         }
         finish(&self.shared, error);
     }
@@ -187,22 +192,22 @@ impl Drop for Flusher {
             let queue = self.shared.queue.lock();
             queue.closing || queue.abandoned
         };
-        let error = if closed { WalError::Shutdown } else { WalError::Failed("its task ended".into()) };
-        for flight in self.flights.drain(..) {
-            refuse(&self.shared, flight.answers.into_iter().chain(flight.provers), &error);
+        let error = if closed { WalError::Shutdown } else { WalError::Failed("flusher task exited".into()) };
+        for upload in self.pending.drain(..) {
+            reject(&self.shared, upload.responders.into_iter().chain(upload.proof_waiters), &error);
         }
         finish(&self.shared, error);
     }
 }
 
-/// Takes nothing more, with the first reason that there was.
+/// Stops accepting records. The first error is kept as the reason.
 pub(super) fn finish(shared: &Shared, error: WalError) {
-    let (waiting, provers, error) = {
+    let (waiting, proof_waiters, error) = {
         let mut queue = shared.queue.lock();
         let error = queue.ended.get_or_insert(error).clone();
-        (std::mem::take(&mut queue.records), std::mem::take(&mut queue.provers), error)
+        (std::mem::take(&mut queue.records), std::mem::take(&mut queue.proof_waiters), error)
     };
-    refuse(shared, waiting.into_iter().map(|waiting| waiting.answer).chain(provers), &error);
+    reject(shared, waiting.into_iter().map(|waiting| waiting.responder).chain(proof_waiters), &error);
     shared.memory.close();
     shared.ended.send_if_modified(|ended| {
         let first = ended.is_none();
@@ -211,10 +216,10 @@ pub(super) fn finish(shared: &Shared, error: WalError) {
     });
 }
 
-fn refuse(shared: &Shared, answers: impl Iterator<Item = Answer>, error: &WalError) {
-    for answer in answers {
+fn reject(shared: &Shared, responders: impl Iterator<Item = Responder>, error: &WalError) {
+    for responder in responders {
         add(&shared.counters.refused, 1);
-        // Nobody may be waiting any more.
-        let _ = answer.send(Err(error.clone()));
+        // The receiver may have been dropped.
+        let _ = responder.send(Err(error.clone()));
     }
 }

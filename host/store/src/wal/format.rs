@@ -1,9 +1,8 @@
-//! The stored form of an object of the log.
+//! The WAL object format.
 //!
-//! A header, then the extents of the object before it (so that a damaged object's streams are known
-//! from its successor), then the records. Each record's checksum covers the session, the number of
-//! the object and its place in it, so that no old bytes pass for a record. `writer.rs` writes these,
-//! `seal.rs` and `recover.rs` read them.
+//! An object holds a header, the extents of the previous object (which identify the affected streams if that
+//! one is damaged), and the records. Each record checksum covers the session, sequence number and record
+//! index, so stale bytes cannot pass as a record.
 
 use super::{Extent, Record};
 use crate::header::{self, Header, Kind, u32_at, u64_at};
@@ -16,34 +15,34 @@ const RECORD: usize = 40;
 /// An extent: stream, epoch, end, flags.
 const EXTENT: usize = 28;
 const EOF: u32 = 1;
-/// Bytes from this length on are passed through, not copied.
-const COPY: usize = 16 << 10;
+/// Payloads of at least this size are referenced instead of copied.
+const ZERO_COPY_THRESHOLD: usize = 16 << 10;
 
-/// An object that reads well.
+/// A valid WAL object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decoded {
     /// Records of the log.
     Records {
         nonce: u128,
-        /// Of the object before this one; `None` in the first of a log.
+        /// Extents of the previous object. `None` in the first object.
         before: Option<Vec<Extent>>,
         records: Vec<Record>,
     },
-    /// The end of the log, made by this session.
+    /// The end of the WAL, written by session `by`.
     Seal { by: Session },
 }
 
-/// An object that does not.
+/// A corrupt WAL object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub reason: String,
-    /// Records whose own checksums hold.
+    /// Records with valid checksums.
     pub salvaged: Vec<Record>,
     /// The extents of the object before this one, if they can be read.
     pub before: Option<Vec<Extent>>,
 }
 
-/// How far the records reach in each stream.
+/// Returns the end of the records in each stream.
 pub(crate) fn extents(records: &[Record]) -> Vec<Extent> {
     let mut last = BTreeMap::new();
     for record in records {
@@ -54,7 +53,7 @@ pub(crate) fn extents(records: &[Record]) -> Vec<Extent> {
     last.into_values().collect()
 }
 
-/// Encodes an object, in pieces that make it up. Everything below `durable` was durable before.
+/// Encodes an object as a list of buffers. Every object below `durable` must already be durable.
 pub(crate) fn encode(
     session: Session,
     nonce: u128,
@@ -77,10 +76,10 @@ pub(crate) fn encode(
         buffer.put_u32_le(record.meta.len() as u32);
         buffer.put_u32_le(if record.eof { EOF } else { 0 });
         buffer.put_slice(&record.meta);
-        let crc = crc32c::crc32c_append(place(session, seq, index), &buffer[at + 4..]);
+        let crc = crc32c::crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
         let crc = crc32c::crc32c_append(crc, &record.bytes);
         buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
-        if record.bytes.len() < COPY {
+        if record.bytes.len() < ZERO_COPY_THRESHOLD {
             buffer.put_slice(&record.bytes);
         } else {
             parts.push(buffer.split().freeze());
@@ -115,7 +114,7 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
     let header = Header::decode(object).map_err(damaged)?;
     if header.session != session || header.seq != seq.0 {
         let (whose, number) = (header.session, header.seq);
-        return Err(damaged(format!("it says that it is number {number} of session {whose}")));
+        return Err(damaged(format!("misplaced object: its header has number {number} of session {whose}")));
     }
     let body = object.slice(header::LEN..);
     let whole =
@@ -128,29 +127,29 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
         Kind::Records => {
             let (before, rest) = match take_extents(&body) {
                 Some((before, at)) => (before, body.slice(at..)),
-                None => return Err(damaged("it is cut off or altered at its beginning".into())),
+                None => return Err(damaged("extent list is truncated or corrupt".into())),
             };
             let (records, lost) = take_records(session, seq, &rest, header.count);
             if whole && lost == 0 {
                 return Ok(Decoded::Records { nonce: header.nonce, before, records });
             }
-            let reason = format!("{lost} of {} records are cut off or altered", header.count);
+            let reason = format!("{lost} of {} records are truncated or corrupt", header.count);
             Err(Damage { reason, salvaged: records, before })
         }
-        Kind::Seal => Err(damaged("a seal that is cut off or altered".into())),
-        Kind::Data => Err(damaged("it is a data object".into())),
+        Kind::Seal => Err(damaged("seal is truncated or corrupt".into())),
+        Kind::Data => Err(damaged("expected a WAL object, found a data object".into())),
     }
 }
 
-/// What the object `seq` of a session knows of those before it: everything below this was durable when it was
-/// written, and so is part of the log, whatever has become of it. 0 of what does not read.
+/// Returns the durable watermark in an object's header, or 0 if the header is invalid. Every object below it
+/// is part of the WAL, even if it has since been lost.
 pub(crate) fn durable_before(session: Session, seq: WalSeq, object: &[u8]) -> WalSeq {
     let header = Header::decode(object).ok().filter(|it| it.session == session && it.seq == seq.0);
     WalSeq(header.map_or(0, |header| header.durable))
 }
 
-/// Seeds a record's checksum with where it belongs.
-fn place(session: Session, seq: WalSeq, index: usize) -> u32 {
+/// Seeds a record's checksum with its location.
+fn checksum_seed(session: Session, seq: WalSeq, index: usize) -> u32 {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&session.node.0.to_le_bytes());
     bytes[8..16].copy_from_slice(&session.epoch.0.to_le_bytes());
@@ -162,7 +161,7 @@ fn place(session: Session, seq: WalSeq, index: usize) -> u32 {
 fn put_extents(buffer: &mut BytesMut, extents: Option<&[Extent]>) {
     let at = buffer.len();
     buffer.put_u32_le(0);
-    // All ones: there is no object before this one.
+    // `u32::MAX` means that there is no previous object.
     buffer.put_u32_le(extents.map_or(u32::MAX, |extents| extents.len() as u32));
     for extent in extents.unwrap_or_default() {
         buffer.put_u64_le(extent.stream.0);
@@ -174,7 +173,7 @@ fn put_extents(buffer: &mut BytesMut, extents: Option<&[Extent]>) {
     buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The extents at the beginning, and where they end.
+/// Decodes the extent list and returns it with its end offset.
 fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
     if body.len() < 8 {
         return None;
@@ -197,7 +196,7 @@ fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
     Some((Some(extents.collect()), end))
 }
 
-/// The records whose checksums hold, and how many do not.
+/// Returns the valid records and the number of lost ones.
 fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec<Record>, u32) {
     let mut records = Vec::new();
     let mut at = 0usize;
@@ -209,8 +208,8 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
         if end > body.len() {
             break;
         }
-        let crc = crc32c::crc32c_append(place(session, seq, index as usize), &body[at + 4..end]);
-        // One that does not match is left out; if its lengths are right, the next one is found.
+        let crc = crc32c::crc32c_append(checksum_seed(session, seq, index as usize), &body[at + 4..end]);
+        // Skip a corrupt record. If its lengths are intact, the next one is still found.
         if crc == u32_at(fixed, 0) {
             records.push(Record {
                 stream: StreamId(u64_at(fixed, 4)),

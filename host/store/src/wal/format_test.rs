@@ -60,7 +60,7 @@ proptest! {
     #[test]
     fn garbage_never_panics(mut garbage in proptest::collection::vec(any::<u8>(), 0..400), seal: bool) {
         let _ = decode(SESSION, WalSeq(1), &garbage.clone().into());
-        // Behind a header that is right.
+        // The header is valid.
         let kind = if seal { Kind::Seal } else { Kind::Records };
         let digest = header::digest(&[garbage.clone().into()]);
         let body = garbage.len() as u64;
@@ -110,9 +110,9 @@ fn a_seal_names_its_maker() {
 #[test]
 fn damage_is_named() {
     for (object, reason) in [
-        (Bytes::new(), "0 bytes are too few for a header"),
-        (Bytes::from(vec![0; 4096]), "it is filled with zeros"),
-        (Bytes::from(vec![1; 4096]), "it does not begin as an object of ours"),
+        (Bytes::new(), "header is truncated to 0 bytes"),
+        (Bytes::from(vec![0; 4096]), "header is filled with zeros"),
+        (Bytes::from(vec![1; 4096]), "invalid magic number"),
     ] {
         assert_eq!(decode(SESSION, WalSeq(0), &object).expect_err("damaged").reason, reason);
     }

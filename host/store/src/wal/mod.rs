@@ -1,12 +1,12 @@
-//! The write-ahead log of a session: a sequence of objects, each holding the records that arrived
-//! while the previous ones were on their way.
+//! A session's write-ahead log (WAL): a sequence of objects, each holding the records that arrived while
+//! earlier ones were in flight.
 //!
-//! Invariant: a record is acknowledged when its object and every one before it exist and are this
-//! session's. Objects are created only if absent, and a seal at the first absent number ends the log:
-//! so after a seal nothing at or behind it is ever acknowledged.
+//! Invariant: a record is acknowledged once its object and all earlier ones exist and belong to this session.
+//! Objects are created only if absent, and a seal takes the first unused sequence number, so nothing at or
+//! after a seal is ever acknowledged.
 //!
-//! `writer.rs` is the handle of a running log, `flusher.rs` its task, `log.rs` what its two forms have in
-//! common, `objects.rs` and `folder/` those forms, `format.rs` a stored group, `seal.rs` what ends a log.
+//! `writer` is the handle and `flusher` its task. `objects` and `folder` are the backends behind the trait in
+//! `log`. `format` encodes groups, and `seal` fences a WAL.
 
 mod counters;
 mod flusher;
@@ -53,7 +53,7 @@ impl Record {
     }
 }
 
-/// How far one object reaches in one stream.
+/// The end of one stream's records in a WAL object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// The stream.
@@ -66,7 +66,7 @@ pub struct Extent {
     pub eof: bool,
 }
 
-/// Told of durable records, in the order of the log, before their tickets resolve.
+/// Receives durable records in WAL order, before their tickets resolve.
 pub trait Sink: Send + Sync + 'static {
     /// The records of object `seq` are durable, and so is everything before. Must not block.
     fn durable(&self, seq: WalSeq, records: &[Record]);
@@ -79,11 +79,10 @@ impl Sink for () {
 /// Settings of a write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// Uploads on their way at a time. `None`: two on a disk, where more of them only split the groups
-    /// but a second one fills the time between two flushes, and four elsewhere, where they hide the way.
-    /// A log of append files has one, whatever is said here.
+    /// Maximum uploads in flight. `None` means two on a disk (the second fills the gap between fsyncs; more
+    /// only split groups) and four elsewhere, to hide network latency. A file WAL always uses one.
     pub in_flight: Option<usize>,
-    /// Records are put together up to this size.
+    /// Records are batched up to this size.
     pub object_bytes: usize,
     /// Memory for records that are not durable yet. A record is never larger than this.
     pub memory_bytes: usize,
@@ -98,24 +97,24 @@ impl Default for WalOptions {
 /// Why a record is not (known to be) durable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// A successor sealed the log: the session is over.
+    /// A successor sealed the WAL, ending the session.
     #[error("the write-ahead log is sealed at {at}")]
     Fenced {
-        /// Number of the seal.
+        /// The seal's sequence number.
         at: WalSeq,
     },
-    /// Something that must not happen did, or a flush failed: the session is over.
+    /// An invariant was violated or an fsync failed, ending the session.
     #[error("the write-ahead log failed: {0}")]
     Failed(Arc<str>),
     /// The record is larger than the log's memory.
-    #[error("a record of {size} bytes is larger than {limit}")]
+    #[error("record of {size} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
-        /// Of the record.
+        /// The record's size.
         size: usize,
         /// The limit.
         limit: usize,
     },
-    /// The log was shut down in order.
+    /// The WAL was shut down gracefully.
     #[error("the write-ahead log is shut down")]
     Shutdown,
 }

@@ -1,4 +1,4 @@
-//! One object for each group, whatever the store answers on the way.
+//! The object WAL: one conditionally created object per group.
 
 use super::WalError;
 use super::format::{self, Decoded};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Session, WalSeq};
 
-/// A log of objects.
+/// An object WAL.
 pub(super) struct ObjectLog {
     pub store: Store,
     pub session: Session,
@@ -27,7 +27,7 @@ impl ObjectLog {
         };
         match format::decode(self.session, seq, &found) {
             Ok(Decoded::Seal { by }) => {
-                tracing::warn!(session = %self.session, %by, %seq, "the log is sealed");
+                tracing::warn!(session = %self.session, %by, %seq, "fenced: the WAL is sealed");
                 Err(WalError::Fenced { at: seq })
             }
             Ok(Decoded::Records { nonce, .. }) => {
@@ -44,7 +44,7 @@ impl ObjectLog {
         for chunk in numbers.chunks(500) {
             let paths = chunk.iter().map(|seq| layout::wal(self.session, WalSeq(*seq))).collect();
             if let Err(failure) = self.store.delete_many(paths).await {
-                tracing::debug!(?failure, "deleting trimmed objects of the log failed; later again");
+                tracing::debug!(?failure, "failed to delete trimmed WAL objects; will retry");
                 return false;
             }
         }
@@ -58,7 +58,7 @@ impl Log for ObjectLog {
     }
 
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>> {
-        // An object behind the seal can be created: only the order of the log tells.
+        // Objects after the seal can still be created, so only an in-order write detects it.
         None
     }
 

@@ -1,12 +1,11 @@
-//! Ends the log of a retired session, so that it can acknowledge nothing more.
+//! Seals the WAL of a retired session so that it cannot acknowledge further records.
 //!
-//! The end of a log is the first absent number, found by asking for one number after the other from
-//! the trim point on; a listing is never asked. There a seal is created if absent: whoever gets the
-//! number first, the owner or a sealer, has it. A seal is never deleted. (A log of append files is sealed
-//! in `folder/`.)
+//! The end of a WAL is its first unused sequence number, found by reading consecutive objects from the trim
+//! point, never by listing. The seal is created there if absent, so either the owner or a sealer wins that
+//! number. Seals are never deleted. File WALs are sealed in `folder`.
 //!
-//! A number whose object the store has lost is absent, too, and is not the end: each object says how far the log
-//! was durable when it was written. Uploads that overlapped say so of nothing that was never stored.
+//! A lost object must not be mistaken for the end. Each object records how far the WAL was durable when it
+//! was written, which distinguishes a lost object from a concurrent upload that never completed.
 
 use super::folder;
 use super::format::{self, Decoded};
@@ -18,43 +17,45 @@ use headwater_env::fail_point;
 use headwater_metadata::{Session, WalForm, WalSeq};
 use std::future::ready;
 
-/// A log that has ended.
+/// A sealed WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedLog {
-    /// Whose log it is.
+    /// The session that wrote it.
     pub session: Session,
-    /// Random number of the process that wrote it.
+    /// Nonce of the writing process.
     pub nonce: u128,
-    /// Its form, as the session registered it.
+    /// The format that the session registered.
     pub form: WalForm,
-    /// The first number that may hold records that are not committed.
+    /// The first sequence number that may hold uncommitted records.
     pub from: WalSeq,
-    /// The number of the seal: everything before it is the complete log.
+    /// The seal's sequence number. The objects before it are the complete WAL.
     pub end: WalSeq,
 }
 
-/// What is at a number.
-struct Look {
+/// The result of reading one sequence number.
+struct Slot {
     seq: WalSeq,
-    found: Found,
-    /// Everything below this was durable when that was written.
+    found: SlotContents,
+    /// The durable watermark in the object's header.
     durable: WalSeq,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
-    /// Nothing, or nothing that reads: whether the number is taken, only a create can tell.
+enum SlotContents {
+    /// Missing or undecodable. Only a create can tell whether the number is taken.
     Nothing,
     Seal,
     Records,
 }
 
-/// Numbers asked for at a time.
-const AHEAD: usize = 16;
+/// Objects read concurrently.
+const READ_AHEAD: usize = 16;
 
-/// Seals the log of `session`, of the nonce and the form that it registered, whose trim point is `from` in a
-/// view that contains its retirement. Idempotent; two at once are harmless. Waits out a failing store; the caller
-/// bounds it.
+/// Seals the WAL of `session`, given its registered nonce and format. `from` must be its trim point in a view
+/// that includes its retirement.
+///
+/// Idempotent and safe to run concurrently. Retries transient failures indefinitely; the caller sets the
+/// timeout.
 pub async fn seal(
     store: &Store,
     session: Session,
@@ -80,9 +81,13 @@ async fn seal_objects(
     let mut first = from;
     loop {
         let (at, found) = first_end(store, session, first).await?;
-        if found == Found::Seal {
+        if found == SlotContents::Seal {
             return Ok(at);
         }
+        // Planted bug: see tests/simulation/planted.rs.
+        fail_point!("bug.skip_seal", {
+            return Ok(at);
+        });
         fail_point!("store.seal.before_put");
         let parts = format::encode_seal(session, nonce, at, by);
         let path = layout::wal(session, at);
@@ -90,10 +95,11 @@ async fn seal_objects(
         let failed = |reason| StoreError::Failed { what: format!("seal {path}"), reason };
         match created.map_err(failed)? {
             Created::Stored => {
-                tracing::info!(%session, seq = %at, "sealed the log");
+                tracing::info!(%session, seq = %at, "sealed the WAL");
                 return Ok(at);
             }
-            // The owner, or another sealer, was first: look again from there. What is damaged takes its number, too.
+            // The owner or another sealer won, so rescan from here. A damaged object also occupies its
+            // number.
             Created::Taken(found) => {
                 let damaged = format::decode(session, at, &found).is_err();
                 first = WalSeq(at.0 + u64::from(damaged));
@@ -102,37 +108,42 @@ async fn seal_objects(
     }
 }
 
-/// The first number from `first` on that has no records and never had any, as far as those behind it know.
+/// Finds the first sequence number from `first` on that has no records and, according to later objects, never
+/// had any.
 async fn first_end(
     store: &Store,
     session: Session,
     mut first: WalSeq,
-) -> Result<(WalSeq, Found), StoreError> {
+) -> Result<(WalSeq, SlotContents), StoreError> {
     loop {
-        let looks = stream::iter(first.0..).map(|seq| look(store, session, WalSeq(seq))).buffered(AHEAD);
-        let rest = looks.try_skip_while(|look| ready(Ok(look.found == Found::Records)));
-        let rest: Vec<Look> = rest.take(AHEAD).try_collect().await?;
-        let (Some(end), Some(durable)) = (rest.first(), rest.iter().map(|look| look.durable).max()) else {
-            let reason = "it has no end".into();
-            return Err(StoreError::Failed { what: "find the end of a log".into(), reason });
+        let slots =
+            stream::iter(first.0..).map(|seq| read_slot(store, session, WalSeq(seq))).buffered(READ_AHEAD);
+        let rest = slots.try_skip_while(|slot| ready(Ok(slot.found == SlotContents::Records)));
+        let rest: Vec<Slot> = rest.take(READ_AHEAD).try_collect().await?;
+        let (Some(end), Some(durable)) = (rest.first(), rest.iter().map(|slot| slot.durable).max()) else {
+            let reason = "no unused sequence number".into();
+            return Err(StoreError::Failed { what: "find the end of the WAL".into(), reason });
         };
-        if end.found == Found::Seal || durable <= end.seq {
+        if end.found == SlotContents::Seal || durable <= end.seq {
             return Ok((end.seq, end.found));
         }
-        // It was acknowledged: its owner has put it there since, or it is lost, which the replay tells.
+        // The object was acknowledged. Either it was written after our read, or it is lost and replay will
+        // report it.
         first = durable;
     }
 }
 
-async fn look(store: &Store, session: Session, seq: WalSeq) -> Result<Look, StoreError> {
+async fn read_slot(store: &Store, session: Session, seq: WalSeq) -> Result<Slot, StoreError> {
     let path = layout::wal(session, seq);
     let object = store.get(&path).await;
-    let object = object.map_err(|reason| StoreError::Failed { what: format!("look at {path}"), reason })?;
-    let Some(object) = object else { return Ok(Look { seq, found: Found::Nothing, durable: WalSeq(0) }) };
-    let found = match format::decode(session, seq, &object) {
-        Ok(Decoded::Seal { .. }) => Found::Seal,
-        Ok(Decoded::Records { .. }) => Found::Records,
-        Err(_) => Found::Nothing,
+    let object = object.map_err(|reason| StoreError::Failed { what: format!("read {path}"), reason })?;
+    let Some(object) = object else {
+        return Ok(Slot { seq, found: SlotContents::Nothing, durable: WalSeq(0) });
     };
-    Ok(Look { seq, found, durable: format::durable_before(session, seq, &object) })
+    let found = match format::decode(session, seq, &object) {
+        Ok(Decoded::Seal { .. }) => SlotContents::Seal,
+        Ok(Decoded::Records { .. }) => SlotContents::Records,
+        Err(_) => SlotContents::Nothing,
+    };
+    Ok(Slot { seq, found, durable: format::durable_before(session, seq, &object) })
 }

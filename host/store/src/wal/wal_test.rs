@@ -1,4 +1,4 @@
-//! The log against a store that fails in every way that it is known to.
+//! Tests of the object WAL under store faults.
 
 use super::seal::{SealedLog, seal};
 use super::*;
@@ -18,7 +18,7 @@ const N1: Session = Session { node: NodeId(1), epoch: Epoch(100) };
 const N2: Session = Session { node: NodeId(2), epoch: Epoch(200) };
 const NONCE: u128 = 77;
 
-/// A faulty store and the sound one below it.
+/// A faulty store and its fault-free backend.
 fn stores() -> (Store, Store, Faults) {
     let below: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let faults = Faults::default();
@@ -124,7 +124,7 @@ async fn records_that_arrive_meanwhile_share_the_next_object() {
     assert_eq!((counters.overlapping, counters.in_flight_max), (0, 1));
 }
 
-/// Two objects: the second is stored while the first is on its way. Says how often that was seen.
+/// Stores a second object while the first is in flight. Returns how often that was observed.
 async fn overlap(in_flight: usize) -> (u64, u64) {
     let (store, sound, faults) = stores();
     let gate = Gate::default();
@@ -173,7 +173,7 @@ async fn the_sink_hears_of_each_object_in_order_before_its_tickets() {
     let second = submit(&wal, record(1, 1, "b")).await;
     settle().await;
     assert!(heard.0.lock().is_empty());
-    // Nobody waits for the first any more: it is logged all the same.
+    // The first record is logged even though its ticket was dropped.
     drop(first);
     gate.open();
     second.await.expect("durable");
@@ -207,7 +207,7 @@ async fn obj_03_a_lost_answer_is_told_from_a_rival() {
     }
 }
 
-/// Connections that are dead without a word, one after the other: all that were open when a front end went.
+/// Several pooled connections die silently, as when a load balancer goes away.
 #[tokio::test(start_paused = true)]
 async fn a_put_to_a_bucket_that_hangs_is_repeated_while_an_append_waits_for_it() {
     let (store, faults) = bucket();
@@ -219,7 +219,7 @@ async fn a_put_to_a_bucket_that_hangs_is_repeated_while_an_append_waits_for_it()
     assert_eq!(store.counters().snapshot().retries, 3);
 }
 
-/// No connection comes about, which takes seconds to find out.
+/// Connecting fails after several seconds.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_that_cannot_be_reached_is_not_taken_for_a_slow_one() {
     let (refuses, faults) = bucket();
@@ -233,10 +233,10 @@ async fn a_bucket_that_cannot_be_reached_is_not_taken_for_a_slow_one() {
         gate.open();
     });
     assert!(created.is_err(), "{created:?}");
-    assert!(!store.pace().is_slow());
+    assert!(!store.throttle().is_slow());
 }
 
-/// Each put takes three seconds, and is done after its sender has left, too.
+/// Each put takes three seconds and completes even if the sender gives up.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_that_is_slow_is_not_asked_twice_for_everything() {
     let (store, faults) = bucket();
@@ -317,7 +317,7 @@ async fn att_06_b_a_store_that_ignores_the_condition_is_refused() {
         let (store, _, faults) = stores();
         faults.add(op, "probe", Fault::Denied, 100);
         let error = store.probe().await.expect_err("a right is missing").to_string();
-        assert!(error.contains(&format!("refuses to {right}")), "{error}");
+        assert!(error.contains(&format!("probe failed to {right}")), "{error}");
         assert!(op == Op::List || error.contains("403"), "{error}");
     }
 }
@@ -376,7 +376,7 @@ async fn one_proof_serves_all_who_asked_before_it_began() {
 
 #[tokio::test(start_paused = true)]
 async fn a_seal_races_an_upload_and_one_of_them_has_the_number() {
-    // The upload was done and its answer is late: the seal goes behind it, and the record counts.
+    // The upload succeeded but its response is delayed. The seal follows it, so the record counts.
     let (store, sound, faults) = stores();
     let gate = Gate::default();
     faults.add(Op::Put, "wal/", Fault::AnswerLate(gate.clone()), 1);
@@ -501,7 +501,7 @@ async fn obj_04_a_zeroed_object_is_named_and_its_streams_are_known() {
             Replayed::Damaged { seq, object, reason, held, .. } => {
                 assert!(n == 2 || n == 4);
                 assert_eq!(object, layout::wal(N1, seq).to_string());
-                assert!(reason.contains(if n == 2 { "zeros" } else { "too few" }), "{reason}");
+                assert!(reason.contains(if n == 2 { "zeros" } else { "header is truncated" }), "{reason}");
                 let held = held.expect("its successor is sound");
                 assert_eq!(held.len(), 1);
                 assert_eq!((held[0].stream, held[0].end), (StreamId(n as u64), Position(1)));
@@ -534,7 +534,7 @@ async fn obj_04_a_lost_object_is_not_the_end() {
         let damaged: Vec<u64> =
             replay(&store, &log).collect::<Vec<_>>().await.into_iter().filter_map(is_damaged).collect();
         assert_eq!(damaged, lost);
-        // The last one went, too: the seal knows that it was there.
+        // The last object is lost too, but the seal proves that it existed.
         lose(5).await;
         let again = seal(&store, N1, NONCE, WalForm::Objects, WalSeq(0), N2).await.expect("sealed");
         assert_eq!(again, log);

@@ -1,5 +1,4 @@
-//! The handle of a running log: memory, order of submission, trimming. `flusher.rs` is the task behind
-//! it.
+//! The handle of a running WAL: memory limits, submission order and trimming.
 
 use super::counters::{WalCounterSnapshot, WalCounters};
 use super::flusher;
@@ -19,12 +18,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-/// Handle of a running write-ahead log. Cheap to clone; when the last one is dropped, the log ends
-/// without waiting for anything.
+/// A handle to a running WAL. Cheap to clone. Dropping the last handle stops the WAL without flushing.
 #[derive(Clone)]
 pub struct Wal {
     shared: Arc<Shared>,
-    _last: Arc<Last>,
+    _stop_on_drop: Arc<StopOnDrop>,
 }
 
 /// Memory reserved for one record.
@@ -32,16 +30,16 @@ pub struct Permit {
     _memory: OwnedSemaphorePermit,
 }
 
-/// Resolves when the record and everything before it is durable, with the number of its object; in
-/// the order of the log. Dropping it changes nothing for the record.
+/// Resolves, in WAL order, to the object's sequence number once the record and all earlier ones are durable.
+/// Dropping it does not cancel the record.
 pub struct Ticket {
-    answer: oneshot::Receiver<Result<WalSeq, WalError>>,
+    receiver: oneshot::Receiver<Result<WalSeq, WalError>>,
 }
 
-/// The other end of a ticket, or of a proof.
-pub(super) type Answer = oneshot::Sender<Result<WalSeq, WalError>>;
+/// Completes a ticket or a freshness proof.
+pub(super) type Responder = oneshot::Sender<Result<WalSeq, WalError>>;
 
-/// What the handle and the task share.
+/// State shared by the handle and the flusher.
 pub(super) struct Shared {
     pub log: Box<dyn Log>,
     pub session: Session,
@@ -50,7 +48,7 @@ pub(super) struct Shared {
     pub sink: Arc<dyn Sink>,
     pub counters: WalCounters,
     pub queue: Mutex<Queue>,
-    /// Something was put in the queue.
+    /// Signals a change to the queue.
     pub wake: Notify,
     pub memory: Arc<Semaphore>,
     /// Every number below is durable.
@@ -62,20 +60,20 @@ pub(super) struct Shared {
     deleted: tokio::sync::Mutex<u64>,
 }
 
-/// What waits for its object.
+/// Work waiting for the next group.
 #[derive(Default)]
 pub(super) struct Queue {
-    pub records: VecDeque<Waiting>,
-    pub provers: Vec<Answer>,
+    pub records: VecDeque<QueuedRecord>,
+    pub proof_waiters: Vec<Responder>,
     pub closing: bool,
     pub abandoned: bool,
     pub ended: Option<WalError>,
 }
 
-/// A record that waits.
-pub(super) struct Waiting {
+/// A queued record.
+pub(super) struct QueuedRecord {
     pub record: Record,
-    pub answer: Answer,
+    pub responder: Responder,
     pub permit: Permit,
 }
 
@@ -86,11 +84,11 @@ pub(super) struct Durable {
     pub extents: Vec<Extent>,
 }
 
-struct Last {
+struct StopOnDrop {
     shared: Arc<Shared>,
 }
 
-impl Drop for Last {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.shared.queue.lock().abandoned = true;
         self.shared.wake.notify_one();
@@ -101,17 +99,19 @@ impl Future for Ticket {
     type Output = Result<WalSeq, WalError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.answer).poll(context).map(answer)
+        Pin::new(&mut self.receiver).poll(context).map(flatten_result)
     }
 }
 
-fn answer(received: Result<Result<WalSeq, WalError>, oneshot::error::RecvError>) -> Result<WalSeq, WalError> {
-    received.unwrap_or_else(|_| Err(WalError::Failed("its task is gone".into())))
+fn flatten_result(
+    received: Result<Result<WalSeq, WalError>, oneshot::error::RecvError>,
+) -> Result<WalSeq, WalError> {
+    received.unwrap_or_else(|_| Err(WalError::Failed("flusher task exited".into())))
 }
 
 impl Wal {
-    /// Starts the log of a session at number 0, in the form that `Store::prepare_log` gave it (objects
-    /// without). Once in a session.
+    /// Starts a session's WAL at sequence number 0, in the format chosen by [`Store::prepare_log`] (objects
+    /// by default). Call once per session.
     pub fn start(
         store: &Store,
         session: Session,
@@ -139,16 +139,16 @@ impl Wal {
             deleted: tokio::sync::Mutex::default(),
         });
         tokio::spawn(flusher::run(shared.clone()));
-        Wal { _last: Arc::new(Last { shared: shared.clone() }), shared }
+        Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
     }
 
-    /// Whose log it is.
+    /// The session that owns the WAL.
     pub fn session(&self) -> Session {
         self.shared.session
     }
 
-    /// Reserves memory for a record of `size` (`Record::size`). Waits while the log is behind; the
-    /// caller bounds the wait. Taken before the stream's lock.
+    /// Reserves memory for a record of `size` ([`Record::size`]), waiting under backpressure. The caller sets
+    /// the timeout and must not hold the stream's lock.
     pub async fn reserve(&self, size: usize) -> Result<Permit, WalError> {
         let limit = self.shared.options.memory_bytes;
         let wanted = u32::try_from(size).ok().filter(|_| size <= limit);
@@ -159,18 +159,18 @@ impl Wal {
         }
     }
 
-    /// Puts the record at the end of the log. Never waits.
+    /// Enqueues a record without waiting.
     pub fn submit(&self, permit: Permit, record: Record) -> Ticket {
         let (send, receive) = oneshot::channel();
         let mut queue = self.shared.queue.lock();
         match &queue.ended {
             Some(end) => drop(send.send(Err(end.clone()))),
             None if queue.closing => drop(send.send(Err(WalError::Shutdown))),
-            None => queue.records.push_back(Waiting { record, answer: send, permit }),
+            None => queue.records.push_back(QueuedRecord { record, responder: send, permit }),
         }
         drop(queue);
         self.shared.wake.notify_one();
-        Ticket { answer: receive }
+        Ticket { receiver: receive }
     }
 
     /// The first number that is not known to be durable: everything below is.
@@ -178,8 +178,8 @@ impl Wal {
         WalSeq(self.shared.durable.load(Ordering::Acquire))
     }
 
-    /// The number up to which all durable objects are covered by what is (or is about to be)
-    /// committed, as `covered` says for each stream in them, asked from the oldest on.
+    /// Returns the first durable object that is not fully committed. `covered` is called for each extent,
+    /// oldest first, and says whether it is (or is about to be) committed.
     pub fn trim_point(&self, mut covered: impl FnMut(&Extent) -> bool) -> WalSeq {
         let ledger = self.shared.ledger.lock();
         let first = ledger.iter().find(|object| !object.extents.iter().all(&mut covered));
@@ -193,9 +193,8 @@ impl Wal {
         (self.shared.log.pieces(ledger.len() as u64), bytes)
     }
 
-    /// Forgets the objects below a trim point *that has been applied*, and gives what deletes them: to be
-    /// run beside everything else. What fails, or comes while an earlier one is at it, is left to the next
-    /// call.
+    /// Forgets the objects below an *applied* trim point and returns a future that deletes them, to be run in
+    /// the background. If it fails or another deletion is running, the next call catches up.
     pub fn delete_below(&self, trim: WalSeq) -> impl Future<Output = ()> + Send + use<> {
         {
             let mut ledger = self.shared.ledger.lock();
@@ -212,9 +211,10 @@ impl Wal {
         }
     }
 
-    /// Proves that the log is not sealed: a look at the folder begun after this call; or an object begun
-    /// after it (empty, if no record waits), acknowledged in the order of the log, which serves all who
-    /// asked before it began.
+    /// Proves that the WAL was unsealed at some point after this call.
+    ///
+    /// A file WAL checks its directory. An object WAL waits for the in-order acknowledgement of a new object
+    /// (empty if no records are queued), which all waiting callers share.
     pub async fn prove(&self) -> Result<(), WalError> {
         let (send, receive) = oneshot::channel();
         let check = self.shared.log.check();
@@ -224,7 +224,7 @@ impl Wal {
                 Some(end) => return Err(end.clone()),
                 None if queue.closing => return Err(WalError::Shutdown),
                 None if check.is_some() => {}
-                None => queue.provers.push(send),
+                None => queue.proof_waiters.push(send),
             }
         }
         if let Some(check) = check {
@@ -237,15 +237,15 @@ impl Wal {
             return checked;
         }
         self.shared.wake.notify_one();
-        answer(receive.await).map(|_| ())
+        flatten_result(receive.await).map(|_| ())
     }
 
-    /// Set once the log takes nothing more, with the reason.
+    /// Watches for the reason why the WAL stopped accepting records.
     pub fn ended(&self) -> watch::Receiver<Option<WalError>> {
         self.shared.ended.subscribe()
     }
 
-    /// Writes what was submitted and ends the log.
+    /// Flushes submitted records and stops the WAL.
     pub async fn shutdown(&self) {
         self.shared.queue.lock().closing = true;
         self.shared.wake.notify_one();
@@ -253,7 +253,7 @@ impl Wal {
         let _ = self.ended().wait_for(Option::is_some).await;
     }
 
-    /// What it did so far.
+    /// Returns a snapshot of the counters.
     pub fn counters(&self) -> WalCounterSnapshot {
         self.shared.counters.snapshot()
     }

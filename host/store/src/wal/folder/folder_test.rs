@@ -1,6 +1,6 @@
-//! The append-file form over a real folder: sealed at every moment, cut off, overwritten, used again.
+//! Tests of the file WAL on a real directory: sealing races, torn writes, corruption and segment reuse.
 
-use super::read::Walk;
+use super::read::SegmentReader;
 use super::{ALIGN, END, SEGMENT, SPARE, name};
 use crate::recover::{Replayed, delete_log, replay};
 use crate::wal::seal::{SealedLog, seal};
@@ -33,7 +33,7 @@ struct Setup {
     sealed: PathBuf,
 }
 
-/// A folder on a file system of this machine alone: in a container, that of the images is none.
+/// A directory on a local file system. A container's overlay file system does not qualify.
 fn local_folder() -> TempDir {
     let disk = Env::real().disk;
     let places = [std::env::temp_dir(), "/dev/shm".into()];
@@ -196,12 +196,12 @@ async fn att_05_c_the_form_that_was_registered_is_the_form_that_is_sealed() {
     let memory = Store::open("memory://", Env::real()).expect("opened");
     assert_eq!(memory.prepare_log(N1, WalForm::Files).await.expect("objects"), WalForm::Objects);
     let error = seal(&memory, N1, 7, WalForm::Files, WalSeq(0), N2).await.expect_err("another store");
-    assert!(error.to_string().contains("not a folder"), "{error}");
+    assert!(error.to_string().contains("requires a file:// store"), "{error}");
 }
 
 #[tokio::test]
 async fn att_05_d_no_folder_where_names_may_be_stale() {
-    // The kernel's own file system is none that counts as local.
+    // Kernel pseudo file systems do not count as local.
     let env = Env::real();
     assert!(!env.disk.is_local("/proc".as_ref()).expect("a file system"));
     let folder = local_folder();
@@ -233,7 +233,7 @@ async fn files_are_begun_when_full_and_used_again_when_trimmed() {
     assert_eq!(files, 8, "{:?}", setup.list());
 }
 
-/// The disk was full while the next file was made, and has room again since a trimmed one can be used for it.
+/// The disk fills while the next segment is created. Recycling a trimmed segment unblocks the WAL.
 #[tokio::test]
 async fn a_file_that_was_begun_in_vain_does_not_end_the_log() {
     let setup = setup().await;
@@ -272,7 +272,7 @@ async fn a_write_that_was_cut_off_is_the_end_of_the_log() {
     for n in 0..3 {
         append(wal, n, 10_000).await;
     }
-    // The owner dies in the middle of the third: its header is on the medium, its end is not.
+    // The owner crashes during the third write: the header is on disk, the end is not.
     store.env().disk.rename_new(&setup.open, &setup.sealed).expect("renamed");
     setup.overwrite(&name(0), 2 * 3 * ALIGN + ALIGN, &[0; 100]);
     let log = sealed(store, 0).await;
@@ -341,7 +341,7 @@ async fn obj_04_a_file_of_zeros_is_a_gap() {
     assert!(found[2] == sound(2, 5 * EIGHTH));
 }
 
-/// A folder on a disk that has bad blocks, or refuses a few times in passing.
+/// A directory on a disk with bad blocks or transient errors.
 #[derive(Debug)]
 struct Faulty {
     folder: Box<dyn Folder>,
@@ -405,14 +405,14 @@ impl DiskFile for FaultyFile {
 }
 
 impl Setup {
-    /// Which groups of the sealed log read well, on a disk with these faults.
+    /// Which groups of the sealed WAL are readable under these faults.
     async fn sound(&self, passing: &[Errno], bad: Range<u64>) -> Vec<bool> {
         let folder = self.store.env().disk.open_folder(&self.sealed).expect("sealed");
         let passing = Arc::new(Mutex::new(passing.to_vec()));
         let folder = Arc::new(Faulty { folder, passing, bad });
-        let mut walk = Walk::new(&self.store, folder, N1, 7, 0).await.expect("listed");
+        let mut reader = SegmentReader::new(&self.store, folder, N1, 7, 0).await.expect("listed");
         let mut found = Vec::new();
-        while let Some(groups) = walk.step().await {
+        while let Some(groups) = reader.step().await {
             found.extend(groups.into_iter().map(|(_, group)| group.is_ok()));
         }
         found
@@ -431,7 +431,7 @@ async fn obj_04_a_disk_that_refuses_in_passing_loses_nothing_and_a_bad_block_wha
     assert_eq!(setup.sound(&passing, 0..0).await, [true; 3]);
     let block = |n: u64| n * ALIGN..n * ALIGN + 1;
     assert_eq!(setup.sound(&[], block(4)).await, [true, false, true]);
-    // At the end nobody can tell a cut write from one that was acknowledged.
+    // At the end of the WAL, a torn write is indistinguishable from an acknowledged one.
     assert_eq!(setup.sound(&[], block(7)).await, [true, true, false]);
     assert_eq!(setup.sound(&[], block(9)).await, [true, true, true, false]);
     assert_eq!(setup.sound(&[], block(10)).await, [true; 3]);
@@ -442,7 +442,7 @@ async fn a_clients_bytes_are_never_taken_for_a_group() {
     let setup = setup().await;
     let Setup { store, wal, .. } = &setup;
     append(wal, 0, 10).await;
-    // Somebody knows the form, the session and the numbers, and sends whole groups: all but the nonce.
+    // A client that knows everything but the nonce sends forged groups as its payload.
     let forged = crate::wal::format::encode(N1, 8, WalSeq(5), WalSeq(5), None, &[record(5, 10)]).concat();
     let mut payload = vec![0; 64 << 10];
     for at in (0..payload.len() - 1024).step_by(512) {
@@ -452,7 +452,7 @@ async fn a_clients_bytes_are_never_taken_for_a_group() {
     let carrier = Record { bytes: payload.into(), ..record(1, 0) };
     assert_eq!(submit(wal, carrier).await.await, Ok(WalSeq(1)));
     store.env().disk.rename_new(&setup.open, &setup.sealed).expect("renamed");
-    // The carrier itself was cut off, so that its inside is searched for what may follow.
+    // The enclosing group is torn, so its payload is scanned for headers.
     setup.overwrite(&name(0), ALIGN, &[0; 200]);
     let log = sealed(store, 0).await;
     assert_eq!(log.end, WalSeq(1));

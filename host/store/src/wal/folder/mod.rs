@@ -1,14 +1,12 @@
-//! The append-file form of a log: files of fixed length in a folder of this machine, one flush for
-//! each group, sealed by a rename of the folder.
+//! The file WAL: fixed-size segments in a local directory, one fsync per group, sealed by renaming the
+//! directory.
 //!
-//! Invariant: the owner acknowledges a group only if, after it was flushed, the folder's name still led
-//! to the folder that the owner holds. A successor renames first and reads afterwards. So a rename
-//! before that check means no acknowledgement, and after it the successor reads what was flushed. The
-//! folder is made once, before its session is registered, and nothing ever makes its name again: files
-//! in it are made through the handle, and no object's key begins as its name does.
+//! Invariant: the owner acknowledges a group only if, after the fsync, the path still resolves to the
+//! directory it holds open. A successor renames first and reads afterwards. A rename before the check
+//! prevents the acknowledgement, and after the check the successor reads the synced group.
 //!
-//! `writer.rs` writes, `segment.rs` is one file as bytes, `seal.rs` renames and finds the end,
-//! `read.rs` reads a sealed folder.
+//! The directory is created once, before the session registers. Nothing recreates its path: files are created
+//! through the handle, and no object key shares its prefix.
 
 mod read;
 mod seal;
@@ -19,21 +17,21 @@ pub(crate) use read::read;
 pub(crate) use seal::{delete, seal};
 pub(super) use writer::FolderLog;
 
-/// Length of a file, unless a group is larger.
+/// Segment size, unless a single group is larger.
 const SEGMENT: u64 = if cfg!(test) { 1 << 20 } else { 8 << 20 };
-/// Groups begin at multiples of this, so that no flush rewrites what an earlier one made durable.
+/// Group alignment, so that a write never touches a block that is already durable.
 const ALIGN: u64 = 4 << 10;
-/// Name of the file that says where a sealed log ends.
+/// Name of the end marker of a sealed WAL.
 const END: &str = "end";
-/// Name of a file made in advance.
+/// Name of the preallocated segment.
 const SPARE: &str = "spare";
 
-/// Name of the file whose first group has this number.
+/// Name of the segment that starts with group `first`.
 fn name(first: u64) -> String {
     format!("{first:020}.log")
 }
 
-/// The number in the name of a file of the log.
+/// Parses a segment name.
 fn parse_name(text: &str) -> Option<u64> {
     let first = text.strip_suffix(".log")?.parse().ok()?;
     (name(first) == text).then_some(first)

@@ -1,7 +1,7 @@
-//! Seals a log of append files: the folder is renamed, everything in it flushed, its end written down.
+//! Seals a file WAL: renames its directory, syncs the segments and writes an end marker.
 //!
-//! Neither name being there is an error, never an empty log: the folder was made before its session was
-//! registered.
+//! If neither directory name exists, that is an error rather than an empty WAL, because the directory is
+//! created before its session registers.
 
 use super::read::{self, is_unreadable};
 use super::{END, parse_name};
@@ -13,7 +13,7 @@ use headwater_metadata::{Session, WalSeq};
 use std::io;
 use std::path::Path;
 
-/// Seals the log and gives the number after its last group.
+/// Seals the WAL and returns the sequence number after its last group.
 pub(crate) async fn seal(
     store: &Store,
     session: Session,
@@ -22,39 +22,43 @@ pub(crate) async fn seal(
     by: Session,
 ) -> Result<WalSeq, StoreError> {
     let failed =
-        |reason: String| StoreError::Failed { what: format!("seal the log of session {session}"), reason };
+        |reason: String| StoreError::Failed { what: format!("seal the WAL of session {session}"), reason };
     let path = |path: object_store::path::Path| {
         let found = store.file_path(&path);
-        found.ok_or_else(|| failed("it is a log of files, and this store is not a folder".into()))
+        found.ok_or_else(|| failed("a file WAL requires a file:// store".into()))
     };
     let (open, sealed) = (path(layout::log_folder(session))?, path(layout::sealed_folder(session))?);
     let disk = store.env().disk.clone();
     let (ending, folder) = (disk.clone(), sealed.clone());
     let sealing = async {
-        let renamed = tokio::task::spawn_blocking(move || rename(&*disk, session, &open, &sealed)).await;
+        let renamed = store.env().spawn_blocking(move || rename(&*disk, session, &open, &sealed)).await;
         let left = match renamed.map_err(io::Error::other).flatten()? {
             Renamed::Ended(end) => return Ok(end),
             Renamed::Open(left) => left,
         };
         let end = read::end(store, left.into(), session, nonce, from.0).await?;
-        let written = tokio::task::spawn_blocking(move || write_end(&*ending, &folder, end, by)).await;
+        let written = store.env().spawn_blocking(move || write_end(&*ending, &folder, end, by)).await;
         written.map_err(io::Error::other).flatten()
     };
     sealing.await.map(WalSeq).map_err(|error: io::Error| failed(error.to_string()))
 }
 
-/// The folder of a log that can grow no more.
+/// A WAL directory that has been fenced by renaming.
 enum Renamed {
-    /// Its end is written down.
+    /// The end marker exists.
     Ended(u64),
-    /// Its end is still to be found.
+    /// The end has yet to be found.
     Open(Box<dyn Folder>),
 }
 
 fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::Result<Renamed> {
+    // Planted bug: see tests/simulation/planted.rs.
+    fail_point_blocking!("bug.skip_seal", {
+        return disk.open_folder(open).map(Renamed::Open);
+    });
     fail_point_blocking!("store.seal.before_rename");
     match disk.rename_new(open, sealed) {
-        Ok(()) => tracing::info!(%session, folder = %sealed.display(), "sealed the log"),
+        Ok(()) => tracing::info!(%session, folder = %sealed.display(), "sealed the WAL"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
@@ -72,11 +76,11 @@ fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::
     if let Some(end) = read_end(disk, sealed)? {
         return Ok(Renamed::Ended(end));
     }
-    // What the owner wrote and did not flush is read as well, so it has to be on the medium before the
-    // end is written down behind it.
+    // Replay also sees the owner's unsynced writes, so they must be durable before the end marker covers
+    // them.
     for file in folder.list()?.iter().filter(|name| parse_name(name).is_some()) {
         match folder.open(file) {
-            // Nothing of it will be read either.
+            // Replay cannot read this segment either.
             Err(error) if is_unreadable(&error) => {}
             file => file?.sync()?,
         }
@@ -88,9 +92,9 @@ fn write_end(disk: &dyn Disk, sealed: &Path, end: u64, by: Session) -> io::Resul
     let text = Bytes::from(format!("{end}\nsealed by {by}\n"));
     match disk.create_new(&sealed.join(END), &[text]) {
         Ok(()) => Ok(end),
-        // Another sealer was first; the owner may have written between the two of us.
+        // Another sealer won. Use its end, since the owner may have written between the two scans.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            read_end(disk, sealed)?.ok_or_else(|| io::Error::other("the end of the log cannot be read"))
+            read_end(disk, sealed)?.ok_or_else(|| io::Error::other("cannot read the WAL end marker"))
         }
         Err(error) => Err(error),
     }
@@ -108,7 +112,7 @@ fn read_end(disk: &dyn Disk, sealed: &Path) -> io::Result<Option<u64>> {
     first.map(Some).ok_or_else(damaged)
 }
 
-/// Deletes the files of a sealed log. The folder and its end stay for ever.
+/// Deletes the segments of a sealed WAL. The directory and end marker are kept permanently.
 pub(crate) async fn delete(store: &Store, session: Session) -> bool {
     let Some(sealed) = store.file_path(&layout::sealed_folder(session)) else { return false };
     let disk = store.env().disk.clone();
@@ -118,13 +122,13 @@ pub(crate) async fn delete(store: &Store, session: Session) -> bool {
             folder => folder?,
         };
         if read_end(&*disk, &sealed)?.is_none() {
-            return Err(io::Error::other("it is not sealed"));
+            return Err(io::Error::other("WAL is not sealed"));
         }
         folder.list()?.iter().filter(|name| *name != END).try_for_each(|name| folder.remove(name))
     };
-    let deleted = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten();
+    let deleted = store.env().spawn_blocking(work).await.map_err(io::Error::other).flatten();
     if let Err(error) = &deleted {
-        tracing::warn!(%error, %session, "deleting a recovered log failed; later again");
+        tracing::warn!(%error, %session, "failed to delete a recovered WAL; will retry");
     }
     deleted.is_ok()
 }

@@ -1,8 +1,7 @@
-//! One file of a log as bytes: groups one after the other, each as an object would be, and behind them
-//! zeros or what the file held before it was used again.
+//! Parses a WAL segment: consecutive groups in the WAL object format, followed by zeros or stale data.
 //!
-//! What is old is told by its number: a file is only used again when all its groups are below those
-//! that it will hold.
+//! Stale groups are recognized by sequence number. A segment is recycled only when all its groups are older
+//! than those it will hold.
 
 use super::ALIGN;
 use crate::header::{self, Header, Kind};
@@ -10,51 +9,52 @@ use crate::wal::format::{self, Damage, Decoded};
 use bytes::Bytes;
 use headwater_metadata::{Session, WalSeq};
 
-/// A group as it was found.
-pub(super) type Found = (WalSeq, Result<Decoded, Damage>);
+/// A group's sequence number and decoding result.
+pub(super) type Group = (WalSeq, Result<Decoded, Damage>);
 
-/// Length that a group takes.
+/// Size of a group after padding.
 pub(super) fn aligned(len: u64) -> u64 {
     len.div_ceil(ALIGN) * ALIGN
 }
 
-/// The groups from number `next` on, in order, the number after the last, and the place behind it. A group that
-/// does not read is reported if one behind it was begun; otherwise it is where a write was cut off, unless some of
-/// it is `unread`: blocks that the medium did not give.
+/// Returns the groups from `next` on, the following sequence number and the following offset.
+///
+/// A corrupt group is reported if a later one was started. Otherwise it is a torn write, unless it touches
+/// one of the `unreadable` blocks.
 pub(super) fn groups(
     session: Session,
     nonce: u128,
     mut next: u64,
     file: &Bytes,
-    unread: &[usize],
-) -> (Vec<Found>, u64, usize) {
+    unreadable: &[usize],
+) -> (Vec<Group>, u64, usize) {
     let mut found = Vec::new();
     let (mut at, mut last) = (0, 0);
     while let Some((begin, seq)) = find(session, nonce, next, file, at) {
-        // What lies between was acknowledged, or nothing would have been written after it.
+        // Skipped groups were acknowledged, or nothing would have been written after them.
         for lost in next..seq {
             let damage = match lost == next {
                 true => damage_at(session, next, file, at),
-                false => Damage { reason: "it is overwritten".into(), ..Damage::default() },
+                false => Damage { reason: "WAL group was overwritten".into(), ..Damage::default() },
             };
             found.push((WalSeq(lost), Err(damage)));
         }
         next = seq;
-        let Some(group) = whole(file, begin) else { break };
+        let Some(group) = group_at(file, begin) else { break };
         found.push((WalSeq(seq), format::decode(session, WalSeq(seq), &group)));
         (last, at) = (begin, begin + aligned(group.len() as u64) as usize);
         next = seq + 1;
     }
-    // The last one may be sound in its header alone: a write that was cut off.
+    // A last group with only a valid header is a torn write.
     let cut = found.last().is_some_and(|(seq, read)| read.is_err() && seq.0 + 1 == next);
-    if cut && !unread.iter().any(|block| (last..=at).contains(block)) {
+    if cut && !unreadable.iter().any(|block| (last..=at).contains(block)) {
         found.pop();
         next -= 1;
     }
     (found, next, at)
 }
 
-/// The first header of this process with a number of at least `next`, from `at` on.
+/// Finds the writer's first header at or after offset `at` with a sequence number of at least `next`.
 fn find(session: Session, nonce: u128, next: u64, file: &Bytes, at: usize) -> Option<(usize, u64)> {
     (at..file.len()).step_by(ALIGN as usize).find_map(|begin| {
         let header = Header::decode(&file[begin..]).ok()?;
@@ -64,7 +64,7 @@ fn find(session: Session, nonce: u128, next: u64, file: &Bytes, at: usize) -> Op
 }
 
 /// The bytes of the group that begins here.
-fn whole(file: &Bytes, begin: usize) -> Option<Bytes> {
+fn group_at(file: &Bytes, begin: usize) -> Option<Bytes> {
     let header = Header::decode(&file[begin..]).ok()?;
     let len = usize::try_from(header.body).ok()?.checked_add(header::LEN)?;
     let end = begin.checked_add(len)?;
@@ -74,7 +74,7 @@ fn whole(file: &Bytes, begin: usize) -> Option<Bytes> {
 fn damage_at(session: Session, seq: u64, file: &Bytes, at: usize) -> Damage {
     match format::decode(session, WalSeq(seq), &file.slice(at.min(file.len())..)) {
         Err(damage) => damage,
-        Ok(_) => Damage { reason: "it is out of place".into(), ..Damage::default() },
+        Ok(_) => Damage { reason: "WAL group is at an unexpected offset".into(), ..Damage::default() },
     }
 }
 
@@ -124,8 +124,7 @@ mod tests {
     }
 
     proptest! {
-        /// A power cut: some pages of the last write reached the medium. Whole groups before it are
-        /// all there, and nothing else is made up.
+        /// After a power failure tears the last write, all earlier groups are found and no others.
         #[test]
         fn a_cut_write_is_the_end(lens in lens(), old in lens(), pages in proptest::collection::vec(any::<bool>(), 8)) {
             let (before, mut after, ends) = file(1000, &lens, &old);
@@ -140,14 +139,14 @@ mod tests {
                 }
             }
             let (found, next, _) = groups(SESSION, NONCE, 1000, &after.into(), &[]);
-            let whole = lens.len() - usize::from(cut);
-            prop_assert_eq!(next, 1000 + whole as u64);
-            prop_assert_eq!(found.len(), whole);
+            let group_at = lens.len() - usize::from(cut);
+            prop_assert_eq!(next, 1000 + group_at as u64);
+            prop_assert_eq!(found.len(), group_at);
             prop_assert!(found.iter().all(|(_, read)| read.is_ok()));
         }
 
-        /// Damage anywhere: every number up to the last sound group is accounted for, and what reads
-        /// is what was written.
+        /// With corruption anywhere, every group up to the last valid one is accounted for, and valid groups
+        /// are unchanged.
         #[test]
         fn damage_is_a_gap_or_the_end(lens in lens(), at: proptest::sample::Index, len in 1usize..30_000) {
             let (_, mut after, ends) = file(1000, &lens, &[]);

@@ -1,8 +1,8 @@
-//! Writes groups into the files of a folder that is held open.
+//! Appends groups to the segments of a file WAL through an open directory handle.
 
 use super::segment::aligned;
 use super::{SEGMENT, SPARE, name};
-use crate::room::has_room;
+use crate::free_space::check_free_space;
 use crate::store::Store;
 use crate::wal::WalError;
 use crate::wal::log::Log;
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A log of append files.
+/// A file WAL.
 pub(crate) struct FolderLog {
     store: Store,
     session: Session,
@@ -27,35 +27,35 @@ struct Shared {
     folder: Box<dyn Folder>,
     path: PathBuf,
     state: Mutex<State>,
-    /// For those who must not wait for the state, which is locked while a group is flushed.
+    /// Readable without locking `state`, which is held during fsync.
     files: AtomicU64,
     last: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
-    /// First numbers of the files, oldest first.
+    /// First sequence number of each segment, oldest first.
     files: VecDeque<u64>,
-    /// The newest file.
-    current: Option<Current>,
+    /// The active segment.
+    current: Option<ActiveSegment>,
     spare: bool,
-    /// A spare file is being made: two at a time would write into each other's.
+    /// A spare segment is being created. Concurrent attempts would share a temporary file.
     preparing: bool,
 }
 
-struct Current {
+struct ActiveSegment {
     file: Box<dyn DiskFile>,
     len: u64,
     offset: u64,
 }
 
 enum Failure {
-    Passing(String),
-    Final(WalError),
+    Transient(String),
+    Permanent(WalError),
 }
 
 impl FolderLog {
-    /// Over the folder that was made for the session, and is held since.
+    /// `folder` is the handle held since the session's directory was created.
     pub(crate) fn new(store: &Store, session: Session, folder: Box<dyn Folder>, path: PathBuf) -> FolderLog {
         let shared = Arc::new(Shared {
             folder,
@@ -69,10 +69,10 @@ impl FolderLog {
         log
     }
 
-    /// Makes the next file in advance.
+    /// Preallocates the next segment in the background.
     fn prepare(&self) {
         let shared = self.shared.clone();
-        tokio::task::spawn_blocking(move || shared.prepare());
+        self.store.env().spawn_blocking(move || shared.prepare());
     }
 
     async fn append(&self, seq: WalSeq, parts: Vec<Bytes>) -> Result<(), WalError> {
@@ -81,7 +81,7 @@ impl FolderLog {
         let mut backoff = self.store.backoff();
         loop {
             let (shared, frame) = (self.shared.clone(), frame.clone());
-            let written = tokio::task::spawn_blocking(move || shared.append(seq, &frame)).await;
+            let written = self.store.env().spawn_blocking(move || shared.append(seq, &frame)).await;
             match written {
                 Ok(Ok(rolled)) => {
                     if rolled {
@@ -89,10 +89,10 @@ impl FolderLog {
                     }
                     return Ok(());
                 }
-                Ok(Err(Failure::Passing(reason))) => backoff.wait(&reason).await,
-                Ok(Err(Failure::Final(error))) => {
+                Ok(Err(Failure::Transient(reason))) => backoff.wait(&reason).await,
+                Ok(Err(Failure::Permanent(error))) => {
                     if matches!(error, WalError::Fenced { .. }) {
-                        tracing::warn!(session = %self.session, %seq, "the log is sealed");
+                        tracing::warn!(session = %self.session, %seq, "fenced: the WAL is sealed");
                     }
                     return Err(error);
                 }
@@ -101,13 +101,13 @@ impl FolderLog {
         }
     }
 
-    async fn is_there(&self) -> Result<(), WalError> {
+    async fn check_unsealed(&self) -> Result<(), WalError> {
         let shared = self.shared.clone();
         let at = WalSeq(self.shared.last.load(Ordering::Relaxed));
-        let checked = tokio::task::spawn_blocking(move || shared.check(at)).await;
+        let checked = self.store.env().spawn_blocking(move || shared.check(at)).await;
         match checked {
-            Ok(Err(Failure::Final(error))) => Err(error),
-            Ok(Err(Failure::Passing(reason))) => Err(WalError::Failed(reason.into())),
+            Ok(Err(Failure::Permanent(error))) => Err(error),
+            Ok(Err(Failure::Transient(reason))) => Err(WalError::Failed(reason.into())),
             Ok(Ok(())) => Ok(()),
             Err(error) => Err(WalError::Failed(error.to_string().into())),
         }
@@ -120,13 +120,13 @@ impl Log for FolderLog {
     }
 
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>> {
-        Some(Box::pin(self.is_there()))
+        Some(Box::pin(self.check_unsealed()))
     }
 
     fn delete(&self, _: WalSeq, below: WalSeq) -> BoxFuture<'_, bool> {
         let shared = self.shared.clone();
         Box::pin(async move {
-            let trimmed = tokio::task::spawn_blocking(move || shared.trim(below)).await;
+            let trimmed = self.store.env().spawn_blocking(move || shared.trim(below)).await;
             matches!(trimmed, Ok(Ok(())))
         })
     }
@@ -136,7 +136,7 @@ impl Log for FolderLog {
     }
 
     fn overlaps(&self) -> bool {
-        // One flush covers what was written before it; a second group on its way would gain nothing.
+        // One fsync covers all earlier writes, so pipelining gains nothing.
         false
     }
 
@@ -146,8 +146,7 @@ impl Log for FolderLog {
 }
 
 impl Shared {
-    /// Writes and flushes a group, then looks whether the folder is still ours. True when a new file
-    /// was begun.
+    /// Writes and syncs a group, then checks for a seal. Returns true if a new segment was started.
     fn append(&self, seq: WalSeq, frame: &[u8]) -> Result<bool, Failure> {
         let mut state = self.state.lock();
         self.last.store(seq.0, Ordering::Relaxed);
@@ -157,6 +156,12 @@ impl Shared {
         }
         if let Some(current) = &mut state.current {
             current.file.write_at(current.offset, frame).map_err(failure)?;
+            // Planted bug: see tests/simulation/planted.rs.
+            fail_point_blocking!("bug.ack_before_sync", {
+                self.check(seq)?;
+                current.offset += frame.len() as u64;
+                return Ok(!fits);
+            });
             current.file.sync().map_err(|error| failed(&error))?;
             fail_point_blocking!("store.wal.before_check");
             self.check(seq)?;
@@ -165,19 +170,19 @@ impl Shared {
         Ok(!fits)
     }
 
-    /// The check without which nothing is acknowledged.
+    /// The fencing check that must precede every acknowledgement.
     fn check(&self, at: WalSeq) -> Result<(), Failure> {
         match self.folder.is_at(&self.path) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Failure::Final(WalError::Fenced { at })),
-            Err(error) => Err(Failure::Passing(format!("{}: {error}", self.path.display()))),
+            Ok(false) => Err(Failure::Permanent(WalError::Fenced { at })),
+            Err(error) => Err(Failure::Transient(format!("{}: {error}", self.path.display()))),
         }
     }
 
-    /// Begins the next file.
+    /// Starts the next segment.
     fn roll(&self, state: &mut State, seq: WalSeq, needed: u64) -> io::Result<()> {
         let name = name(seq.0);
-        // What an earlier attempt left: it holds nothing that was acknowledged.
+        // A file left by an earlier attempt holds nothing acknowledged.
         self.folder.remove(&name)?;
         let (file, len) = if state.spare && needed <= SEGMENT {
             self.folder.rename(SPARE, &name)?;
@@ -186,17 +191,17 @@ impl Shared {
         } else {
             let len = needed.max(SEGMENT);
             let made = self.create(&name, len);
-            // Half a file would take what room there is while this one waits for more.
+            // Remove a partial file so it does not hold the remaining space while we wait for more.
             (made.inspect_err(|_| drop(self.folder.remove(&name)))?, len)
         };
         state.files.push_back(seq.0);
         self.files.store(state.files.len() as u64, Ordering::Relaxed);
-        state.current = Some(Current { file, len, offset: 0 });
+        state.current = Some(ActiveSegment { file, len, offset: 0 });
         Ok(())
     }
 
     fn create(&self, name: &str, len: u64) -> io::Result<Box<dyn DiskFile>> {
-        has_room(&*self.folder, len)?;
+        check_free_space(&*self.folder, len)?;
         self.folder.create(name, len)
     }
 
@@ -212,7 +217,7 @@ impl Shared {
         let made = self.folder.remove(UNFINISHED).and_then(|()| self.create(UNFINISHED, SEGMENT));
         let made = made.and_then(|_| self.folder.rename(UNFINISHED, SPARE)).is_ok();
         if !made {
-            // There is no room: it is made when it is needed.
+            // Out of space. The segment will be created on demand.
             drop(self.folder.remove(UNFINISHED));
         }
         let mut state = self.state.lock();
@@ -220,12 +225,12 @@ impl Shared {
         state.preparing = false;
     }
 
-    /// Lets go of the files that hold nothing from `below` on; one of them is used again.
+    /// Removes segments that lie entirely before `below`, recycling one as the spare.
     fn trim(&self, below: WalSeq) -> io::Result<()> {
         let mut state = self.state.lock();
         while state.files.get(1).is_some_and(|second| *second <= below.0) {
             let Some(first) = state.files.front().copied() else { break };
-            // The one that is being made takes the same name.
+            // A spare in preparation will take the same name.
             if state.spare || state.preparing {
                 self.folder.remove(&name(first))?;
             } else {
@@ -239,7 +244,7 @@ impl Shared {
     }
 }
 
-/// The pieces as one, filled up with zeros.
+/// Concatenates `parts` and pads with zeros to the alignment.
 fn padded(parts: &[Bytes]) -> Vec<u8> {
     let len: usize = parts.iter().map(Bytes::len).sum();
     let mut frame = Vec::with_capacity(aligned(len as u64) as usize);
@@ -249,15 +254,15 @@ fn padded(parts: &[Bytes]) -> Vec<u8> {
 }
 
 fn failed(error: &io::Error) -> Failure {
-    Failure::Final(WalError::Failed(format!("a file of the log: {error}").into()))
+    Failure::Permanent(WalError::Failed(format!("WAL segment I/O failed: {error}").into()))
 }
 
 fn failure(error: io::Error) -> Failure {
     match error.kind() {
         _ if is_flush_failure(&error) => failed(&error),
-        // Room may come back; anything else of a file that is open will not mend itself.
+        // Space may be freed. Other errors on an open file are permanent.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::Interrupted => {
-            Failure::Passing(format!("a file of the log: {error}"))
+            Failure::Transient(format!("WAL segment I/O failed: {error}"))
         }
         _ => failed(&error),
     }
@@ -271,7 +276,7 @@ mod tests {
     use std::sync::Barrier;
     use std::sync::atomic::AtomicUsize;
 
-    /// A folder without room for a whole file, which it says of the first one when the test lets it.
+    /// A directory without space for a segment. The test controls when the first create fails.
     #[derive(Clone, Debug)]
     struct Full {
         begun: Arc<AtomicUsize>,
@@ -343,7 +348,7 @@ mod tests {
     fn obj_04_half_a_file_does_not_stay_while_there_is_no_room() {
         let folder = Full::new(false);
         let written = folder.log().append(WalSeq(0), &[0; 4096]);
-        assert!(matches!(written, Err(Failure::Passing(_))));
+        assert!(matches!(written, Err(Failure::Transient(_))));
         assert_eq!(*folder.there.lock(), BTreeSet::new());
     }
 }
