@@ -1,7 +1,7 @@
-//! What a caller asks of a stream and what it is answered: plain types, no behaviour.
+//! Request, response and error types of [`Streams`](crate::Streams).
 //!
-//! Nothing here knows HTTP: offsets are positions, errors are typed. `http/error.rs` is the one table
-//! from [`StreamError`] to statuses. `mod.rs` has the handle that takes these.
+//! They are independent of HTTP: offsets are positions, and the frontend maps [`StreamError`] to status
+//! codes.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -12,72 +12,71 @@ use std::time::Duration;
 
 pub use headwater_node_protocol::{InvalidBody, Producer};
 
-/// Registers a stream, with its first content perhaps.
+/// A request to create a stream, optionally with initial content.
 #[derive(Clone, Debug)]
 pub struct Create {
     /// The URL path, percent-encoded as the client sent it, with the leading slash.
     pub name: Arc<str>,
     /// Content type as the client sent it, or the default.
     pub content_type: Arc<str>,
-    /// When it ends by itself.
+    /// The expiry policy.
     pub expiry: Expiry,
     /// Created closed.
     pub eof: bool,
-    /// First content, in stored form; empty for none.
+    /// Initial content in the stored format. May be empty.
     pub body: Bytes,
-    /// It begins with what another stream has.
+    /// The source, if the stream is a fork.
     pub fork: Option<ForkFrom>,
-    /// How much of it is kept.
+    /// The retention limits.
     pub retention: Retention,
 }
 
-/// Where a fork begins. A fork whose `Create` names no expiry gets its source's.
+/// The source and position of a fork. Without an expiry of its own, a fork inherits the source's.
 #[derive(Clone, Debug)]
 pub struct ForkFrom {
     /// Name of the source.
     pub source: Arc<str>,
-    /// The stream that had this name when the rest was made out, the stored form of the first content included. No
-    /// other one is forked; without any, only a fork that exists is found.
+    /// The source's id when the request and its initial content were parsed. No other stream is forked. With
+    /// `None`, the request can only match an existing fork.
     pub id: Option<StreamId>,
-    /// Everything before this place of the source is the fork's too.
+    /// The fork inherits everything before this position.
     pub at: ReadFrom,
-    /// And so much past it: bytes up to the source's tail, or in a JSON stream messages of the append that
-    /// begins there.
+    /// The sub-offset past `at`: bytes up to the source's tail or, in a JSON stream, messages of the append
+    /// that starts there.
     pub past: u64,
-    /// The content type is the source's, whatever the `Create` has.
+    /// Use the source's content type instead of the one in [`Create`].
     pub inherits_content_type: bool,
 }
 
-/// What became of a [`Create`].
+/// The result of a [`Create`].
 #[derive(Clone, Debug)]
 pub enum Created {
     /// The stream is new.
     New(Info),
-    /// It was there, with the same configuration.
+    /// The stream already existed with the same configuration.
     Existing(Info),
 }
 
-/// Adds to a stream, closes it for appends, or both.
+/// A request to append to a stream, close it, or both.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// Content type of the request; only a request that has a body must name it.
+    /// The request's content type. Required if there is a body.
     pub content_type: Option<String>,
-    /// The bytes in stored form (a JSON stream stores each message followed by a comma), or why the
-    /// body cannot be stored. The error is answered only when nothing earlier in the order of checks
-    /// applies, so a caller may parse first.
+    /// The body in the stored format (a comma follows each JSON message), or its parse error. The error is
+    /// returned only if all earlier checks pass, so callers may parse first.
     pub body: Result<Bytes, InvalidBody>,
-    /// No appends after this one, for ever.
+    /// Permanently closes the stream after this append.
     pub eof: bool,
     /// The idempotent producer that sends it.
     pub producer: Option<Producer>,
-    /// The writer's own order: `Stream-Seq`, compared byte by byte.
+    /// `Stream-Seq`, compared bytewise.
     pub seq: Option<String>,
-    /// Where the stream must end for this append to be taken: `Stream-Expected-Offset`. [`NOWHERE`] for an offset
-    /// that is not the stream's.
+    /// `Stream-Expected-Offset`: the tail that this append requires. [`NOWHERE`] if the offset belongs to
+    /// another stream.
     pub expected: Option<Position>,
 }
 
-/// No stream ends here.
+/// A position that matches no stream's tail.
 pub const NOWHERE: Position = Position(u64::MAX);
 
 /// An append that is durable, or a duplicate of one that is.
@@ -93,20 +92,20 @@ pub struct Appended {
     pub producer: Option<(u64, u64)>,
 }
 
-/// A stream as it is now.
+/// The current state of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Info {
-    /// Its id: never used for another stream.
+    /// The stream id, which is never reused.
     pub id: StreamId,
     /// The URL path.
     pub name: Arc<str>,
     /// Content type as given at creation.
     pub content_type: Arc<str>,
-    /// When it ends by itself.
+    /// The expiry policy.
     pub expiry: Expiry,
-    /// The moment at which it ends unless touched before, milliseconds since 1970.
+    /// When the stream expires unless renewed, in Unix milliseconds.
     pub expires_ms: Option<u64>,
-    /// First position that is still kept.
+    /// The first retained position.
     pub start: Position,
     /// The position after the last durable byte.
     pub tail: Position,
@@ -117,7 +116,7 @@ pub struct Info {
 /// Where to read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
-    /// The first position that is kept.
+    /// The first retained position.
     Start,
     /// The tail.
     Now,
@@ -125,7 +124,8 @@ pub enum ReadFrom {
     At(Position),
 }
 
-/// The bytes of a read, in stored form. An error breaks the answer off: it must not end cleanly.
+/// The bytes of a read in the stored format. On error, the response must be aborted rather than ended
+/// cleanly.
 pub type Body = BoxStream<'static, Result<Bytes, StreamError>>;
 
 /// Bytes of a stream from one position to another.
@@ -140,7 +140,7 @@ pub struct Read {
     pub up_to_date: bool,
     /// The stream is closed for appends and `next` is its end.
     pub eof: bool,
-    /// When the stream ends by itself unless touched before, milliseconds since 1970.
+    /// When the stream expires unless renewed, in Unix milliseconds.
     pub expires_ms: Option<u64>,
     /// The bytes, `next - start` of them.
     pub body: Body,
@@ -158,7 +158,7 @@ impl Read {
     }
 }
 
-/// Why a stream did not do what was asked.
+/// An error from a stream operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
     /// No such stream.
@@ -173,30 +173,28 @@ pub enum StreamError {
         /// What differs.
         what: &'static str,
     },
-    /// What was to be forked does not exist.
+    /// The fork's source does not exist.
     #[error("the source of the fork does not exist")]
     SourceNotFound,
-    /// What was to be forked is deleted, and kept for its forks alone.
+    /// The fork's source is deleted and retained only for its existing forks.
     #[error("the source of the fork is deleted")]
     SourceDeleted,
-    /// The fork would begin with more than its source has.
+    /// The fork point is beyond the source's data.
     #[error(
-        "the fork sub-offset leads beyond the source's tail {tail}, or in a stream of JSON beyond the append that \
-         begins at the fork offset"
+        "the fork sub-offset is beyond the source's tail {tail} or, in a JSON stream, beyond the append \
+         that starts at the fork offset"
     )]
     ForkBeyondTail {
         /// The source's tail.
         tail: Position,
     },
-    /// The source is a fork of a fork of a fork, as far as that may go.
-    #[error(
-        "the source is the last of {MAX_FORK_CHAIN} streams, each a fork of the one before: fork an earlier one"
-    )]
+    /// The fork chain is at its maximum length.
+    #[error("fork chain limit of {MAX_FORK_CHAIN} streams reached: fork an earlier stream in the chain")]
     ForkChain,
-    /// The position is no longer kept.
-    #[error("what the stream had there is not kept any more: it begins at position {start} now")]
+    /// The position has been trimmed.
+    #[error("the offset has been trimmed: the stream now starts at position {start}")]
     Gone {
-        /// First position that is kept.
+        /// The first retained position.
         start: Position,
     },
     /// The position is beyond the tail.
@@ -211,7 +209,7 @@ pub enum StreamError {
     /// The request's content type is not the stream's.
     #[error("the stream's content type is {expected}")]
     ContentType {
-        /// The stream's.
+        /// The stream's content type.
         expected: Arc<str>,
     },
     /// The stream is closed for appends.
@@ -223,84 +221,83 @@ pub enum StreamError {
     /// Nothing to append.
     #[error("the body is empty")]
     EmptyBody,
-    /// The body is not what the content type asks for.
+    /// The body is invalid for the content type.
     #[error("{0}")]
     InvalidBody(#[from] InvalidBody),
-    /// The body is larger than a record may be.
+    /// The body exceeds the record size limit.
     #[error("the body is larger than {limit} bytes")]
     TooLarge {
-        /// What a record may have.
+        /// The limit in bytes.
         limit: u64,
     },
     /// A later epoch of the producer exists.
     #[error("the producer is at epoch {epoch}")]
     ProducerFenced {
-        /// That epoch.
+        /// The current epoch.
         epoch: u64,
     },
     /// A new epoch of a producer must start at 0.
     #[error("a new producer epoch starts at sequence number 0")]
     ProducerStart,
-    /// A number of the producer is missing.
+    /// The producer skipped a sequence number.
     #[error("the producer's next sequence number is {expected}, not {received}")]
     ProducerGap {
-        /// The next one.
+        /// The expected sequence number.
         expected: u64,
-        /// The request's.
+        /// The sequence number in the request.
         received: u64,
     },
-    /// The stream remembers as many producers as it may.
-    #[error(
-        "the stream has {MAX_PRODUCERS} producers, and none of them was silent for an hour: use one of their ids"
-    )]
+    /// The stream has reached its producer limit.
+    #[error("the stream has {MAX_PRODUCERS} producers, all active within the last hour: reuse a producer id")]
     TooManyProducers,
     /// `Stream-Seq` is not after the last one.
     #[error("Stream-Seq must be after {last:?}")]
     SeqConflict {
-        /// The last one.
+        /// The last accepted value.
         last: Arc<str>,
         /// The stream's end.
         tail: Position,
     },
     /// The stream does not end where the append expects it.
-    #[error("the stream does not end at Stream-Expected-Offset: somebody else has appended")]
+    #[error("the stream's tail does not match Stream-Expected-Offset: another writer has appended")]
     NotExpected {
         /// The stream's end.
         tail: Position,
     },
-    /// Records were lost: no appends until a person accepts that.
-    #[error("the stream is damaged at position {at}: it takes no appends until the loss is accepted")]
+    /// Records were lost. Appends are rejected until an operator accepts the loss.
+    #[error("the stream is damaged at position {at}: appends are rejected until the loss is accepted")]
     Damaged {
         /// Where the gap begins.
         at: Position,
     },
-    /// Another node has the stream.
+    /// Another node owns the stream.
     #[error("the stream is on node {0}")]
     Moved(NodeId),
-    /// No node takes streams.
-    #[error("no node takes streams: {0}")]
+    /// No node accepts streams.
+    #[error("no node accepts streams: {0}")]
     NoCandidate(Arc<str>),
-    /// Not now. Nothing is known to have been done; a repeat may find that it was.
+    /// Temporarily unavailable. The operation is not known to have taken effect, though a retry may find that
+    /// it did.
     #[error("{reason}")]
     Unavailable {
-        /// Why, for people.
+        /// A human-readable cause.
         reason: &'static str,
         /// When to try again.
         retry_after: Duration,
     },
-    /// An append that was handed to the log, and nobody here knows what became of it.
+    /// The append was submitted to the WAL and may or may not be durable.
     #[error("{0}: the append may have been stored")]
     OutcomeUnknown(&'static str),
     /// This node's session has ended: it owns nothing any more.
-    #[error("this node was fenced; another one has its streams or will have them")]
+    #[error("this node was fenced; its streams fail over to another node")]
     Fenced,
     /// Stored bytes cannot be read.
-    #[error("the store: {0}")]
+    #[error("store error: {0}")]
     Store(Arc<str>),
 }
 
 impl StreamError {
-    /// Unavailable, to be tried again in a second.
+    /// Returns `Unavailable` with a retry delay of one second.
     pub(crate) fn unavailable(reason: &'static str) -> StreamError {
         StreamError::Unavailable { reason, retry_after: Duration::from_secs(1) }
     }

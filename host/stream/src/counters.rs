@@ -1,93 +1,93 @@
-//! What the streams of a session did, counted.
+//! Stream counters.
 
 headwater_env::counters! {
     /// Counters of the streams of one session.
     Counters, CounterSnapshot {
         /// Appends that were logged and acknowledged.
         appends,
-        /// Bytes of them.
+        /// Bytes appended.
         append_bytes,
         /// Appends that repeated an earlier one.
         duplicates,
-        /// Appends of producers that came before others of theirs, and waited for those.
+        /// Out-of-order producer appends that waited for their predecessors.
         early,
-        /// Appends that were refused by the stream's state.
+        /// Appends rejected because of the stream's state.
         refused,
-        /// Appends that waited in vain for memory.
+        /// Appends that timed out waiting for memory.
         backpressure,
         /// Reads.
         reads,
         /// Reads that needed bytes from data objects.
         object_reads,
-        /// Slow reads from memory whose bytes left it meanwhile: the rest came from objects.
+        /// Slow reads that fell back to data objects after their bytes were evicted.
         reads_overtaken,
         /// Waits of live readers.
         follows,
         /// Streams registered.
         creates,
-        /// First contents put into an object before their stream was registered.
+        /// Data objects written for the initial content of streams.
         create_objects,
         /// Streams registered as forks.
         forks,
-        /// Forks that waited until their source was committed up to where they begin.
+        /// Forks that waited for their source to commit up to the fork point.
         fork_commits,
         /// Streams deleted.
         deletes,
-        /// Streams found to be over on access.
+        /// Streams found expired on access.
         expirations,
-        /// Such streams that went on, since they were used meanwhile.
+        /// Expirations cancelled by a concurrent use.
         expirations_undone,
-        /// Streams that nobody asked for and that were deleted because they were over.
+        /// Expired streams deleted by the background sweep.
         swept,
-        /// Such deletes that were refused: somebody was faster.
+        /// Sweep deletions rejected because of a concurrent change.
         sweeps_refused,
         /// Times that a stream was trimmed to its limits.
         trims,
-        /// Streams that this node had placed, here or elsewhere.
+        /// Placements requested by this node, for any target.
         places,
-        /// Placements that came second: the stream had been placed meanwhile.
+        /// Placements of streams that were already placed.
         places_redundant,
         /// Streams opened.
         opens,
-        /// Streams closed because nobody asked for them.
+        /// Streams released after the idle timeout.
         idle_closes,
-        /// Streams closed to make room for others.
+        /// Streams released to stay within the open stream limit.
         room_closes,
-        /// Streams closed in all.
+        /// Streams released for any reason.
         closes,
-        /// Closes that were rejected: the stream went on.
+        /// Releases that were rejected.
         closes_rejected,
         /// Commits applied.
         commits,
-        /// Runs in them.
+        /// Runs committed.
         commit_runs,
-        /// Data objects written for them.
+        /// Data objects written by commits.
         commit_objects,
-        /// Commits of which a part was refused.
+        /// Partially rejected commits.
         commits_refused,
-        /// Times that small runs were joined.
+        /// Compactions applied.
         compactions,
-        /// Runs that were joined.
+        /// Runs merged by compaction.
         compacted_runs,
-        /// Runs and checkpoints copied out of objects that few streams needed any more.
+        /// Runs and checkpoints copied out of sparse objects.
         relocated,
-        /// Objects of this session that nothing referred to and that were deleted.
+        /// Orphan objects of this session that were deleted.
         leftovers_deleted,
-        /// Proofs of freshness asked of the store.
+        /// Freshness proofs requested from the store.
         proofs,
-        /// Read barriers asked for.
+        /// Read barriers requested.
         barriers,
-        /// Sessions recovered, the last part included.
+        /// Sessions fully recovered.
         recoveries,
-        /// Parts of recoveries.
+        /// Recovery batches proposed.
         recovery_parts,
-        /// Streams let go by them.
+        /// Streams released by recovery.
         recovered_streams,
-        /// Bytes found past committed ends.
+        /// Uncommitted bytes recovered.
         recovered_bytes,
-        /// Streams let go with a gap, or without what was known of their writers.
+        /// Streams released with a gap or without their producer state.
         damaged_streams,
-        /// Records found of streams that the metadata never had open so: it has lost what it acknowledged.
+        /// WAL records for unknown streams or epochs, which show that acknowledged metadata was lost.
         unknown_records,
         /// Streams that ended because the session did.
         fenced,

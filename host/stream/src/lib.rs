@@ -1,84 +1,69 @@
-//! The streams that this session serves: what an open stream is, who may append, what readers see.
+//! The streams that a session serves, independent of HTTP.
 //!
-//! Invariant: a byte is readable and acknowledged when it is durable in this session's log, never
-//! before; and only the session that has a stream open assigns positions in it.
+//! Invariants: a byte is readable and acknowledged only once it is durable in the session's WAL, and only the
+//! session that has a stream open assigns positions in it.
 //!
-//! Nothing here knows HTTP. `api.rs` is what callers see; a request goes through the first two or three of these:
-//!
-//! - `owner.rs`, `step.rs`: open the stream, or say who has it; `open.rs` is an open one, `registry.rs` all of them
-//! - `append.rs` with `tail.rs`: judge, assign a position, log, wait; `checkpoint.rs` is what is known of writers
-//! - `read.rs`, `follow.rs`, and `lazy.rs` for those who read slowly; `fresh.rs` proves that the answer is true
-//! - `create.rs`, `delete.rs`, `close.rs`: change what is registered; `fork.rs`, `chain.rs`: where a fork's bytes are
-//! - `commit.rs`: moves durable bytes into data objects; `compact.rs` joins small ones, `relocate.rs` copies out of
-//!   those that few streams still need
-//! - `expiry.rs`, `uses.rs`, `sweep.rs`, `trim.rs`: end what is over, drop what need not be kept
-//! - `recover.rs`: does for a session that ended what it left undone; `leftovers.rs` deletes what was written in vain
-//! - `ahead.rs`, `load.rs`: what subscriptions and policies are told
+//! - [`Streams`] is the entry point, and [`api`] has its request and response types
+//! - `write`: append admission, producer state and commits to data objects
+//! - `read`: catch-up reads, live reads and freshness checks
+//! - `lifecycle`: create, fork, acquire, release, expire, delete and recover
+//! - `maintenance`: compaction, relocation, retention and orphan cleanup
+//! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
+//! - [`log`]: the interface to the replicated metadata
 
-mod ahead;
 pub mod api;
-mod append;
-mod chain;
-pub mod checkpoint;
-mod close;
-mod commit;
-mod compact;
 mod counters;
-mod create;
-mod delete;
-mod expiry;
-mod follow;
-mod fork;
-mod fresh;
-mod lazy;
-mod leftovers;
+mod lifecycle;
 mod load;
 pub mod log;
+mod maintenance;
 mod open;
-mod owner;
+mod options;
 mod read;
-pub mod recover;
 mod registry;
-pub mod relocate;
-mod settings;
-mod step;
-mod sweep;
-pub mod tail;
-mod trim;
-mod uses;
+mod usage;
+mod write;
 
-pub use ahead::DurableEnd;
 pub use api::*;
-pub use close::HandedOver;
 pub use counters::{CounterSnapshot, Counters};
-pub use expiry::is_renewed_by_reads;
-pub use fresh::Lease;
-pub use load::Busy;
+pub use lifecycle::expiry::is_renewed_by_reads;
+pub use lifecycle::recover;
+pub use lifecycle::recover::{RecoverError, Recovery};
+pub use lifecycle::release::TransferOutcome;
+pub use lifecycle::step::has_to_be_placed;
+pub use load::StreamLoad;
 pub use log::{Log, note_reached};
-pub use recover::{RecoverError, Recovery};
-pub use settings::Options;
-pub use step::has_to_be_placed;
+pub use maintenance::relocate;
+pub use options::Options;
+pub use read::freshness::Lease;
+pub use write::uncommitted::DurableEnd;
+pub use write::{checkpoint, tail};
 
-use commit::Signal;
-use fresh::NextBarrier;
 use headwater_env::{Env, add};
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::cache::BlockCache;
 use headwater_store::object::Keys;
 use headwater_store::tail::TailBudget;
 use headwater_store::{Store, Wal};
-use leftovers::Leftovers;
-use load::Measured;
+use lifecycle::acquire::Openers;
+use load::LoadSample;
+use maintenance::orphans::OrphanCandidates;
 use open::Ended;
-use owner::Openers;
 use parking_lot::Mutex;
+use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
+use write::commit::CommitSignal;
 
-/// What is stored whatever time it is waits so long for the nodes to compare their clocks.
-const COMPARED: Duration = Duration::from_secs(2);
+/// Alias of [`StreamLoad`].
+pub use self::StreamLoad as Busy;
+/// Alias of [`TransferOutcome`].
+pub use self::TransferOutcome as HandedOver;
+
+/// How long a commit waits for cluster time before using the local clock.
+const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The streams of one session. Cheap to clone.
 #[derive(Clone)]
@@ -86,7 +71,7 @@ pub struct Streams {
     inner: Arc<Inner>,
 }
 
-/// What the parts share.
+/// State shared by requests and background tasks.
 struct Inner {
     log: Arc<dyn Log>,
     store: Store,
@@ -100,30 +85,30 @@ struct Inner {
     next_barrier: NextBarrier,
     registry: Arc<Registry>,
     openers: Openers,
-    /// From when on a stream that cannot be loaded may be closed for that, monotonic.
-    next_give_back: Mutex<Duration>,
-    /// Held by who looks for streams to close for the sake of others; from when on it is worth it, monotonic.
-    next_search: tokio::sync::Mutex<Duration>,
-    leftovers: Leftovers,
+    /// Earliest monotonic time at which another stream may be released for failing to load.
+    next_unloadable_release: Mutex<Duration>,
+    /// Earliest monotonic time for the next eviction scan. Locked during a scan.
+    next_eviction_scan: tokio::sync::Mutex<Duration>,
+    orphans: OrphanCandidates,
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
     memory: Arc<Semaphore>,
-    /// Reads of runs that are joined.
-    joins: Semaphore,
-    signal: Arc<Signal>,
+    /// Limits concurrent reads by compaction and relocation.
+    rewrite_permits: Semaphore,
+    signal: Arc<CommitSignal>,
     counters: Arc<Counters>,
-    measured: Mutex<Measured>,
-    /// The last stream that this round of trimming by limits has come to.
-    trimmed: Mutex<StreamId>,
-    /// Set once the session is over: nothing is taken any more.
-    over: watch::Sender<bool>,
-    /// Set at an orderly end: nothing new is opened.
+    load_sample: Mutex<LoadSample>,
+    /// The last stream visited by the current retention pass.
+    trim_cursor: Mutex<StreamId>,
+    /// Set when the session ends. All further requests fail.
+    ended: watch::Sender<bool>,
+    /// Set on graceful shutdown. No more streams are opened.
     stopping: watch::Sender<bool>,
 }
 
-/// What a session brings with it.
+/// Arguments of [`Streams::start`].
 pub struct Start {
-    /// The replicated metadata, registered.
+    /// The replicated metadata, with the session registered.
     pub log: Arc<dyn Log>,
     /// The shared store.
     pub store: Store,
@@ -133,9 +118,9 @@ pub struct Start {
     pub session: Session,
     /// The nonce that it registered with.
     pub nonce: u128,
-    /// The surroundings.
+    /// The clock, network and disk.
     pub env: Env,
-    /// Says whether this session is known to be alive; without one, freshness is asked for each time.
+    /// The session's lease. Without one, every freshness check needs a round trip.
     pub lease: Option<Arc<dyn Lease>>,
     /// Settings.
     pub options: Options,
@@ -146,7 +131,7 @@ impl Streams {
     /// it was registered.
     pub fn start(start: Start) -> Streams {
         let Start { log, store, cache, session, nonce, env, lease, options } = start;
-        let signal = Arc::new(Signal::default());
+        let signal = Arc::new(CommitSignal::default());
         let registry = Arc::new(Registry::new(signal.clone()));
         let wal = Wal::start(&store, session, nonce, options.wal.clone(), registry.clone());
         let inner = Arc::new(Inner {
@@ -160,17 +145,17 @@ impl Streams {
             next_barrier: NextBarrier::default(),
             registry,
             openers: Openers::default(),
-            next_give_back: Mutex::default(),
-            next_search: Default::default(),
-            leftovers: Leftovers::default(),
+            next_unloadable_release: Mutex::default(),
+            next_eviction_scan: Default::default(),
+            orphans: OrphanCandidates::default(),
             tails: TailBudget::new(options.tail_bytes),
             memory: Arc::new(Semaphore::new(options.uncommitted_bytes)),
-            joins: Semaphore::new(headwater_store::compact::AT_ONCE),
+            rewrite_permits: Semaphore::new(headwater_store::compact::AT_ONCE),
             signal,
             counters: Arc::default(),
-            measured: Mutex::default(),
-            trimmed: Mutex::default(),
-            over: watch::Sender::new(false),
+            load_sample: Mutex::default(),
+            trim_cursor: Mutex::default(),
+            ended: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
             store,
             options,
@@ -179,7 +164,7 @@ impl Streams {
         tokio::spawn(inner.clone().commit_loop());
         tokio::spawn(inner.clone().idle_loop());
         tokio::spawn(inner.clone().compact_loop());
-        tokio::spawn(inner.clone().leftovers_loop());
+        tokio::spawn(inner.clone().orphan_loop());
         Streams { inner }
     }
 
@@ -188,28 +173,28 @@ impl Streams {
         self.inner.create(create).await
     }
 
-    /// Appends; answers when the record is durable.
+    /// Appends a record and waits until it is durable.
     pub async fn append(&self, stream: StreamId, append: Append) -> Result<Appended, StreamError> {
         self.inner.append(stream, append).await
     }
 
-    /// What the stream is now, for a client. Does not touch it.
+    /// Returns the stream's current state without renewing its TTL.
     pub async fn info(&self, stream: StreamId) -> Result<Info, StreamError> {
         self.inner.info(stream).await
     }
 
-    /// What the stream is now, for whoever only watches: does not keep it open either.
+    /// Like [`Streams::info`], but does not reset the idle timer either. For monitoring.
     pub async fn look(&self, stream: StreamId) -> Result<Info, StreamError> {
-        self.inner.look(stream).await
+        self.inner.inspect(stream).await
     }
 
-    /// Reads what is there: about `limit` bytes, up to where an append or a committed run ends.
+    /// Reads about `limit` available bytes, ending at an append or run boundary.
     pub async fn read(&self, stream: StreamId, from: ReadFrom, limit: u64) -> Result<Read, StreamError> {
         self.inner.read(stream, from, limit).await
     }
 
-    /// Reads from a position, waiting up to `wait` for something to be there: data, or the end of a
-    /// closed stream. When the time is over the answer is empty and up to date.
+    /// Reads from a position, waiting up to `wait` for data or closure. On timeout the result is empty and up
+    /// to date.
     pub async fn follow(
         &self,
         stream: StreamId,
@@ -225,25 +210,25 @@ impl Streams {
         self.inner.delete(stream).await
     }
 
-    /// Has the stream placed; answers with the node and the policy that chose it, if there was a choice to make.
-    /// Fails with `Moved` when it was on another node already.
+    /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
+    /// if the stream was already on another node.
     pub async fn place(&self, stream: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
         self.inner.place(stream).await
     }
 
-    /// Opens the stream here, or says which node has it.
+    /// Opens the stream locally, or fails with `Moved` naming its owner.
     pub async fn open(&self, stream: StreamId) -> Result<(), StreamError> {
         self.inner.open(stream).await.map(drop)
     }
 
-    /// Flushes the stream and lets go of it; nothing to do when it is not open here.
+    /// Flushes and releases the stream. Does nothing if it is not open locally.
     pub async fn close(&self, stream: StreamId) -> Result<(), StreamError> {
-        self.inner.close(stream).await
+        self.inner.release(stream).await
     }
 
-    /// Flushes a stream that is on its way to another node and lets go of it. When the move is taken back
-    /// before that, the stream goes on as if nothing had been.
-    pub async fn hand_over(&self, stream: StreamId) -> Result<HandedOver, StreamError> {
+    /// Flushes and releases a stream with a pending transfer. If the transfer is cancelled first, the stream
+    /// resumes.
+    pub async fn hand_over(&self, stream: StreamId) -> Result<TransferOutcome, StreamError> {
         self.inner.hand_over(stream).await
     }
 
@@ -257,43 +242,43 @@ impl Streams {
         self.inner.registry.len()
     }
 
-    /// Recovers a retired session: seals its log, and lets go of its streams with what was in it.
+    /// Recovers a retired session: seals its WAL, commits the records and releases its streams.
     pub async fn recover(&self, retired: Session) -> Result<Recovery, RecoverError> {
         self.inner.recover(retired).await
     }
 
-    /// Ends in order: takes nothing new, flushes and closes every stream, ends the log. What does not
-    /// get done within `limit` is left to a recovery; false then.
+    /// Shuts down gracefully: stops opening streams, flushes and releases all open ones, and stops the WAL.
+    /// Returns false if `limit` expires, leaving the rest to recovery.
     pub async fn shutdown(&self, limit: Duration) -> bool {
         self.inner.shutdown(limit).await
     }
 
-    /// Deletes streams that nobody has open and whose life is over, a part of them; how many it judged.
-    /// One node at a time is enough, a second one does no harm.
+    /// Deletes one batch of expired streams that are not open, and returns the batch size. One node suffices,
+    /// but concurrent sweeps are safe.
     pub async fn sweep(&self) -> Result<usize, StreamError> {
         self.inner.sweep().await
     }
 
-    /// Drops what streams have beyond their limits, a part of it; how many streams it judged, 0 when it has been
-    /// through all. One node at a time is enough, a second one does no harm.
+    /// Trims one batch of streams to their retention limits. Returns the batch size, or 0 at the end of a
+    /// pass. One node suffices, but concurrent passes are safe.
     pub async fn trim_overdue(&self) -> Result<usize, StreamError> {
         self.inner.trim_overdue().await
     }
 
-    /// Streams that are open here and have durable records that the metadata does not know of yet. An
-    /// append that was answered is in it, or in what is committed.
+    /// Lists open streams with durable but uncommitted records. Every acknowledged append is either covered
+    /// here or committed.
     pub fn ahead(&self) -> Vec<DurableEnd> {
         self.inner.registry.ahead.list()
     }
 
-    /// The same of the streams that an interest follows.
+    /// Like [`Streams::ahead`], restricted to streams that match `interest`.
     pub fn ahead_of(&self, interest: &Interest) -> Vec<DurableEnd> {
         self.inner.registry.ahead.followed(interest)
     }
 
-    /// Resolves when a record has become durable since it last did. For one listener.
+    /// Resolves once a record has become durable since the previous notification. Supports one listener.
     pub async fn news(&self) {
-        self.inner.registry.ahead.news().await;
+        self.inner.registry.ahead.changed().await;
     }
 
     /// The session.
@@ -301,9 +286,9 @@ impl Streams {
         self.inner.session
     }
 
-    /// Becomes true once the session is over, by the metadata log's word or the write-ahead log's.
+    /// Becomes true when the metadata log or the WAL reports that the session has ended.
     pub fn over(&self) -> watch::Receiver<bool> {
-        self.inner.over.subscribe()
+        self.inner.ended.subscribe()
     }
 
     /// The write-ahead log.
@@ -311,12 +296,12 @@ impl Streams {
         &self.inner.wal
     }
 
-    /// The keys of this session's data objects, for whoever else writes some.
+    /// The key allocator for this session's data objects.
     pub fn keys(&self) -> &Keys {
         &self.inner.keys
     }
 
-    /// What happened so far.
+    /// Returns a snapshot of the counters.
     pub fn counters(&self) -> CounterSnapshot {
         self.inner.counters.snapshot()
     }
@@ -329,30 +314,30 @@ impl Inner {
     }
 
     /// Fails once the session is over.
-    fn check(&self) -> Result<(), StreamError> {
-        if *self.over.borrow() { Err(StreamError::Fenced) } else { Ok(()) }
+    fn check_session(&self) -> Result<(), StreamError> {
+        if *self.ended.borrow() { Err(StreamError::Fenced) } else { Ok(()) }
     }
 
-    /// The time to write down; by the own clock while it is not known, so nothing ends by it.
+    /// Cluster time, or the local clock while that is unknown. Must not be used to decide expiry.
     fn wall_ms(&self) -> u64 {
         self.latest_ms().unwrap_or_else(|| self.env.clock.wall_ms())
     }
 
-    /// The time to write down, as soon as it is known: for times by which others judge.
-    async fn known_ms(&self, until: Duration) -> Result<u64, StreamError> {
+    /// Waits for cluster time. For timestamps that other nodes evaluate.
+    async fn wait_cluster_ms(&self, deadline: Duration) -> Result<u64, StreamError> {
         loop {
             if let Some(now_ms) = self.latest_ms() {
                 return Ok(now_ms);
             }
-            self.check()?;
-            if self.left(until).is_zero() {
-                return Err(StreamError::unavailable("the nodes have not compared their clocks yet"));
+            self.check_session()?;
+            if self.remaining(deadline).is_zero() {
+                return Err(StreamError::unavailable("cluster time is not synchronized yet"));
             }
             self.env.clock.sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// The time to judge by what is over; `None` while this node may be the one whose clock is wrong.
+    /// Lower bound on cluster time, for deciding expiry. `None` while the local clock cannot be trusted.
     fn earliest_ms(&self) -> Option<u64> {
         match &self.lease {
             Some(lease) => lease.earliest_ms(),
@@ -360,8 +345,8 @@ impl Inner {
         }
     }
 
-    /// The time to write down when something was used: never earlier than what it is judged by later, whichever
-    /// clocks are heard then.
+    /// Upper bound on cluster time, for timestamping uses. A use then never looks older than it is, whichever
+    /// clocks are sampled later.
     fn latest_ms(&self) -> Option<u64> {
         match &self.lease {
             Some(lease) => lease.latest_ms(),
@@ -369,9 +354,9 @@ impl Inner {
         }
     }
 
-    /// The same for something that is stored whatever time it is: then the own clock has to do soon.
-    async fn stored_ms(&self) -> u64 {
-        let known = self.known_ms(self.env.clock.monotonic() + COMPARED).await;
+    /// Timestamp for a write that must proceed: waits briefly for cluster time, then uses the local clock.
+    async fn commit_time_ms(&self) -> u64 {
+        let known = self.wait_cluster_ms(self.env.clock.monotonic() + CLOCK_SYNC_TIMEOUT).await;
         known.unwrap_or_else(|_| self.wall_ms())
     }
 
@@ -379,7 +364,7 @@ impl Inner {
         Now { wall_ms: self.wall_ms(), monotonic: self.env.clock.monotonic() }
     }
 
-    /// Ends everything when the metadata log or the write-ahead log says that the session is over.
+    /// Ends the session locally when the metadata log or the WAL reports its end.
     async fn watch_session(self: Arc<Self>) {
         let mut retired = self.log.session_end();
         let mut wal = self.wal.ended();
@@ -396,12 +381,12 @@ impl Inner {
         self.end_session();
     }
 
-    /// The session is over: nothing is acknowledged and nobody waits any more.
+    /// Stops all acknowledgements and wakes all waiters.
     fn end_session(&self) {
-        if self.over.send_replace(true) {
+        if self.ended.send_replace(true) {
             return;
         }
-        tracing::warn!(session = %self.session, "the session is over: its streams end here");
+        tracing::warn!(session = %self.session, "session ended; fencing its streams");
         self.memory.close();
         let ended = self.registry.end_all(Ended::Fenced);
         add(&self.counters.fenced, ended);
@@ -409,14 +394,14 @@ impl Inner {
     }
 }
 
-/// The present, by both clocks.
+/// The current wall and monotonic time.
 #[derive(Clone, Copy)]
 struct Now {
     wall_ms: u64,
     monotonic: Duration,
 }
 
-/// A time as data objects have it: in seconds since 1970.
+/// Converts to the Unix seconds used in data objects.
 fn seconds(now_ms: u64) -> u32 {
     u32::try_from(now_ms / 1000).unwrap_or(u32::MAX)
 }

@@ -1,12 +1,10 @@
-//! What the streams ask of the replicated metadata, as a trait so that tests run on one in memory; and
-//! how a command is brought to a known outcome.
+//! The interface to the replicated metadata, as a trait so that tests can use an in-memory log.
 //!
-//! A command whose caller must know what became of it is proposed until an answer comes. Every such
-//! command names ids and epochs, and entries of one session are applied in order, so a repeat does no
-//! harm and its answer comes after the fate of the first is in the own view: that is where the callers
-//! look, never at the answer alone.
+//! A command whose outcome matters is retried until it gets a response. Such commands carry ids and epochs,
+//! and a session's entries apply in order, so a retry is harmless and completes after the first attempt is
+//! reflected in the local view. Callers must check the view, not just the response.
 
-use headwater_env::{BoxFuture, Env};
+use headwater_env::{Backoff, BoxFuture, Env};
 use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, View};
 use headwater_raft::{Metadata, ProposeError, Unavailable};
 use headwater_store::Store;
@@ -16,15 +14,15 @@ use tokio::sync::watch;
 
 /// The replicated metadata.
 pub trait Log: Send + Sync + 'static {
-    /// The own view.
+    /// The local view.
     fn view(&self) -> Arc<View>;
-    /// The last entry in the own view, if it is known.
+    /// The last entry in the local view, if it is known.
     fn reached(&self) -> Option<LogPoint>;
-    /// Wakes at each publication of a view.
+    /// Notifies when a view is published.
     fn views(&self) -> watch::Receiver<u64>;
-    /// Proposes a command under the session; answers after the own view has it.
+    /// Proposes a command for the session and waits until the local view reflects it.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>>;
-    /// Waits until the own view contains everything committed before the call.
+    /// Waits until the local view contains everything committed before the call.
     fn barrier(&self) -> BoxFuture<'_, Result<(), Unavailable>>;
     /// Why the session ended.
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>>;
@@ -56,25 +54,24 @@ impl Log for Metadata {
     }
 }
 
-/// Has the store know how far the metadata is; false when it does not yet. First of all whenever something is
-/// deleted that the metadata has no need of any more: an older copy of it would, and must not be gone on with.
+/// Advances the store's GC watermark and returns false on failure. Must succeed before deleting anything that
+/// older metadata would reference, so that nodes refuse to run on such metadata.
 pub async fn note_reached(log: &dyn Log, store: &Store) -> bool {
     let Some(reached) = log.reached() else { return false };
     let noted = store.note_reached(reached).await;
-    noted.inspect_err(|why| tracing::debug!(%why, "nothing is deleted yet")).is_ok()
+    noted
+        .inspect_err(|why| tracing::debug!(%why, "failed to write the GC watermark; deferring deletion"))
+        .is_ok()
 }
 
-/// Proposes until the outcome is known; fails when the session is over or the command can never be proposed.
-/// What it says of a repeat is not the fate of the first: callers look at the view.
+/// Retries a proposal until it has an outcome. Fails if the session has ended or the command can never be
+/// proposed. The outcome is that of the last attempt, so callers must check the view.
 pub async fn settle(log: &dyn Log, env: &Env, command: Command) -> Result<Outcome, ProposeError> {
-    let mut pause = Duration::from_millis(50);
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     loop {
         match log.propose(command.clone()).await {
             Ok(outcome) => return Ok(outcome),
-            Err(ProposeError::Unavailable(_) | ProposeError::Unknown) => {
-                env.clock.sleep(pause).await;
-                pause = (pause * 2).min(Duration::from_secs(2));
-            }
+            Err(ProposeError::Unavailable(_) | ProposeError::Unknown) => backoff.wait(env).await,
             Err(error) => return Err(error),
         }
     }

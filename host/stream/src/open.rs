@@ -1,17 +1,19 @@
-//! One open stream: what this session has assigned, logged and committed of it, and who may still
-//! append.
+//! The in-memory state of one open stream.
 //!
-//! Invariants: committed ≤ durable ≤ assigned; readers see what is durable, never more; a position is
-//! assigned and its record handed to the log in one step under the lock; once a `Close` or a delete was
-//! handed to the metadata log no append is taken until its outcome is known. The lock is short and
-//! never held across an await. `tail.rs` decides, `append.rs` waits, `commit.rs` takes from here.
+//! Invariants:
+//!
+//! - committed ≤ durable ≤ assigned, and readers see only durable bytes.
+//! - Assigning a position and submitting its record to the WAL is one step under the lock.
+//! - After a `Close` or delete is proposed, no append is accepted until the outcome is known.
+//! - The lock is held briefly and never across an await.
 
-use super::api::{Append, Info, Producer, StreamError};
-use super::append::APPEND_LIMIT;
-use super::checkpoint::{RecordMeta, Writers};
-use super::tail::{Admission, Admitted, Tail};
-use super::uses::Uses;
-use super::{Now, expiry};
+use crate::Now;
+use crate::api::{Append, Info, Producer, StreamError};
+use crate::lifecycle::expiry;
+use crate::usage::Usage;
+use crate::write::append::APPEND_LIMIT;
+use crate::write::checkpoint::{RecordMeta, Writers};
+use crate::write::tail::{Admission, Admitted, Tail};
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_metadata::{Expiry, Position, Stream, StreamEpoch, StreamId};
@@ -25,43 +27,43 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
-/// How an open stream ended here.
+/// Why a stream is no longer open locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Flushed and let go.
-    Closed,
+    /// Flushed and released.
+    Released,
     /// Deleted.
     Deleted,
-    /// The session is over, or the stream is no longer its own.
+    /// The session ended or lost ownership.
     Fenced,
 }
 
-/// What an open stream does at the moment.
+/// The lifecycle phase of an open stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Serves.
+    /// Accepting reads and appends.
     Serving,
-    /// Takes no appends: what it has is being flushed, to be let go.
+    /// Flushing before release. Accepts no appends.
     Flushing,
-    /// A `Close` or a delete is with the metadata log, its outcome unknown: nothing is taken, and
-    /// nothing proves that the stream is still this session's.
-    Handed,
-    /// It is over.
+    /// A `Close` or delete is proposed and its outcome is unknown. Nothing is accepted, and ownership cannot
+    /// be confirmed.
+    Releasing,
+    /// No longer open.
     Ended(Ended),
 }
 
-/// What waits on an open stream can see.
+/// The state that watchers of an open stream see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// End of what is durable: readers go up to here.
+    /// End of the durable, readable bytes.
     pub durable: Position,
     /// Closed for appends, durably; `durable` is the end.
     pub eof: bool,
-    /// End of what is in data objects that the metadata refers to.
+    /// End of the bytes in data objects that the metadata references.
     pub committed: Position,
-    /// The closing for appends is committed too.
+    /// The closure is committed too.
     pub committed_eof: bool,
-    /// What the stream does.
+    /// The lifecycle phase.
     pub phase: Phase,
 }
 
@@ -75,30 +77,30 @@ pub struct OpenStream {
     pub name: Arc<str>,
     /// Its content type.
     pub content_type: Arc<str>,
-    /// When it ends by itself.
+    /// The expiry policy.
     pub expiry: Expiry,
     /// The newest bytes.
     pub bytes: TailBytes,
     state: Mutex<State>,
     published: watch::Sender<Published>,
-    /// Wakes who waits for an append of a producer to be taken.
-    taken: Notify,
-    /// Who uses it, and when it was last used.
-    pub uses: Uses,
+    /// Notified when a producer's append is accepted.
+    accepted: Notify,
+    /// Active requests and last-use times.
+    pub usage: Usage,
     dirty: AtomicBool,
-    /// It is in the list of `ahead.rs`.
-    pub noted: AtomicBool,
-    /// Runs that end here or before are not joined: something among them is lost.
-    pub joinable: AtomicU64,
-    /// Up to here the store did not give something when it was last asked: those runs are joined by themselves.
-    pub refused: AtomicU64,
+    /// Whether it is listed in `UncommittedEnds`.
+    pub listed: AtomicBool,
+    /// Compaction skips runs up to this position, because one of them is lost.
+    pub lost_until: AtomicU64,
+    /// A run up to this position failed to read in the last compaction. These runs are merged separately.
+    pub failed_until: AtomicU64,
 }
 
 struct State {
     tail: Tail,
     /// Logged and not committed, in order.
     pending: VecDeque<Pending>,
-    /// So many of them, from the front, are durable.
+    /// Length of the durable prefix of `pending`.
     durable: usize,
     /// The writers as of the committed end.
     base: Writers,
@@ -113,18 +115,18 @@ struct Pending {
     _memory: OwnedSemaphorePermit,
 }
 
-/// What an append came to, under the lock.
+/// The result of [`OpenStream::submit`].
 pub enum Submitted {
-    /// It is on its way: wait for the ticket.
+    /// Submitted to the WAL. Wait for the ticket.
     Logged {
         /// Resolves when it is durable.
         ticket: Ticket,
-        /// The record's end.
+        /// The record and its position.
         admitted: Admitted,
     },
-    /// Known already: wait until everything up to here is durable.
-    Duplicate(super::api::Appended),
-    /// The stream takes nothing now.
+    /// A duplicate. Wait until the reported tail is durable.
+    Duplicate(crate::api::Appended),
+    /// The stream is not accepting appends.
     NotServing,
 }
 
@@ -149,7 +151,7 @@ pub struct UncommittedRun {
 }
 
 impl OpenStream {
-    /// A stream that was just opened at `epoch`, as the metadata has it.
+    /// Creates the state of a stream just opened at `epoch` from its metadata.
     pub fn new(
         stream: &Stream,
         epoch: StreamEpoch,
@@ -181,18 +183,17 @@ impl OpenStream {
             bytes: TailBytes::new(budget, stream.end),
             state: Mutex::new(State { tail, pending: VecDeque::new(), durable: 0, base: writers }),
             published: watch::Sender::new(published),
-            taken: Notify::new(),
-            uses: Uses::new(now.monotonic, expiry::known_touch(stream)),
+            accepted: Notify::new(),
+            usage: Usage::new(now.monotonic, expiry::recorded_touch(stream)),
             dirty: AtomicBool::new(false),
-            noted: AtomicBool::new(false),
-            joinable: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
+            listed: AtomicBool::new(false),
+            lost_until: AtomicU64::new(0),
+            failed_until: AtomicU64::new(0),
         }
     }
 
-    /// Judges an append and, when it is admitted, gives it its place, hands it to the log and touches the
-    /// stream: one step, so that whoever has the stream stop afterwards sees that it was used. A panic in the
-    /// middle would leave a hole in the stream, so it ends the process.
+    /// Validates an append, assigns its position, submits it to the WAL and renews the TTL. This is atomic,
+    /// so a later phase change sees the use. A panic midway would leave a gap, so it aborts the process.
     pub fn submit(
         &self,
         append: &Append,
@@ -212,7 +213,7 @@ impl OpenStream {
             Admission::Admit(admitted) => admitted,
         };
         let guard = AbortOnPanic;
-        self.uses.touch(latest_ms);
+        self.usage.touch(latest_ms);
         state.tail.accept(&admitted);
         self.bytes.push(admitted.bytes.clone());
         state.pending.push_back(Pending {
@@ -235,26 +236,26 @@ impl OpenStream {
         );
         std::mem::forget(guard);
         if append.producer.is_some() {
-            self.taken.notify_waiters();
+            self.accepted.notify_waiters();
         }
         Ok(Submitted::Logged { ticket, admitted })
     }
 
-    /// Waits, but not for ever, until an append of a producer is taken; not at all when the one that this
-    /// producer has to send first is there by now.
-    pub async fn next_taken(&self, producer: &Producer, env: &Env, limit: Duration) {
-        let mut taken = pin!(self.taken.notified());
-        taken.as_mut().enable();
+    /// Waits up to `limit` for any producer append to be accepted. Returns immediately if `producer` is no
+    /// longer out of order.
+    pub async fn wait_for_producer(&self, producer: &Producer, env: &Env, limit: Duration) {
+        let mut accepted = pin!(self.accepted.notified());
+        accepted.as_mut().enable();
         if self.state.lock().tail.is_early(producer) {
-            env.timeout(limit, taken).await;
+            env.timeout(limit, accepted).await;
         }
     }
 
-    /// A record up to `end` is durable. Called in the order of the log.
+    /// Marks the record that ends at `end` as durable. Called in WAL order.
     pub fn record_durable(&self, end: Position, eof: bool) {
         let mut state = self.state.lock();
         if state.durable == state.pending.len() {
-            return; // the stream ended here before
+            return; // The stream has already been unloaded.
         }
         debug_assert_eq!(state.pending.get(state.durable).map(|p| p.end), Some(end), "durable in order");
         state.durable += 1;
@@ -264,8 +265,8 @@ impl OpenStream {
         });
     }
 
-    /// What is durable and not committed, in runs of about `run_bytes` that end where records end, up
-    /// to about `limit` bytes in all. `None` when there is nothing.
+    /// Returns up to about `limit` durable, uncommitted bytes, split at record boundaries into runs of about
+    /// `run_bytes`.
     pub fn uncommitted(&self, run_bytes: u64, limit: u64) -> Option<Uncommitted> {
         let state = self.state.lock();
         let start = self.published.borrow().committed;
@@ -291,14 +292,14 @@ impl OpenStream {
         let runs = runs
             .into_iter()
             .map(|(start, end, eof)| {
-                let bytes = self.bytes.read(start, end).expect("what is not committed is in memory");
+                let bytes = self.bytes.read(start, end).expect("uncommitted bytes stay in memory");
                 UncommittedRun { start, end, bytes, eof }
             })
             .collect();
         Some(Uncommitted { runs, writers: (writers != state.base).then_some(writers) })
     }
 
-    /// Everything up to `end` is committed.
+    /// Marks everything up to `end` as committed.
     pub fn set_committed(&self, end: Position, eof: bool) {
         let mut state = self.state.lock();
         while state.pending.front().is_some_and(|first| first.end <= end && (eof || !first.eof)) {
@@ -318,12 +319,12 @@ impl OpenStream {
         self.state.lock().durable > 0
     }
 
-    /// Marks it as having something to commit; false when it was marked.
+    /// Sets the dirty flag. Returns false if it was already set.
     pub fn mark_dirty(&self) -> bool {
         !self.dirty.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes that mark away, before what there is to commit is looked at.
+    /// Clears the dirty flag. Call before collecting uncommitted bytes.
     pub fn clear_dirty(&self) {
         self.dirty.store(false, Ordering::Release);
     }
@@ -333,7 +334,7 @@ impl OpenStream {
         self.state.lock().pending.front().map(|p| p.at)
     }
 
-    /// Nothing is assigned that is not committed.
+    /// Whether every assigned position is committed.
     pub fn is_flushed(&self) -> bool {
         self.state.lock().pending.is_empty()
     }
@@ -343,9 +344,9 @@ impl OpenStream {
         self.state.lock().tail.end
     }
 
-    /// Goes from one phase to another; false when it is in none of `from`.
+    /// Changes the phase. Returns false if the current phase is not in `from`.
     pub fn change_phase(&self, from: &[Phase], to: Phase) -> bool {
-        // Under the lock, so that no append is admitted in a phase that is over.
+        // Hold the lock so that no append is admitted based on the old phase.
         let mut state = self.state.lock();
         let changed = self.published.send_if_modified(|p| {
             let allowed = from.contains(&p.phase);
@@ -362,25 +363,25 @@ impl OpenStream {
         changed
     }
 
-    /// It is over, whatever it did.
+    /// Ends the stream locally from any phase.
     pub fn end(&self, how: Ended) {
-        let phases = [Phase::Serving, Phase::Flushing, Phase::Handed];
+        let phases = [Phase::Serving, Phase::Flushing, Phase::Releasing];
         self.change_phase(&phases, Phase::Ended(how));
     }
 
-    /// What can be seen now.
+    /// Returns the current state.
     pub fn published(&self) -> Published {
         *self.published.borrow()
     }
 
-    /// Sees every change.
+    /// Subscribes to state changes.
     pub fn watch(&self) -> watch::Receiver<Published> {
         self.published.subscribe()
     }
 
-    /// The moment at which the stream ends by itself.
+    /// The expiry time in Unix milliseconds.
     pub fn expires_ms(&self) -> Option<u64> {
-        expiry::expires_ms(self.expiry, self.uses.touched_ms())
+        expiry::expires_ms(self.expiry, self.usage.touched_ms())
     }
 
     /// The stream as this owner sees it.
@@ -403,7 +404,7 @@ struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
-        tracing::error!("a panic between assigning a position and logging it: the process ends");
+        tracing::error!("panic between assigning a position and submitting it to the WAL; aborting");
         std::process::abort();
     }
 }

@@ -1,12 +1,12 @@
-//! The open streams of a session, by id, in shards; and which of them have something to commit.
+//! A sharded map of the session's open streams and the list of dirty ones. Also the WAL's sink for durable
+//! records.
 //!
-//! It is also what the write-ahead log tells of durable records. A stream is here from its opening
-//! until the own view says that it is closed or deleted: dropping it earlier would give positions out
-//! twice.
+//! A stream stays registered until the local view shows it released or deleted. Removing it earlier could
+//! assign a position twice.
 
-use super::ahead::Ahead;
-use super::commit::Signal;
-use super::open::{Ended, OpenStream, Phase};
+use crate::open::{Ended, OpenStream, Phase};
+use crate::write::commit::CommitSignal;
+use crate::write::uncommitted::UncommittedEnds;
 use headwater_metadata::{StreamId, WalSeq};
 use headwater_store::wal::Record;
 use parking_lot::{Mutex, RwLock};
@@ -21,24 +21,24 @@ const SHARDS: usize = 64;
 pub struct Registry {
     shards: Vec<RwLock<BTreeMap<StreamId, Arc<OpenStream>>>>,
     len: AtomicUsize,
-    /// Streams that are about to be open, and have their room.
-    coming: Mutex<usize>,
+    /// Slots reserved for streams that are being opened.
+    reserved: Mutex<usize>,
     dirty: Mutex<Vec<Arc<OpenStream>>>,
-    signal: Arc<Signal>,
-    /// The streams whose durable ends the metadata does not know yet.
-    pub ahead: Ahead,
+    signal: Arc<CommitSignal>,
+    /// The streams with durable but uncommitted records.
+    pub ahead: UncommittedEnds,
 }
 
 impl Registry {
-    /// Empty.
-    pub fn new(signal: Arc<Signal>) -> Registry {
+    /// Creates an empty registry.
+    pub fn new(signal: Arc<CommitSignal>) -> Registry {
         Registry {
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
             len: AtomicUsize::new(0),
-            coming: Mutex::default(),
+            reserved: Mutex::default(),
             dirty: Mutex::default(),
             signal,
-            ahead: Ahead::default(),
+            ahead: UncommittedEnds::default(),
         }
     }
 
@@ -58,30 +58,30 @@ impl Registry {
         }
     }
 
-    /// Takes out exactly this stream.
+    /// Removes this instance of the stream, but not a newer one.
     pub fn remove(&self, stream: &Arc<OpenStream>) {
         let mut shard = self.shard(stream.id).write();
-        if shard.get(&stream.id).is_some_and(|there| Arc::ptr_eq(there, stream)) {
+        if shard.get(&stream.id).is_some_and(|current| Arc::ptr_eq(current, stream)) {
             shard.remove(&stream.id);
             self.len.fetch_sub(1, Ordering::Relaxed);
-            self.ahead.forget(stream);
+            self.ahead.remove(stream);
         }
     }
 
-    /// How many there are.
+    /// Number of open streams.
     pub fn len(&self) -> usize {
         self.len.load(Ordering::Relaxed)
     }
 
-    /// Room for one more, if fewer than `most` are open or have theirs. Keep it until the stream is here.
-    pub fn room(self: &Arc<Registry>, most: usize) -> Option<Room> {
-        let mut coming = self.coming.lock();
-        let free = self.len() + *coming < most;
-        *coming += usize::from(free);
-        free.then(|| Room(self.clone()))
+    /// Reserves a slot if fewer than `limit` are open or reserved. Hold it until the stream is inserted.
+    pub fn try_reserve(self: &Arc<Registry>, limit: usize) -> Option<OpenSlot> {
+        let mut reserved = self.reserved.lock();
+        let free = self.len() + *reserved < limit;
+        *reserved += usize::from(free);
+        free.then(|| OpenSlot(self.clone()))
     }
 
-    /// All of them, in an order that is the same every time.
+    /// Returns all streams in id order.
     pub fn all(&self) -> Vec<Arc<OpenStream>> {
         let mut all: Vec<_> =
             self.shards.iter().flat_map(|s| s.read().values().cloned().collect::<Vec<_>>()).collect();
@@ -96,9 +96,8 @@ impl Registry {
         }
     }
 
-    /// The streams with something to commit, with their marks. First those that are being let go of, since
-    /// somebody waits for them, then those with the oldest records: however busy some streams are, each has
-    /// its turn.
+    /// Takes the dirty streams without clearing their flags. Streams being released come first because
+    /// callers are waiting. The rest are ordered by oldest record, so busy streams cannot starve others.
     pub fn take_dirty(&self) -> Vec<Arc<OpenStream>> {
         let mut dirty = std::mem::take(&mut *self.dirty.lock());
         dirty.sort_by_cached_key(|stream| {
@@ -107,7 +106,7 @@ impl Registry {
         dirty
     }
 
-    /// Gives back streams that were taken and still have their marks.
+    /// Requeues taken streams whose flags are still set.
     pub fn put_back(&self, mut streams: Vec<Arc<OpenStream>>) {
         let mut dirty = self.dirty.lock();
         streams.append(&mut dirty);
@@ -119,10 +118,10 @@ impl Registry {
         !self.dirty.lock().is_empty()
     }
 
-    /// When the oldest record that is not committed was submitted, among the streams that are to be
-    /// committed; monotonic. For who commits: the others find none meanwhile.
+    /// Monotonic submission time of the oldest uncommitted record of any dirty stream. Only for the commit
+    /// task: the list appears empty during the call.
     pub fn oldest_dirty(&self) -> Option<Duration> {
-        // The log needs the lock before it acknowledges anything: it is not held while all are looked at.
+        // Scan without the lock, which the WAL needs for every acknowledgement.
         let dirty = std::mem::take(&mut *self.dirty.lock());
         let oldest = dirty.iter().filter_map(|stream| stream.oldest_pending()).min();
         self.put_back(dirty);
@@ -140,12 +139,12 @@ impl Registry {
     }
 }
 
-/// The room of a stream that is about to be open.
-pub struct Room(Arc<Registry>);
+/// A reserved slot for a stream that is being opened.
+pub struct OpenSlot(Arc<Registry>);
 
-impl Drop for Room {
+impl Drop for OpenSlot {
     fn drop(&mut self) {
-        *self.0.coming.lock() -= 1;
+        *self.0.reserved.lock() -= 1;
     }
 }
 
@@ -157,8 +156,8 @@ impl headwater_store::Sink for Registry {
             if stream.epoch == record.epoch {
                 stream.record_durable(record.end(), record.eof);
                 self.mark_dirty(&stream);
-                stream.uses.appended(record.size() as u64);
-                self.ahead.note(&stream);
+                stream.usage.appended(record.size() as u64);
+                self.ahead.insert(&stream);
                 bytes += record.size() as u64;
             }
         }

@@ -1,5 +1,4 @@
-//! Interleavings that would once have lost an append, or answered falsely, as far as the streams decide
-//! them. Their ids are in `tests/CASES.md`.
+//! Interleavings that could lose an append or produce a wrong response. Their ids are in `tests/CASES.md`.
 
 use super::super::*;
 use super::fake::*;
@@ -8,14 +7,14 @@ use headwater_store::layout;
 use object_store::path::Path;
 use std::sync::atomic::Ordering;
 
-/// What is in the store under `data/` and known to nobody.
+/// Lists the orphan objects under `data/`.
 async fn unknown_objects(cluster: &Cluster) -> Vec<ObjectKey> {
     let view = cluster.view();
     let keys = cluster.keys().await.into_iter().filter_map(|key| layout::parse_data(&Path::from(key)));
     keys.filter(|key| !view.accounts_for(*key)).collect()
 }
 
-/// The object is stored and its commit hangs; a create is answered by nobody, and applies or does not.
+/// The object is stored and its commit hangs. A create gets no response and may or may not apply.
 #[tokio::test(start_paused = true)]
 async fn att_04_obj_05_an_object_that_a_command_may_still_name_is_not_cleaned_up() {
     let cluster = Cluster::new();
@@ -29,7 +28,7 @@ async fn att_04_obj_05_an_object_that_a_command_may_still_name_is_not_cleaned_up
     assert_eq!(unknown_objects(&cluster).await.len(), 2, "nothing was committed, and nothing deleted");
     one.log.quorum.store(true, Ordering::SeqCst);
     one.log.lose_answers.store(1, Ordering::SeqCst);
-    // Whichever proposal it is whose answer is lost, it applies.
+    // The proposal whose response is lost still applies.
     let unheard = one.streams.create(create("/unheard", "body")).await;
     super::pause(Duration::from_secs(60)).await;
     assert_eq!(cluster.view().stream(id).expect("it").end, Position(4), "committed in the end");
@@ -41,7 +40,7 @@ async fn att_04_obj_05_an_object_that_a_command_may_still_name_is_not_cleaned_up
     assert_eq!(one.streams.counters().leftovers_deleted, 1);
 }
 
-/// A node reads a closed stream and thereby keeps it alive; another one looks for what is over.
+/// One node renews a released stream by reading it while another sweeps for expired streams.
 #[tokio::test(start_paused = true)]
 async fn att_13_b_what_is_read_anywhere_is_expired_by_nobody() {
     let cluster = Cluster::new();
@@ -59,14 +58,14 @@ async fn att_13_b_what_is_read_anywhere_is_expired_by_nobody() {
         assert!(cluster.view().stream(info.id).is_some(), "round {round}");
     }
     one.streams.close(info.id).await.expect("closes");
-    // Its life, and what clocks may differ by.
+    // The TTL plus the clock skew allowance.
     super::pause(Duration::from_secs(16)).await;
     two.streams.sweep().await.expect("looks");
     assert!(cluster.view().stream(info.id).is_none(), "nobody read it for longer than it lives");
 }
 
-/// The session ends while its commit stores an object, and with it goes what it knows of its streams. Nothing
-/// of that is in the way of a trim point behind records that were never committed.
+/// The session ends and unloads its streams during a commit's upload. The trim point must not pass
+/// uncommitted records.
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_outlasts_its_session_cuts_no_log() {
     let cluster = Cluster::new();
@@ -89,7 +88,7 @@ async fn a_commit_that_outlasts_its_session_cuts_no_log() {
     assert_eq!(two.all(id).await, "ab");
 }
 
-/// The close applied, and its proposer neither hears of it nor sees it. Its session is alive and not sealed.
+/// `Close` applied, but its proposer has neither the response nor the view. Its session is live and unsealed.
 #[tokio::test(start_paused = true)]
 async fn att_16_who_may_have_let_go_of_a_stream_takes_nothing_and_claims_nothing() {
     let cluster = Cluster::new();
@@ -118,7 +117,7 @@ async fn att_16_who_may_have_let_go_of_a_stream_takes_nothing_and_claims_nothing
     assert_eq!(two.all(id).await, "xy");
 }
 
-/// Holds until a moment.
+/// A lease with a fixed expiry.
 struct Until(Env, Duration);
 
 impl Lease for Until {
@@ -135,7 +134,7 @@ impl Lease for Until {
     }
 }
 
-/// The lease holds when the read begins, the bytes take long, and meanwhile there is another owner.
+/// The lease is valid when a slow read starts, and ownership changes before it finishes.
 #[tokio::test(start_paused = true)]
 async fn att_19_b_a_read_that_outlasts_the_lease_does_not_say_that_it_is_up_to_date() {
     for outlasts in [false, true] {
@@ -167,7 +166,7 @@ async fn att_19_b_a_read_that_outlasts_the_lease_does_not_say_that_it_is_up_to_d
     }
 }
 
-/// More streams than one command may let go of.
+/// More streams than one command can release.
 #[tokio::test(start_paused = true)]
 async fn att_22_a_many_streams_are_recovered_in_commands_of_bounded_size() {
     let cluster = Cluster::new();
@@ -196,7 +195,7 @@ async fn att_22_a_many_streams_are_recovered_in_commands_of_bounded_size() {
     assert_eq!(cluster.view().open_count(one.session), 0);
 }
 
-/// What is known of the writers of one stream is there, and the store does not give it.
+/// One stream's checkpoint exists but cannot be read.
 #[tokio::test(start_paused = true)]
 async fn att_22_b_a_stream_whose_checkpoint_cannot_be_read_holds_up_no_other() {
     let cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! Streams that end by themselves, and nodes whose clocks are wrong or not compared yet.
+//! Tests of expiry with skewed or unsynchronized clocks.
 
 use super::super::*;
 use super::fake::*;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// A node's clock that is off, and whether the node knows that.
+/// A skewed clock, and whether the node has detected the skew.
 struct Clock {
     env: Env,
     off_ms: i64,
@@ -27,7 +27,7 @@ impl Lease for Clock {
     }
 }
 
-/// Starts node 1 with a clock that is off and was not compared yet.
+/// Starts node 1 with a skewed, unsynchronized clock.
 fn start_off(cluster: &Arc<Cluster>, off_ms: i64) -> (Process, Arc<Clock>) {
     cluster.set_clock(1, off_ms);
     let clock = Arc::new(Clock { env: cluster.env_of(1), off_ms, known: AtomicBool::new(false) });
@@ -81,7 +81,7 @@ async fn htp_13_a_node_ends_nothing_by_its_own_clock_alone() {
     }
 }
 
-/// A recovery writes down when its streams were used last, by which others judge.
+/// Recovery records the last touch, from which other nodes compute expiry.
 #[tokio::test(start_paused = true)]
 async fn htp_13_a_recovery_waits_until_the_time_is_agreed() {
     for off_ms in [HOUR_MS, -HOUR_MS] {

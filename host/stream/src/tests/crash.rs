@@ -1,5 +1,4 @@
-//! Crashes between any two requests that a process makes: nothing acknowledged is lost, nothing is
-//! there twice.
+//! Crashes a process between any two requests and checks that nothing acknowledged is lost or duplicated.
 
 use super::super::*;
 use super::fake::*;
@@ -19,7 +18,7 @@ fn id_of(cluster: &Cluster, name: &str) -> Option<StreamId> {
     cluster.view().stream_by_name(name).map(|stream| stream.id)
 }
 
-/// Does a bit of everything, over and over, until it is dead or done.
+/// Runs a mixed workload until it finishes or the process crashes.
 async fn work(p: &Process, client: &Mutex<Client>) {
     for (name, body) in [("/a", ""), ("/b", "<b-body>")] {
         if let Ok(Created::New(info)) = p.streams.create(create(name, body)).await {
@@ -59,7 +58,7 @@ async fn write(p: &Process, client: &Mutex<Client>, writer: u64, name: &'static 
     }
 }
 
-/// Everything acknowledged is there once, where it was said to be; nothing is there twice.
+/// Checks that every acknowledged append is at its reported position and that nothing is duplicated.
 async fn check(p: &Process, cluster: &Cluster, client: &Client, when: &str) {
     for name in ["/a", "/b"] {
         let Some(id) = id_of(cluster, name) else {
@@ -127,7 +126,7 @@ async fn a_crash_between_any_two_requests_loses_nothing() {
     }
 }
 
-/// A producer repeats what it has no answer to, and it is there once.
+/// A producer retries unacknowledged appends, and each is stored once.
 async fn retry_last(p: &Process, cluster: &Cluster, client: &mut Client) {
     let Some(a) = id_of(cluster, "/a") else { return };
     for round in 0..ROUNDS {

@@ -1,4 +1,4 @@
-//! A cluster of one state that answers at once, processes on it, and their deaths.
+//! A fake cluster: one synchronous metadata state shared by processes that can crash.
 
 use super::super::*;
 use async_trait::async_trait;
@@ -89,12 +89,12 @@ impl Cluster {
         self.world.env("n")
     }
 
-    /// The surroundings of a node.
+    /// The `Env` of a node.
     pub fn env_of(&self, node: u64) -> Env {
         self.world.env(&format!("n{node}"))
     }
 
-    /// Sets a node's wall clock wrong by this.
+    /// Skews a node's wall clock.
     pub fn set_clock(&self, node: u64, off_ms: i64) {
         self.world.set_offsets(&format!("n{node}"), Offsets { wall_ms: off_ms, ..Offsets::default() });
     }
@@ -195,7 +195,7 @@ impl Cluster {
         self.objects.put_opts(&path, object.into(), PutOptions::default()).await.expect("memory");
     }
 
-    /// Takes an object away.
+    /// Deletes an object.
     pub async fn lose(&self, key: &Path) {
         self.objects.delete(key).await.expect("memory");
     }
@@ -207,20 +207,20 @@ impl Cluster {
     }
 }
 
-/// A process's end of the metadata log.
+/// A process's handle to the metadata log.
 pub struct FakeLog {
     cluster: Arc<Cluster>,
     session: Session,
     number: AtomicU64,
     crash: Arc<Crash>,
     pub quorum: AtomicBool,
-    /// So many proposals apply without the proposer hearing of it.
+    /// Number of proposals that apply but lose their response.
     pub lose_answers: AtomicI64,
-    /// A stream that the next part of a recovery does not let go of.
+    /// A stream that the next recovery batch fails to release.
     pub keep_open: Mutex<Option<StreamId>>,
     /// The view that this process is stuck at.
     behind: Mutex<Option<Arc<View>>>,
-    /// Proposals on their way, and the most there were.
+    /// Current and peak proposals in flight.
     waiting: AtomicU64,
     pub most: AtomicU64,
     ended: watch::Sender<Option<RetiredBy>>,
@@ -303,16 +303,16 @@ impl Log for FakeLog {
     }
 }
 
-/// When a process dies: at its n-th request to the outside, with or without that one being done.
+/// Crashes a process at its nth external request, before or after the request takes effect.
 pub struct Crash {
     left: AtomicI64,
     done: bool,
     dead: watch::Sender<bool>,
     /// Milliseconds that each request takes.
     pub slow: AtomicU64,
-    /// No data object is stored, and nobody hears why.
+    /// Data object uploads hang.
     pub no_data: AtomicBool,
-    /// The object is there, and each read of it is refused.
+    /// An existing object whose reads all fail.
     pub unreadable: Mutex<Option<Path>>,
 }
 
@@ -465,7 +465,7 @@ pub fn text(body: &str) -> Append {
     }
 }
 
-/// Reads the whole body of an answer.
+/// Reads a whole response body.
 pub async fn bytes_of(read: Read) -> Result<String, StreamError> {
     let mut body = read.body;
     let mut all = Vec::new();
@@ -492,7 +492,7 @@ impl Process {
         }
     }
 
-    /// Appends text that must be taken.
+    /// Appends text and expects success.
     pub async fn put(&self, id: StreamId, body: &str) -> Position {
         self.streams.append(id, text(body)).await.expect("an append").tail
     }

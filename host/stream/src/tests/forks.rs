@@ -1,4 +1,4 @@
-//! Forks, their sources and their ends; and streams that are over and that nobody asks for.
+//! Tests of forks, their sources and the expiry sweep.
 
 use super::super::*;
 use super::fake::*;
@@ -71,7 +71,7 @@ async fn htp_14_a_chain_of_forks_has_the_bytes_and_offsets_of_its_sources_on_eve
     assert_eq!(two.all(first.id).await, "ABCD!", "objects of others and the own tail in one answer");
 }
 
-/// The source is trimmed under a reader who has taken little of what was in memory when he came.
+/// The source is trimmed during a slow read from memory.
 #[tokio::test(start_paused = true)]
 async fn htp_14_no_reader_of_the_source_jumps_over_what_was_dropped_behind_a_fork() {
     let cluster = Cluster::new();
@@ -161,7 +161,7 @@ async fn an_empty_fork_that_was_trimmed_since_is_still_the_same_stream() {
     assert!(matches!(other, StreamError::ConfigMismatch { .. }), "{other:?}");
 }
 
-/// Both were trimmed: what a sub-offset counts is gone, and the same create is still answered.
+/// Both are trimmed past the messages that the sub-offset counts, and the repeated create still succeeds.
 #[tokio::test(start_paused = true)]
 async fn htp_14_a_fork_that_was_trimmed_since_is_still_the_same_stream() {
     let (_, p) = one();
@@ -298,7 +298,7 @@ async fn htp_14_chains_deleted_in_any_order_leave_nothing() {
     }
 }
 
-/// The owner dies at each of its requests to the outside while it forks; whoever comes next asks again.
+/// The owner crashes at each external request of a fork, and its successor retries.
 #[tokio::test(start_paused = true)]
 async fn htp_14_a_fork_whose_maker_dies_is_there_whole_or_not_at_all() {
     for request in 1..14 {

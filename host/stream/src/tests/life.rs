@@ -1,4 +1,4 @@
-//! The life of streams in one process.
+//! Tests of the stream lifecycle in one process.
 
 use super::super::*;
 use super::fake::*;
@@ -81,7 +81,7 @@ async fn idle_streams_are_closed_and_revived() {
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq }), ..text("x") };
     assert!(!p.streams.append(id, producer(0)).await.expect("new").duplicate);
     p.streams.append(id, Append { seq: Some("5".into()), ..text("y") }).await.expect("seq");
-    // A client that asks what it is, again and again, keeps it open; whoever only watches does not.
+    // Polling with `info` keeps a stream open; polling with `look` does not.
     for _ in 0..50 {
         p.streams.info(id).await.expect("there");
         super::pause(Duration::from_millis(100)).await;
@@ -106,7 +106,7 @@ async fn idle_streams_are_closed_and_revived() {
     assert_eq!(cluster.view().stream(id).expect("it").epoch, StreamEpoch(2));
 }
 
-/// The answer to its `Open` came when nobody waited for it any more, and nobody came again.
+/// `Open` completes after its caller gave up, and no further request arrives.
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_is_open_for_nobody_is_closed() {
     let (cluster, p) = with(Options { idle_close: Duration::from_secs(1), ..options() });
@@ -264,7 +264,7 @@ async fn htp_13_a_stream_that_was_used_meanwhile_goes_on() {
     let stream = inner.registry.get(info.id).expect("open");
     assert!(inner.is_expired(&stream));
     inner.expire_open(&stream);
-    stream.uses.touch(inner.latest_ms());
+    stream.usage.touch(inner.latest_ms());
     super::pause(Duration::from_secs(5)).await;
     assert_eq!(p.streams.counters().expirations_undone, 1);
     assert_eq!(p.put(info.id, "z").await, Position(3));
@@ -301,7 +301,7 @@ async fn a_live_reader_keeps_a_ttl_from_running_out() {
     assert_eq!(p.streams.info(info.id).await, Err(StreamError::NotFound));
 }
 
-/// What was written down when it was let go of is all that its next owner knows.
+/// The next owner knows only what was recorded at release.
 #[tokio::test(start_paused = true)]
 async fn htp_13_a_stream_that_is_read_live_moves_as_one_in_use() {
     let (_, p) = one();
@@ -316,7 +316,7 @@ async fn htp_13_a_stream_that_is_read_live_moves_as_one_in_use() {
     assert!(!reads.await.expect("it reads").expect("alive").is_empty());
 }
 
-/// Another node copies what is known of a stream's writers elsewhere while its owner reads it.
+/// Another node relocates a checkpoint while the owner reads it.
 #[tokio::test(start_paused = true)]
 async fn a_checkpoint_that_moves_is_followed() {
     let (cluster, p) = with(options());
@@ -367,7 +367,7 @@ async fn small_runs_are_joined() {
     assert!(view.unlinked().count() > 50, "what was joined can be collected");
 }
 
-/// The object of the first run is there, and the store does not give it for a while.
+/// The first run's object is temporarily unreadable.
 #[tokio::test(start_paused = true)]
 async fn runs_behind_one_that_cannot_be_read_are_joined() {
     let often =
@@ -508,7 +508,7 @@ async fn att_09_d_without_a_quorum_open_streams_append_and_durable_bytes_are_rea
     assert_eq!(p.all(closed).await, "xy");
 }
 
-/// To let go of a stream takes a quorum; until there is one, nobody could use it.
+/// Releasing needs a quorum. Without one, the stream would become unavailable.
 #[tokio::test(start_paused = true)]
 async fn att_09_d_without_a_quorum_no_stream_is_let_go_of() {
     let (_, p) = with(Options { idle_close: Duration::from_secs(1), max_open: 2, ..options() });
@@ -612,7 +612,7 @@ async fn htp_17_a_read_that_has_begun_breaks_off_when_the_store_hangs() {
     assert!(clock.monotonic() - begun < Duration::from_secs(11));
 }
 
-/// Nobody else gives up for them: their answers have begun.
+/// No request timeout applies, because their responses have started.
 #[tokio::test(start_paused = true)]
 async fn htp_17_live_reads_and_long_ones_from_memory_end_when_the_store_hangs() {
     let (cluster, p) = with(Options { tail_bytes: 0, ..options() });
@@ -652,7 +652,7 @@ async fn htp_02_a_slow_reader_holds_a_piece_and_gets_the_rest_from_objects() {
     assert_eq!(p.streams.counters().reads_overtaken, 1);
 }
 
-/// Five at once, the last one first, also those that begin an epoch: none is refused, and they are there in order.
+/// Five concurrent appends in reverse order, including at a new epoch, are all accepted and stored in order.
 #[tokio::test(start_paused = true)]
 async fn htp_09_requests_that_overtake_each_other_wait_for_their_turn() {
     let (_, p) = one();
@@ -674,7 +674,7 @@ async fn htp_09_requests_that_overtake_each_other_wait_for_their_turn() {
     }
     assert_eq!(p.all(id).await, "0123401234");
     assert_eq!((p.streams.counters().early, p.streams.counters().refused), (8, 0));
-    // One that is missing for good is told.
+    // A predecessor that never arrives is reported.
     let gap = p.streams.append(id, by(1, 7)).await;
     assert_eq!(gap, Err(StreamError::ProducerGap { expected: 5, received: 7 }));
     assert_eq!(p.streams.append(id, by(2, 1)).await, Err(StreamError::ProducerStart));
@@ -728,7 +728,7 @@ async fn a_busy_stream_keeps_no_other_from_being_committed() {
     assert_eq!(ends, [Position(3); 2], "both are in the first round");
 }
 
-/// What a round has no room for keeps its place for the next one, unless somebody comes who waits for one.
+/// Streams that do not fit in a round keep their order for the next, unless a commit is requested.
 #[tokio::test(start_paused = true)]
 async fn streams_are_put_in_order_once_for_several_commits() {
     // Each record is a run of its own.

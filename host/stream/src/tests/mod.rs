@@ -1,5 +1,5 @@
-//! The streams of whole processes, in one process: a real metadata state, a real write-ahead log over
-//! an object store in memory, a clock that tests own, and crashes between any two requests.
+//! Multi-node tests in one process, with a real metadata state machine and WAL, an in-memory store, a paused
+//! clock and injected crashes.
 
 mod attacks;
 mod clocks;
@@ -11,7 +11,7 @@ mod ownership;
 mod real;
 mod trims;
 
-/// Lets the paused clock run on.
+/// Advances the paused clock.
 #[allow(clippy::disallowed_methods, reason = "tests own this clock")]
 async fn pause(time: std::time::Duration) {
     tokio::time::sleep(time).await;

@@ -1,11 +1,11 @@
-//! Streams between processes: who may do what, and what a fenced one may not.
+//! Tests of ownership, fencing and recovery across processes.
 
 use super::super::*;
 use super::fake::*;
 use headwater_metadata::*;
 use headwater_store::{Record, layout, object};
 
-/// What there is of the log of session 1@100, in order.
+/// The WAL objects of session 1@100, in order.
 async fn log_of_the_first(cluster: &Cluster) -> Vec<String> {
     cluster.keys().await.into_iter().filter(|key| key.starts_with("wal/1/100/")).collect()
 }
@@ -108,7 +108,7 @@ async fn a_request_waits_for_the_streams_of_a_node_that_died_twice() {
     assert_eq!(two.put(id, "b").await, Position(2));
 }
 
-/// The owner is paused, its log is sealed; what it has in hand is not acknowledged, and it ends.
+/// The WAL of a paused owner is sealed. Its pending appends are not acknowledged, and its session ends.
 #[tokio::test(start_paused = true)]
 async fn a_sealed_owner_acknowledges_nothing() {
     let cluster = Cluster::new();
@@ -128,8 +128,8 @@ async fn a_sealed_owner_acknowledges_nothing() {
     assert_eq!(two.all(id).await, "ab");
 }
 
-/// The same, asked for its tail before it tries to append: by a fresh view, and cut off from the
-/// metadata log by the store.
+/// A fenced owner is asked for the tail before it appends. It detects the fence with a barrier or, without
+/// the metadata log, through the store.
 #[tokio::test(start_paused = true)]
 async fn a_sealed_owner_claims_no_tail() {
     for quorum in [true, false] {
@@ -148,7 +148,7 @@ async fn a_sealed_owner_claims_no_tail() {
     }
 }
 
-/// What it knows of the stream's last use, or of who has the name, is old: it says no final word about it.
+/// Its last touch and name mapping are stale, so it must not give a definitive response.
 #[tokio::test(start_paused = true)]
 async fn a_sealed_owner_refuses_nothing_for_good() {
     let html = || Append { content_type: Some("text/html".into()), ..text("<p>") };
@@ -184,7 +184,7 @@ async fn a_sealed_owner_refuses_nothing_for_good() {
             5 => streams.create(Create { fork: Some(fork), ..create("/fork", "") }).await.err(),
             // In time, and of another type: the name may be another stream's by now.
             _ => {
-                one.streams.inner.registry.get(id).expect("open").uses.touch(one.streams.inner.latest_ms());
+                one.streams.inner.registry.get(id).expect("open").usage.touch(one.streams.inner.latest_ms());
                 streams.append(id, html()).await.err()
             }
         };
@@ -256,7 +256,7 @@ async fn a_long_tail_is_recovered_in_runs() {
     assert_eq!(two.streams.append(id, text("x")).await, Err(StreamError::Closed { tail: Position(28) }));
 }
 
-/// The larger an object is, the longer a put of it takes: what one stream has left is not all put at once.
+/// Large uploads are slow, so one stream's uncommitted data is split across objects.
 #[tokio::test(start_paused = true)]
 async fn a_very_long_tail_is_recovered_in_several_objects() {
     let cluster = Cluster::new();
@@ -306,7 +306,7 @@ async fn what_a_recovery_has_for_an_object_is_stored_before_all_streams_are_read
     assert_eq!((two.all(a).await, two.all(b).await), ("x".to_owned(), "xx".to_owned()));
 }
 
-/// Nobody appends while a recovery goes on: it does not wait for one after the other.
+/// Appends are blocked during recovery, so its reads run concurrently.
 #[tokio::test(start_paused = true)]
 async fn a_recovery_reads_what_is_known_of_writers_at_the_same_time() {
     let cluster = Cluster::new();
@@ -331,7 +331,7 @@ async fn a_recovery_reads_what_is_known_of_writers_at_the_same_time() {
     assert!(took < Duration::from_secs(60), "{took:?}, with a second for each request");
 }
 
-/// The metadata log lets go of one stream of a part and not of the other one.
+/// The metadata log releases only one of the two streams in a batch.
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_a_part_of_a_recovery_leaves_open_keeps_its_records() {
     let cluster = Cluster::new();
@@ -349,7 +349,7 @@ async fn a_stream_that_a_part_of_a_recovery_leaves_open_keeps_its_records() {
     assert_eq!((two.all(a).await, two.all(b).await), ("a".to_owned(), "b".to_owned()));
 }
 
-/// An object of the log is lost: its stream is let go with a gap, the others are whole.
+/// A WAL object is lost. Its stream is released with a gap, and the others are intact.
 #[tokio::test(start_paused = true)]
 async fn a_lost_log_object_damages_its_streams_alone() {
     let cluster = Cluster::new();
@@ -380,7 +380,7 @@ async fn a_lost_log_object_damages_its_streams_alone() {
     assert!(keys.contains(&logged[4]), "the only copy: {keys:?}");
 }
 
-/// What another build wrote is not lost: the log stays as it is until a node of that build recovers it.
+/// A WAL with an unsupported version is kept until a compatible build recovers it.
 #[tokio::test(start_paused = true)]
 async fn what_another_build_wrote_is_refused_and_not_taken_for_lost() {
     let [known, other] = [0_u8, 1].map(|more| checkpoint::RecordMeta::default().encode()[0] + more);
@@ -409,7 +409,7 @@ async fn what_another_build_wrote_is_refused_and_not_taken_for_lost() {
         let two = cluster.start(2, 100, options(), Crash::never());
         cluster.evict(&two, one.session);
         let why = two.streams.recover(one.session).await.expect_err("of another build").to_string();
-        let versions = format!("it has version {other}, and this build reads version {known}");
+        let versions = format!("found version {other}, this build reads version {known}");
         assert!(why.contains(&versions), "{why}");
         let view = cluster.view();
         let stream = view.stream(id).expect("it");
@@ -419,7 +419,7 @@ async fn what_another_build_wrote_is_refused_and_not_taken_for_lost() {
     }
 }
 
-/// The same when it is gone: what was acknowledged behind it is not hidden by that.
+/// A missing object likewise does not hide the records acknowledged after it.
 #[tokio::test(start_paused = true)]
 async fn obj_04_a_log_object_that_is_gone_damages_its_streams_alone() {
     let cluster = Cluster::new();
@@ -432,7 +432,7 @@ async fn obj_04_a_log_object_that_is_gone_damages_its_streams_alone() {
     assert!(cluster.keys().await.contains(&logged[3]), "the log stays until a person has seen to it");
 }
 
-/// Behind a gap nothing comes until a person decides: that is waited for, not asked for again and again.
+/// A live read at a gap waits for the operator instead of polling.
 #[tokio::test(start_paused = true)]
 async fn a_live_reader_of_a_damaged_stream_waits_until_the_loss_is_accepted() {
     let cluster = Cluster::new();
@@ -491,7 +491,7 @@ async fn what_reads_well_in_a_damaged_log_object_is_recovered() {
     let one = cluster.start(1, 100, options(), Crash::never());
     let a = one.new_stream("/a", "").await;
     one.put(a, "first ").await;
-    // Both are handed over before the log begins to write: they go together.
+    // Both are submitted before the WAL writes, so they share a group.
     tokio::join!(one.put(a, "second "), one.put(a, "third "));
     one.crash.now();
     let logged = log_of_the_first(&cluster).await;
@@ -503,7 +503,7 @@ async fn what_reads_well_in_a_damaged_log_object_is_recovered() {
     assert_eq!(two.all(a).await, "first second ");
 }
 
-/// The newest object is lost: nobody knows what it held, so no stream is said to be whole.
+/// The newest object is lost and its contents are unknown, so no stream counts as intact.
 #[tokio::test(start_paused = true)]
 async fn a_lost_last_log_object_makes_every_stream_suspect() {
     let cluster = Cluster::new();
@@ -520,7 +520,7 @@ async fn a_lost_last_log_object_makes_every_stream_suspect() {
     two.streams.delete(a).await.expect("a damaged stream can be deleted");
 }
 
-/// Handing over waits for what is logged; a move that is taken back meanwhile leaves the stream as it was.
+/// A transfer waits for logged records. Cancelling it meanwhile leaves the stream unchanged.
 #[tokio::test(start_paused = true)]
 async fn a_move_that_is_taken_back_before_the_close_changes_nothing() {
     let cluster = Cluster::new();
@@ -528,7 +528,7 @@ async fn a_move_that_is_taken_back_before_the_close_changes_nothing() {
     let two = cluster.start(2, 100, options(), Crash::never());
     let id = one.new_stream("/a", "").await;
     one.put(id, "x").await;
-    assert_eq!(one.streams.hand_over(id).await, Ok(HandedOver::NotMoving), "nobody asked for it");
+    assert_eq!(one.streams.hand_over(id).await, Ok(TransferOutcome::NotMoving), "nobody asked for it");
     let epoch = cluster.view().stream(id).expect("it").epoch;
     two.log.now(Command::Transfer { stream: id, epoch, target: NodeId(2) });
     // Nothing can be committed: it stops taking appends and waits.
@@ -540,12 +540,12 @@ async fn a_move_that_is_taken_back_before_the_close_changes_nothing() {
     super::pause(Duration::from_secs(1)).await;
     assert!(!handing.is_finished(), "what is logged is not committed");
     two.log.now(Command::CancelTransfer { stream: id, epoch });
-    assert_eq!(handing.await.expect("no panic"), Ok(HandedOver::NotMoving));
+    assert_eq!(handing.await.expect("no panic"), Ok(TransferOutcome::NotMoving));
     one.log.quorum.store(true, std::sync::atomic::Ordering::SeqCst);
     assert_eq!(one.put(id, "y").await, Position(2));
     assert_eq!(cluster.view().stream(id).expect("it").epoch, epoch, "it was never closed");
     two.log.now(Command::Transfer { stream: id, epoch, target: NodeId(2) });
-    assert_eq!(one.streams.hand_over(id).await, Ok(HandedOver::Moved));
+    assert_eq!(one.streams.hand_over(id).await, Ok(TransferOutcome::Moved));
     assert_eq!(two.all(id).await, "xy");
     assert_eq!(two.put(id, "z").await, Position(3));
 }
@@ -561,7 +561,7 @@ async fn a_stream_that_was_opened_and_not_loaded_can_leave() {
     assert_eq!(one.log.now(Command::Open { stream: id, epoch: StreamEpoch(0) }), opened(epoch));
     assert!(!one.streams.is_open(id));
     two.log.now(Command::Transfer { stream: id, epoch, target: NodeId(2) });
-    assert_eq!(one.streams.hand_over(id).await, Ok(HandedOver::Moved));
+    assert_eq!(one.streams.hand_over(id).await, Ok(TransferOutcome::Moved));
     assert_eq!(two.put(id, "x").await, Position(1));
 }
 
@@ -579,7 +579,7 @@ async fn obj_04_a_checkpoint_that_cannot_be_read_for_a_moment_is_not_lost() {
     one.streams.append(id, with("5")).await.expect("taken");
     one.streams.close(id).await.expect("closed");
     let checkpoint = cluster.view().stream(id).expect("it").checkpoint.expect("of its writers");
-    // Done twice, it is undone.
+    // Doing it twice restores the object.
     let change = || async {
         cluster.damage_at(layout::data(checkpoint.object).as_ref(), Some(checkpoint.offset)).await;
     };
@@ -593,7 +593,7 @@ async fn obj_04_a_checkpoint_that_cannot_be_read_for_a_moment_is_not_lost() {
     assert_eq!(one.streams.counters().damaged_streams, 0);
 }
 
-/// What recovery reads, a log object or what is known of the writers, cannot be read for a second.
+/// A WAL object or checkpoint is unreadable for a second during recovery.
 #[tokio::test(start_paused = true)]
 async fn obj_04_what_a_recovery_cannot_read_for_a_moment_is_not_lost() {
     for checkpoint in [false, true] {
@@ -609,7 +609,7 @@ async fn obj_04_what_a_recovery_cannot_read_for_a_moment_is_not_lost() {
         one.crash.now();
         let known = cluster.view().stream(id).expect("it").checkpoint.expect("of its writers");
         let logged = cluster.keys().await.into_iter().rfind(|key| key.starts_with("wal/1/100/"));
-        // Done twice, it is undone.
+        // Doing it twice restores the object.
         let change = || async {
             match checkpoint {
                 true => cluster.damage_at(layout::data(known.object).as_ref(), Some(known.offset)).await,
@@ -631,7 +631,7 @@ async fn obj_04_what_a_recovery_cannot_read_for_a_moment_is_not_lost() {
     }
 }
 
-/// It is there, and the store does not give it: that is no reason to keep the stream from everybody.
+/// A temporarily unreadable checkpoint must not make the stream unavailable to everyone.
 #[tokio::test(start_paused = true)]
 async fn a_stream_whose_checkpoint_cannot_be_read_is_closed_again() {
     let cluster = Cluster::new();
@@ -649,7 +649,7 @@ async fn a_stream_whose_checkpoint_cannot_be_read_is_closed_again() {
     assert_eq!(stream().ownership, Ownership::Closed(NodeId(1)));
     assert_eq!(two.all(id).await, "x");
 
-    // The same when it is to leave.
+    // The same with a pending transfer.
     one.log.now(Command::Open { stream: id, epoch: stream().epoch });
     two.log.now(Command::Transfer { stream: id, epoch: stream().epoch, target: NodeId(2) });
     assert!(one.streams.hand_over(id).await.is_err(), "it was not loaded");
@@ -658,7 +658,7 @@ async fn a_stream_whose_checkpoint_cannot_be_read_is_closed_again() {
     assert_eq!(two.streams.append(id, with("6")).await.expect("taken").tail, Position(2));
 }
 
-/// Its client comes again and again. Thousands of them would fill the metadata log with openings for nothing.
+/// Its client keeps retrying. Thousands of such clients would flood the metadata log with opens.
 #[tokio::test(start_paused = true)]
 async fn a_stream_whose_checkpoint_cannot_be_read_is_not_opened_and_closed_for_each_request() {
     let cluster = Cluster::new();
@@ -679,7 +679,7 @@ async fn a_stream_whose_checkpoint_cannot_be_read_is_not_opened_and_closed_for_e
     assert_eq!(one.put(id, "y").await, Position(2));
 }
 
-/// The bytes are all there; what is lost is what was known of the writers.
+/// The data is intact, but the producer state is lost.
 #[tokio::test(start_paused = true)]
 async fn obj_04_a_stream_whose_checkpoint_is_lost_is_read_moved_and_deleted() {
     let cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! Streams over a real raft member on a fake machine: life, a power cut under load, recovery.
+//! Tests with a real Raft member on a simulated machine: lifecycle, power failure under load, and recovery.
 
 use super::super::*;
 use super::fake::{READ, bytes_of, create, text};

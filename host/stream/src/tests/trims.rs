@@ -1,4 +1,4 @@
-//! Streams that are not kept whole, and forks of them.
+//! Tests of retention and of forks of trimmed streams.
 
 use super::super::*;
 use super::fake::*;

@@ -1,7 +1,7 @@
-//! Tables of admission: each row is a request against a state, and what it must be answered.
+//! Table tests of append admission.
 
-use super::super::api::InvalidBody;
 use super::*;
+use crate::api::InvalidBody;
 
 fn tail() -> Tail {
     Tail {
@@ -209,7 +209,7 @@ fn closing_is_final_and_may_be_repeated() {
     assert_eq!(admit(&mut produced, &Append { producer: by("q", 0, 0), ..last }), error);
     assert_eq!(admit(&mut produced, &close), closed_at(13, true, None));
 
-    // Somebody else closes it before a producer hears what became of its requests.
+    // Another client closes the stream before the producer gets its responses.
     let mut shared = tail();
     let one = |seq| Append { producer: by("p", 3, seq), ..append("x") };
     assert_eq!(admit(&mut shared, &one(0)), ok(11, Some((3, 0))));

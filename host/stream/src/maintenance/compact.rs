@@ -1,13 +1,12 @@
-//! Joins small adjacent runs of open streams, so that neither the metadata nor reads grow with the
+//! Merges small adjacent runs of open streams, so that metadata size and read cost do not grow with the
 //! number of commits.
 //!
-//! Runs of about one size are joined when there are enough of them, so each byte is written again a
-//! few times only. The new object stands in their place in one command; the store is cleaned of the
-//! old ones by whoever collects what nothing refers to.
+//! Compaction is size-tiered, so each byte is rewritten only a few times. One command swaps in the new
+//! object, and garbage collection deletes the old ones.
 
-use super::Inner;
-use super::api::StreamError;
-use super::open::{OpenStream, Phase};
+use crate::Inner;
+use crate::api::StreamError;
+use crate::open::{OpenStream, Phase};
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count};
 use headwater_metadata::{Command, Position, Run};
@@ -17,95 +16,101 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Streams that are worked on at the same time: a store that takes its time must not let runs pile up.
-const AT_A_TIME: usize = 8;
-/// Fewer runs than this are not joined.
-const FEW: usize = 16;
-/// Runs below this size are all alike.
-const SMALL: u64 = 4 << 10;
-/// A size class is so many times the one before.
-const STEP: u64 = 8;
+/// Streams compacted concurrently, so that runs do not pile up on a slow store.
+const CONCURRENCY: usize = 8;
+/// Minimum number of runs to merge.
+const MIN_RUNS: usize = 16;
+/// Upper bound of the smallest size class.
+const SMALLEST_CLASS: u64 = 4 << 10;
+/// Ratio between consecutive size classes.
+const CLASS_RATIO: u64 = 8;
 
 impl Inner {
-    pub(super) async fn compact_loop(self: Arc<Self>) {
-        let mut over = self.over.subscribe();
+    pub(crate) async fn compact_loop(self: Arc<Self>) {
+        let mut ended = self.ended.subscribe();
         let mut stopping = self.stopping.subscribe();
         loop {
             tokio::select! {
                 biased;
-                _ = over.wait_for(|over| *over) => return,
+                _ = ended.wait_for(|ended| *ended) => return,
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 () = self.env.clock.sleep(self.options.compact_every) => {}
             }
             let all = stream::iter(self.registry.all());
-            all.for_each_concurrent(AT_A_TIME, |stream| self.clone().try_to_compact(stream)).await;
+            all.for_each_concurrent(CONCURRENCY, |stream| self.clone().try_to_compact(stream)).await;
         }
     }
 
     async fn try_to_compact(self: Arc<Self>, stream: Arc<OpenStream>) {
-        if *self.over.borrow() || *self.stopping.borrow() {
+        if *self.ended.borrow() || *self.stopping.borrow() {
             return;
         }
         if let Err(error) = self.compact(&stream).await {
-            tracing::debug!(stream = %stream.id, %error, "runs could not be joined; later again");
+            tracing::debug!(stream = %stream.id, %error, "compaction failed; will retry");
         }
     }
 
     async fn compact(&self, stream: &OpenStream) -> Result<(), StreamError> {
         let view = self.log.view();
         let Some(committed) = view.stream(stream.id) else { return Ok(()) };
-        if committed.runs.len() < FEW || stream.published().phase != Phase::Serving {
+        if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {
             return Ok(());
         }
-        // What was trimmed and is kept for forks is not touched: there may be gaps in it.
-        let from = committed.start.max(Position(stream.joinable.load(Relaxed)));
+        // Skip trimmed runs retained for forks, which may have gaps.
+        let from = committed.start.max(Position(stream.lost_until.load(Relaxed)));
         let runs: Vec<Run> = committed.runs.iter().filter(|run| run.end > from).copied().collect();
-        // What the store did not give is tried again by itself: those behind it are joined all the same.
-        let refused = Position(stream.refused.load(Relaxed));
-        let (refused, others) = runs.split_at(runs.partition_point(|run| run.end <= refused));
-        // One of them in a turn: by the end of the first, what the view says of the others is old.
-        if !self.join(stream, others).await? {
-            self.join(stream, refused).await?;
-            stream.refused.store(0, Relaxed);
+        // Retry runs that failed to read separately, so that they do not block later runs.
+        let failed = Position(stream.failed_until.load(Relaxed));
+        let (failed, others) = runs.split_at(runs.partition_point(|run| run.end <= failed));
+        // Merge only one set per pass, because the view is stale afterwards.
+        if !self.merge(stream, others).await? {
+            self.merge(stream, failed).await?;
+            stream.failed_until.store(0, Relaxed);
         }
         Ok(())
     }
 
-    /// Joins some of these runs; false when that is not worth it.
-    async fn join(&self, stream: &OpenStream, runs: &[Run]) -> Result<bool, StreamError> {
+    /// Merges some of `runs`. Returns false if none are worth merging.
+    async fn merge(&self, stream: &OpenStream, runs: &[Run]) -> Result<bool, StreamError> {
         let Some(range) = choose(runs, self.options.run_bytes) else { return Ok(false) };
-        let joined = &runs[range];
-        let read =
-            compact::concatenate(&self.store, &self.joins, &self.keys, stream.id, stream.epoch, joined).await;
-        if let (Err(error), Some(last)) = (&read, joined.last()) {
-            let mark = if error.is_loss() { &stream.joinable } else { &stream.refused };
+        let merged = &runs[range];
+        let read = compact::concatenate(
+            &self.store,
+            &self.rewrite_permits,
+            &self.keys,
+            stream.id,
+            stream.epoch,
+            merged,
+        )
+        .await;
+        if let (Err(error), Some(last)) = (&read, merged.last()) {
+            let mark = if error.is_loss() { &stream.lost_until } else { &stream.failed_until };
             mark.store(last.end.0, Relaxed);
         }
-        let object = read.map_err(super::owner::store_error)?;
-        let _in_hand = self.in_hand([object.key]);
+        let object = read.map_err(crate::lifecycle::acquire::store_error)?;
+        let _guard = self.guard_objects([object.key]);
         let put = object::put(&self.store, &object).await;
         put.map_err(|error| StreamError::Store(error.to_string().into()))?;
         let Some(run) = object.runs.first().and_then(|run| run.run) else { return Ok(true) };
         let outcome = self.settle(Command::Replace { stream: stream.id, epoch: stream.epoch, run }).await?;
         if self.log.view().refers_to(object.key) {
             count(&self.counters.compactions);
-            add(&self.counters.compacted_runs, joined.len() as u64);
+            add(&self.counters.compacted_runs, merged.len() as u64);
         } else {
-            tracing::debug!(stream = %stream.id, ?outcome, "joined runs were not taken");
+            tracing::debug!(stream = %stream.id, ?outcome, "compaction was not applied");
         }
         Ok(true)
     }
 }
 
-/// Adjacent runs that are worth joining: enough of about one size or less, together at most `largest`
-/// bytes. The smallest first.
+/// Picks adjacent runs up to one size class, totalling at most `largest` bytes. Prefers the smallest class.
 fn choose(runs: &[Run], largest: u64) -> Option<Range<usize>> {
-    let mut class = SMALL;
+    let mut class = SMALLEST_CLASS;
     while class <= largest {
         let (mut from, mut bytes) = (0, 0);
         for (i, run) in runs.iter().enumerate() {
             if run.bytes() >= class || bytes + run.bytes() > largest {
-                if is_worth_it(&runs[from..i], bytes) {
+                if should_merge(&runs[from..i], bytes) {
                     return Some(from..i);
                 }
                 (from, bytes) = (i, 0);
@@ -116,18 +121,18 @@ fn choose(runs: &[Run], largest: u64) -> Option<Range<usize>> {
                 bytes += run.bytes();
             }
         }
-        if is_worth_it(&runs[from..], bytes) {
+        if should_merge(&runs[from..], bytes) {
             return Some(from..runs.len());
         }
-        class = class.saturating_mul(STEP);
+        class = class.saturating_mul(CLASS_RATIO);
     }
     None
 }
 
-/// Enough runs, and no large one written again for the sake of small ones.
-fn is_worth_it(runs: &[Run], bytes: u64) -> bool {
+/// Requires enough runs, and avoids rewriting a large run to absorb small ones.
+fn should_merge(runs: &[Run], bytes: u64) -> bool {
     let largest = runs.iter().map(Run::bytes).max().unwrap_or(0);
-    runs.len() >= FEW && (largest < SMALL || bytes >= 4 * largest)
+    runs.len() >= MIN_RUNS && (largest < SMALLEST_CLASS || bytes >= 4 * largest)
 }
 
 #[cfg(test)]

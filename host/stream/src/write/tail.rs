@@ -1,46 +1,45 @@
-//! Whether an append is admitted, and where it goes: the pure half of an open stream.
+//! Append admission: validates an append and assigns its position. Pure.
 //!
-//! Sync and without a clock. Every assigned position is known here before it is durable, so that
-//! requests that arrive together are judged in the order in which they are logged; what this says of
-//! positions that are not durable yet is told to nobody before they are (`append.rs` waits).
+//! The state includes positions that are not durable yet, so concurrent requests are validated in WAL order.
+//! `append` withholds any result that depends on them until they are durable.
 //!
-//! The order of the checks is the protocol's: an empty body, the content type's presence, closed,
-//! the content type, the producer, `Stream-Seq`, `Stream-Expected-Offset`, the body.
+//! The protocol fixes the order of checks: empty body, missing content type, closed, content type, producer,
+//! `Stream-Seq`, `Stream-Expected-Offset`, body.
 
-use super::api::{Append, Appended, Producer, StreamError};
-use super::checkpoint::{KnownProducer, ProducerState, RecordMeta, Writers};
+use crate::api::{Append, Appended, Producer, StreamError};
+use crate::write::checkpoint::{KnownProducer, ProducerState, RecordMeta, Writers};
 use bytes::Bytes;
 use headwater_metadata::Position;
 use headwater_node_protocol::media::same_type;
 use std::sync::Arc;
 
-/// What an append is judged by.
+/// The state that appends are validated against.
 #[derive(Clone, Debug)]
 pub struct Tail {
     /// The stream's content type.
     pub content_type: Arc<str>,
     /// End of everything that was assigned.
     pub end: Position,
-    /// Closed for appends by something that was assigned.
+    /// An assigned record has closed the stream.
     pub eof: bool,
     /// The writers as of `end`.
     pub writers: Writers,
     /// A gap begins here: no appends.
     pub damaged: Option<Position>,
-    /// The most bytes that one append may have.
+    /// Maximum size of an append in bytes.
     pub limit: u64,
 }
 
-/// What shall be done with an append.
+/// The decision on a valid append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Log this.
+    /// Write this record to the WAL.
     Admit(Admitted),
-    /// Nothing to do; the answer is good once everything assigned so far is durable.
+    /// Nothing to write. Respond once everything assigned so far is durable.
     Duplicate(Appended),
 }
 
-/// A record with its place.
+/// A record with its assigned position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admitted {
     /// Position of its first byte.
@@ -61,7 +60,7 @@ impl Admitted {
 }
 
 impl Tail {
-    /// Judges an append. Changes nothing: [`Tail::accept`] does.
+    /// Validates an append without changing state. [`Tail::accept`] applies it.
     pub fn admit(&self, append: &Append, now_ms: u64) -> Result<Admission, StreamError> {
         let empty = matches!(&append.body, Ok(bytes) if bytes.is_empty());
         if empty && !append.eof {
@@ -82,7 +81,7 @@ impl Tail {
             return Err(StreamError::Damaged { at });
         }
         if let Some(producer) = &append.producer
-            && let Some(state) = self.judge_producer(producer, now_ms)?
+            && let Some(state) = self.check_producer(producer, now_ms)?
         {
             return Ok(Admission::Duplicate(Appended {
                 tail: self.end,
@@ -107,7 +106,7 @@ impl Tail {
         Ok(Admission::Admit(Admitted { start: self.end, bytes, eof: append.eof, meta }))
     }
 
-    /// Takes in what was admitted; it must be the next thing logged for the stream.
+    /// Applies an admitted record, which must be the next one logged for the stream.
     pub fn accept(&mut self, admitted: &Admitted) {
         debug_assert_eq!(admitted.start, self.end);
         self.end = admitted.end();
@@ -115,8 +114,7 @@ impl Tail {
         self.writers.apply(&admitted.meta);
     }
 
-    /// A closed stream takes nothing, but tells producers which of their requests it took before, and closing
-    /// it once more is no error.
+    /// A closed stream rejects appends, but still recognizes producer duplicates and repeated closes.
     fn when_closed(&self, append: &Append, empty: bool) -> Result<Admission, StreamError> {
         let taken = append.producer.as_ref().map(|producer| {
             let known = self.writers.producers.get(&producer.id).map(|known| known.state);
@@ -130,13 +128,13 @@ impl Tail {
         Ok(Admission::Duplicate(Appended { tail: self.end, eof: true, duplicate: true, producer }))
     }
 
-    /// Whether a request of the producer is missing that comes before this one.
+    /// Whether an earlier request of the producer is still missing.
     pub fn is_early(&self, producer: &Producer) -> bool {
-        !self.eof && self.judge_producer(producer, 0).is_err_and(|refusal| may_be_early(&refusal))
+        !self.eof && self.check_producer(producer, 0).is_err_and(|rejection| may_be_early(&rejection))
     }
 
-    /// `None`: the next request of the producer. `Some`: it was accepted before.
-    fn judge_producer(&self, producer: &Producer, now_ms: u64) -> Result<Option<ProducerState>, StreamError> {
+    /// Returns `None` for the producer's next request, or its state for a duplicate.
+    fn check_producer(&self, producer: &Producer, now_ms: u64) -> Result<Option<ProducerState>, StreamError> {
         let Some(KnownProducer { state, .. }) = self.writers.producers.get(&producer.id) else {
             return match producer.seq {
                 0 if !self.writers.has_room(now_ms) => Err(StreamError::TooManyProducers),
@@ -160,10 +158,10 @@ impl Tail {
     }
 }
 
-/// Whether the refusal may only mean that an earlier request of the producer, the first one of an epoch perhaps,
-/// is still on its way.
-pub fn may_be_early(refusal: &StreamError) -> bool {
-    matches!(refusal, StreamError::ProducerGap { .. } | StreamError::ProducerStart)
+/// Whether the rejection could be caused by an earlier request of the producer, such as the first of an
+/// epoch, still being in flight.
+pub fn may_be_early(rejection: &StreamError) -> bool {
+    matches!(rejection, StreamError::ProducerGap { .. } | StreamError::ProducerStart)
 }
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
-//! Live reads: waits until there is something past a position, or the stream has ended there.
+//! Live reads: wait for data past a position, or for the stream to close.
 //!
-//! Live reading opens a stream, and keeps it open. What wakes a reader is the stream's own state here,
-//! never the metadata's, so nobody hears of a closing before its last bytes.
+//! A live read opens the stream and keeps it open. Readers are woken by local state rather than metadata, so
+//! they never see the closure before the last bytes.
 
-use super::Inner;
-use super::api::{Read, ReadFrom, StreamError};
-use super::open::{Ended, Phase};
-use super::read::{Missed, TRIES, vanished};
-use super::uses::Live;
+use crate::Inner;
+use crate::api::{Read, ReadFrom, StreamError};
+use crate::open::{Ended, Phase};
+use crate::read::{AttemptError, MAX_RETRIES, retries_exhausted};
+use crate::usage::LiveReader;
 use headwater_env::count;
 use headwater_metadata::{Position, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Inner {
-    pub(super) async fn follow(
+    pub(crate) async fn follow(
         self: &Arc<Self>,
         id: StreamId,
         from: Position,
@@ -23,9 +23,9 @@ impl Inner {
     ) -> Result<Read, StreamError> {
         count(&self.counters.follows);
         let end = self.env.clock.monotonic() + wait;
-        let mut tries = 0;
+        let mut retries = 0;
         loop {
-            // What is not the waiting itself is boxed: thousands wait here.
+            // Box everything but the wait to keep this future small. Thousands of readers park here.
             let in_use = match Box::pin(self.open(id)).await {
                 Err(StreamError::Damaged { .. }) => {
                     match Box::pin(self.follow_damaged(id, from, limit, end)).await? {
@@ -36,43 +36,43 @@ impl Inner {
                 opened => opened?,
             };
             let stream = in_use.stream().clone();
-            stream.uses.touch(self.latest_ms());
-            let live = Live::new(stream.clone());
+            stream.usage.touch(self.latest_ms());
+            let live = LiveReader::new(stream.clone());
             let mut watch = stream.watch();
             let ready = watch.wait_for(|p| {
                 p.durable != from || p.eof || !matches!(p.phase, Phase::Serving | Phase::Flushing)
             });
-            drop(self.env.timeout(self.left(end), ready).await);
-            stream.uses.touch(self.latest_ms());
+            drop(self.env.timeout(self.remaining(end), ready).await);
+            stream.usage.touch(self.latest_ms());
             drop(live);
-            // The waiting is the reader's own; what is left to do has the time that every request has.
-            let until = self.deadline();
+            // The long-poll wait does not count against the request deadline.
+            let deadline = self.deadline();
             let phase = stream.published().phase;
             match phase {
                 Phase::Ended(Ended::Fenced) => return Err(StreamError::Fenced),
                 Phase::Ended(Ended::Deleted) => return Err(self.deleted(id)),
-                Phase::Ended(Ended::Closed) | Phase::Handed => {
+                Phase::Ended(Ended::Released) | Phase::Releasing => {
                     drop(in_use);
-                    if phase == Phase::Handed {
-                        self.wait_phase(&stream, until).await?;
+                    if phase == Phase::Releasing {
+                        self.wait_phase(&stream, deadline).await?;
                     }
                     continue;
                 }
                 Phase::Serving | Phase::Flushing => {}
             }
-            let (left, at) = (self.left(until), ReadFrom::At(from));
-            match Box::pin(self.env.timeout(left, self.read_open(in_use, at, limit, until))).await {
+            let (left, at) = (self.remaining(deadline), ReadFrom::At(from));
+            match Box::pin(self.env.timeout(left, self.read_open(in_use, at, limit, deadline))).await {
                 Some(Ok(read)) => return Ok(read),
-                Some(Err(Missed::Failed(error))) => return Err(error),
-                Some(Err(Missed::Look)) if tries < TRIES => tries += 1,
-                Some(Err(Missed::Look)) => return Err(vanished()),
-                None => return Err(StreamError::unavailable("the store does not answer")),
+                Some(Err(AttemptError::Failed(error))) => return Err(error),
+                Some(Err(AttemptError::Retry)) if retries < MAX_RETRIES => retries += 1,
+                Some(Err(AttemptError::Retry)) => return Err(retries_exhausted()),
+                None => return Err(StreamError::unavailable("store request timed out")),
             }
         }
     }
 
-    /// What is before the gap can be read; behind it nothing comes until a person decides. `None` when that may
-    /// have happened, or the time is over: then everything is looked at again.
+    /// Follows a damaged stream. Data before the gap is readable, and no more arrives until an operator acts.
+    /// Returns `None` after that or a timeout, and the caller starts over.
     async fn follow_damaged(
         self: &Arc<Self>,
         id: StreamId,
@@ -81,12 +81,12 @@ impl Inner {
         end: Duration,
     ) -> Result<Option<Read>, StreamError> {
         let read = self.read(id, ReadFrom::At(from), limit).await?;
-        if !read.is_empty() || read.eof || self.left(end).is_zero() {
+        if !read.is_empty() || read.eof || self.remaining(end).is_zero() {
             return Ok(Some(read));
         }
         let mut views = self.log.views();
         let damaged = || self.log.view().stream(id).is_some_and(|stream| stream.damaged && !stream.deleted);
-        drop(self.env.timeout(self.left(end), views.wait_for(|_| !damaged())).await);
+        drop(self.env.timeout(self.remaining(end), views.wait_for(|_| !damaged())).await);
         Ok(None)
     }
 }

@@ -1,12 +1,13 @@
-//! Registers streams. A first body is in a data object before the stream is registered, so that it is
-//! created, filled and closed in one command; the loser of a race leaves its object to `leftovers.rs`.
-//! `fork.rs` settles what a fork begins with.
+//! Creates streams.
+//!
+//! Initial content is uploaded first, so one command creates, fills and optionally closes the stream. The
+//! object of a create that loses a race is collected as an orphan.
 
-use super::api::{Create, Created, Info, StreamError};
-use super::append::APPEND_LIMIT;
-use super::expiry;
-use super::fork::inherited;
-use super::{Inner, seconds};
+use crate::api::{Create, Created, Info, StreamError};
+use crate::lifecycle::expiry;
+use crate::lifecycle::fork::inherited;
+use crate::write::append::APPEND_LIMIT;
+use crate::{Inner, seconds};
 use headwater_env::{count, fail_point};
 use headwater_metadata::{
     Answer, Command, CreateStream, ForkOf, Outcome, Position, Rejection, Retention, Run, StreamEpoch,
@@ -18,20 +19,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Inner {
-    pub(super) async fn create(self: &Arc<Self>, create: Create) -> Result<Created, StreamError> {
+    pub(crate) async fn create(self: &Arc<Self>, create: Create) -> Result<Created, StreamError> {
         if create.body.len() as u64 > APPEND_LIMIT {
             return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
         }
-        let until = self.deadline();
+        let deadline = self.deadline();
         loop {
-            self.check()?;
+            self.check_session()?;
             let existing = self.log.view().stream_by_name(&create.name).map(|stream| stream.id);
             let id = match existing {
                 Some(id) => id,
                 None => {
                     let registered = match &create.fork {
-                        Some(from) => self.register_fork(&create, from, until).await?,
-                        None => self.register(&create, None, until).await?,
+                        Some(from) => self.register_fork(&create, from, deadline).await?,
+                        None => self.register(&create, None, deadline).await?,
                     };
                     match registered {
                         Registered::New(info) => {
@@ -39,20 +40,20 @@ impl Inner {
                             return Ok(Created::New(info));
                         }
                         Registered::Taken(id) => id,
-                        Registered::Refused(why) => {
-                            tracing::warn!(name = %create.name, %why, "creating was refused");
+                        Registered::Rejected(why) => {
+                            tracing::warn!(name = %create.name, %why, "stream creation was rejected");
                             return Err(StreamError::unavailable("the stream could not be created"));
                         }
                     }
                 }
             };
             match self.existing(id, &create).await {
-                // Gone in the meantime, or at its end: the name is free.
-                Err(StreamError::NotFound) if !self.left(until).is_zero() => {
+                // The stream was deleted or has expired, so the name can be reused.
+                Err(StreamError::NotFound) if !self.remaining(deadline).is_zero() => {
                     if self.log.view().stream_by_name(&create.name).is_some_and(|s| s.id == id && !s.deleted)
                     {
                         match self.delete_expired(id).await {
-                            // Somebody else deleted it first.
+                            // `NotFound` means that a concurrent delete won.
                             Ok(()) | Err(StreamError::NotFound) => {}
                             Err(error) => return Err(error),
                         }
@@ -63,18 +64,18 @@ impl Inner {
         }
     }
 
-    /// Proposes the stream. A fork's content type and expiry are settled by now.
-    pub(super) async fn register(
+    /// Proposes the stream. A fork's content type and expiry must already be resolved.
+    pub(crate) async fn register(
         &self,
         create: &Create,
         fork: Option<ForkOf>,
-        until: Duration,
+        deadline: Duration,
     ) -> Result<Registered, StreamError> {
         let begin = fork.map_or(Position(0), |fork| fork.at);
-        let timed = expiry::goes_by_times(create.expiry, create.retention);
-        let now_ms = if timed { self.known_ms(until).await? } else { self.wall_ms() };
+        let timed = expiry::needs_cluster_time(create.expiry, create.retention);
+        let now_ms = if timed { self.wait_cluster_ms(deadline).await? } else { self.wall_ms() };
         let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
-        let _in_hand = self.in_hand(object.as_ref().map(|object| object.key));
+        let _guard = self.guard_objects(object.as_ref().map(|object| object.key));
         let body = match &object {
             None => None,
             Some(object) => Some(self.store_body(object).await?),
@@ -95,15 +96,16 @@ impl Inner {
                 Ok(Registered::Taken(id))
             }
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
-            Outcome::Rejected(why) => Ok(Registered::Refused(why)),
+            Outcome::Rejected(why) => Ok(Registered::Rejected(why)),
             outcome => {
-                tracing::warn!(name = %create.name, ?outcome, "an answer that belongs to no create");
+                tracing::warn!(name = %create.name, ?outcome, "unexpected outcome of stream creation");
                 Err(StreamError::unavailable("the stream could not be created"))
             }
         }
     }
 
-    /// An object with the first content. It belongs to no stream yet; readers do not look at whose it is.
+    /// Builds the object for the initial content. The stream has no id yet, and readers ignore the id in the
+    /// object.
     fn first_object(&self, create: &Create, begin: Position, now_ms: u64) -> Object {
         let mut writer = Writer::new(seconds(now_ms));
         writer.add(StreamId(0), StreamEpoch(0), begin, [create.body.clone()], None, create.eof);
@@ -115,26 +117,26 @@ impl Inner {
         match put {
             Some(Ok(())) => {}
             Some(Err(error)) => return Err(StreamError::Store(error.to_string().into())),
-            None => return Err(StreamError::unavailable("the store does not answer")),
+            None => return Err(StreamError::unavailable("store request timed out")),
         }
         count(&self.counters.create_objects);
         fail_point!("create.object_put");
         object.runs.first().and_then(|run| run.run).ok_or(StreamError::EmptyBody)
     }
 
-    /// The stream that has the name, if it is configured as asked.
+    /// Returns the existing stream if its configuration matches the request.
     async fn existing(self: &Arc<Self>, id: StreamId, create: &Create) -> Result<Info, StreamError> {
         let info = self.info(id).await?;
         let differs = |what| Err(StreamError::ConfigMismatch { what });
         let view = self.log.view();
-        let there = view.stream(id).ok_or(StreamError::NotFound)?;
-        let (content_type, expiry) = match (&create.fork, there.fork) {
+        let current = view.stream(id).ok_or(StreamError::NotFound)?;
+        let (content_type, expiry) = match (&create.fork, current.fork) {
             (None, None) => (&create.content_type, create.expiry),
             (Some(from), Some(fork)) => {
                 let Some(source) = view.stream(fork.source).filter(|it| it.name == from.source) else {
                     return differs("Stream-Forked-From");
                 };
-                if !self.is_fork_point(&view, there, fork.at, from).await? {
+                if !self.is_fork_point(&view, current, fork.at, from).await? {
                     return differs("Stream-Fork-Offset or Stream-Fork-Sub-Offset");
                 }
                 inherited(create, from, source)
@@ -150,7 +152,7 @@ impl Inner {
         if info.eof != create.eof {
             return differs("Stream-Closed");
         }
-        // It can be changed later on, so who does not ask for one gets what there is.
+        // Retention can be changed later, so a request that omits it matches any value.
         if create.retention != Retention::default() && create.retention != view.retention(id) {
             return differs("Headwater-Retain-Age or Headwater-Retain-Bytes");
         }
@@ -172,12 +174,12 @@ impl Inner {
     }
 }
 
-/// What became of a proposal.
-pub(super) enum Registered {
+/// The outcome of a `CreateStream` proposal.
+pub(crate) enum Registered {
     /// The stream is new.
     New(Info),
     /// This stream has the name.
     Taken(StreamId),
     /// Nothing was registered.
-    Refused(Rejection),
+    Rejected(Rejection),
 }

@@ -1,12 +1,12 @@
-//! Copies what is still needed out of data objects that are mostly dead, so that the store can delete them.
+//! Copies live data out of sparse objects so that they can be deleted.
 //!
-//! Many streams share an object: one that is kept for ever would keep the bytes of all others, however long
-//! they are trimmed or deleted. Any node may copy, whoever owns the streams, since their contents stay what
-//! they are; the leader does it. What is copied is a part of what that frees, so there is an end to it.
+//! Streams share objects, so one long-lived stream would pin the trimmed or deleted bytes of the others.
+//! Relocation does not change contents, so any node may run it regardless of ownership; the leader does. It
+//! copies only a fraction of what it frees, so it terminates.
 
-use super::api::StreamError;
-use super::commit::OBJECT_BYTES;
-use super::{Inner, Streams};
+use crate::api::StreamError;
+use crate::write::commit::OBJECT_BYTES;
+use crate::{Inner, Streams};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::add;
@@ -17,20 +17,23 @@ use headwater_store::compact::AT_ONCE;
 use headwater_store::object::{self, ReadError, Writer};
 use std::collections::BTreeSet;
 
-/// An object is copied from when at most one byte in so many is needed.
-const TIMES: u64 = 4;
-/// So many bytes have to become free for a round.
-const WORTH: u64 = 1 << 20;
-/// Runs and checkpoints of one round.
-const MOST: usize = 2_000;
+/// Alias of [`LostObjects`].
+pub use self::LostObjects as Lost;
 
-/// Objects in which something is lost: they stay until nobody needs them.
+/// An object is sparse when at most one in this many bytes is live.
+const SPARSE_RATIO: u64 = 4;
+/// Minimum reclaimable bytes for a round.
+const MIN_RECLAIM_BYTES: u64 = 1 << 20;
+/// Maximum runs and checkpoints per round.
+const MAX_PIECES: usize = 2_000;
+
+/// Objects with lost data. Relocation skips them, and they stay until they are unreferenced.
 #[derive(Default)]
-pub struct Lost(BTreeSet<ObjectKey>);
+pub struct LostObjects(BTreeSet<ObjectKey>);
 
-/// Something that a stream still needs.
+/// A run or checkpoint that a stream still references.
 #[derive(Clone, Copy)]
-struct Needed {
+struct LivePiece {
     stream: StreamId,
     epoch: StreamEpoch,
     end: Position,
@@ -38,15 +41,15 @@ struct Needed {
 }
 
 impl Streams {
-    /// Copies for as long as there is something worth it.
-    pub async fn relocate(&self, lost: &mut Lost) {
+    /// Relocates until too little remains to reclaim.
+    pub async fn relocate(&self, lost: &mut LostObjects) {
         let mut skipped = BTreeSet::new();
         loop {
             match self.inner.relocate(&mut lost.0, &mut skipped).await {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "sparse objects stay for now");
+                    tracing::debug!(%error, "failed to relocate sparse objects; will retry");
                     return;
                 }
             }
@@ -55,7 +58,8 @@ impl Streams {
 }
 
 impl Inner {
-    /// One round; true when something was moved. `skipped`: objects that could not be read in this turn.
+    /// Runs one round and returns true if anything moved. `skipped` collects objects that were unreadable in
+    /// this pass.
     async fn relocate(
         &self,
         lost: &mut BTreeSet<ObjectKey>,
@@ -63,18 +67,18 @@ impl Inner {
     ) -> Result<bool, StreamError> {
         let view = self.log.view();
         lost.retain(|object| view.refers_to(*object));
-        let sparse = view.sparse(TIMES).filter(|(it, _)| !lost.contains(it) && !skipped.contains(it));
+        let sparse = view.sparse(SPARSE_RATIO).filter(|(it, _)| !lost.contains(it) && !skipped.contains(it));
         let (objects, dead): (BTreeSet<ObjectKey>, Vec<u64>) = sparse.unzip();
-        if dead.iter().sum::<u64>() < WORTH {
+        if dead.iter().sum::<u64>() < MIN_RECLAIM_BYTES {
             return Ok(false);
         }
-        let needed = self.env.blocking(move || needed(&view, &objects)).await;
-        let reads: Vec<_> = needed.iter().map(|it| self.read_needed(it.piece)).collect();
+        let live = self.env.blocking(move || live_pieces(&view, &objects)).await;
+        let reads: Vec<_> = live.iter().map(|it| self.read_piece(it.piece)).collect();
         let read: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
-        // How old they are is in the command, for each.
+        // The command carries each run's original timestamp.
         let mut writer = Writer::new(0);
         let mut copied = Vec::new();
-        for (it, read) in needed.iter().zip(read) {
+        for (it, read) in live.iter().zip(read) {
             let bytes = match read {
                 Ok(bytes) => bytes,
                 Err(error) => {
@@ -93,7 +97,7 @@ impl Inner {
             return Ok(false);
         }
         let object = writer.finish(&self.keys);
-        let _in_hand = self.in_hand([object.key]);
+        let _guard = self.guard_objects([object.key]);
         let put = object::put(&self.store, &object).await;
         put.map_err(|error| StreamError::Store(error.to_string().into()))?;
         let moved: Vec<Moved> =
@@ -107,9 +111,9 @@ impl Inner {
         Ok(applied)
     }
 
-    async fn read_needed(&self, piece: Piece) -> Result<Bytes, ReadError> {
-        // Never closed.
-        let _turn = self.joins.acquire().await;
+    async fn read_piece(&self, piece: Piece) -> Result<Bytes, ReadError> {
+        // The semaphore is never closed.
+        let _permit = self.rewrite_permits.acquire().await;
         match &piece {
             Piece::Run(run) => object::read_run(&self.store, run).await,
             Piece::Checkpoint(checkpoint) => object::read_checkpoint(&self.store, checkpoint).await,
@@ -117,25 +121,25 @@ impl Inner {
     }
 }
 
-/// What streams still have in these objects, as much as fits into one object.
-fn needed(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<Needed> {
+/// Returns the live pieces of `objects`, as many as fit into one new object.
+fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
     let mut bytes = 0;
     let pieces = view.pieces_in(|object| objects.contains(&object)).take_while(|(_, piece)| {
-        let room = bytes < OBJECT_BYTES;
+        let fits = bytes < OBJECT_BYTES;
         bytes += piece.bytes();
-        room
+        fits
     });
     pieces
-        .take(MOST)
-        .map(|(stream, piece)| Needed { stream: stream.id, epoch: stream.epoch, end: stream.end, piece })
+        .take(MAX_PIECES)
+        .map(|(stream, piece)| LivePiece { stream: stream.id, epoch: stream.epoch, end: stream.end, piece })
         .collect()
 }
 
-/// What the log is told: the same bytes, as old as they were, are there now.
-fn moved(it: &Needed, there: &StreamRun) -> Option<Moved> {
+/// Describes a piece's new location, preserving its timestamp.
+fn moved(it: &LivePiece, current: &StreamRun) -> Option<Moved> {
     let to = match &it.piece {
-        Piece::Run(from) => Piece::Run(Run { written: from.written, ..there.run? }),
-        Piece::Checkpoint(_) => Piece::Checkpoint(there.checkpoint?),
+        Piece::Run(from) => Piece::Run(Run { written: from.written, ..current.run? }),
+        Piece::Checkpoint(_) => Piece::Checkpoint(current.checkpoint?),
     };
     Some(Moved { stream: it.stream, from: it.piece, to })
 }

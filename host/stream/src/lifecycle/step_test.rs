@@ -1,4 +1,4 @@
-//! What a node does next, for each way in which a stream can be held.
+//! Tests of the next step for each ownership state.
 
 use super::*;
 use headwater_metadata::*;

@@ -1,4 +1,4 @@
-//! Settings of the streams of a node. The doc comments are the manual.
+//! Stream engine options.
 
 use headwater_node_protocol::limits::{ANSWER, MAX_UNCOMMITTED};
 use headwater_store::WalOptions;
@@ -7,28 +7,28 @@ use std::time::Duration;
 /// Settings of the streams of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// An open stream that nobody has asked for is flushed and closed after this time.
+    /// Idle time after which a stream is flushed and released.
     pub idle_close: Duration,
-    /// At most so many streams are open; the least recently used idle ones make room.
+    /// Maximum open streams. The least recently used idle streams are released first.
     pub max_open: usize,
-    /// How long a request waits for a transfer, a recovery, memory or room before it is told to come
-    /// again.
+    /// How long a request waits for a transfer, a recovery, memory or an open slot before it fails with a
+    /// retryable error.
     pub wait: Duration,
-    /// How long a read waits for the proof that this node still has the stream.
+    /// Timeout for confirming ownership through the store.
     pub proof_wait: Duration,
-    /// A commit is made when there are so many objects of the write-ahead log,
+    /// Number of WAL objects that triggers a commit.
     pub commit_objects: u64,
-    /// or when the oldest is of this age.
+    /// Age of the oldest uncommitted record that triggers a commit.
     pub commit_age: Duration,
-    /// So often it is looked for small runs to be joined.
+    /// Interval between compaction passes.
     pub compact_every: Duration,
-    /// About this many bytes of a stream are one run: reads that reach a limit end where runs end.
+    /// Target run size. Size-limited reads end at run boundaries.
     pub run_bytes: u64,
-    /// Bytes that may be logged and not committed; more wait.
+    /// Maximum uncommitted bytes. Further appends wait.
     pub uncommitted_bytes: usize,
     /// Committed bytes that are kept in memory for readers near the tail.
     pub tail_bytes: u64,
-    /// The write-ahead log's.
+    /// WAL options.
     pub wal: WalOptions,
 }
 

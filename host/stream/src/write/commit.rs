@@ -1,14 +1,14 @@
-//! Moves durable bytes from the write-ahead log into stream-major data objects, in the background.
+//! Moves durable bytes from the WAL into stream-major data objects in the background.
 //!
-//! One round takes what is durable and not committed of many streams, stores it in data objects,
-//! proposes one `Commit` and looks in the own view for what became of it; then the log is cut. One
-//! round at a time, so a session has one `Commit` in flight. An object whose commit has an unknown
-//! outcome is never deleted here: nothing is deleted here but log objects below an applied trim point.
+//! A round collects uncommitted bytes from many streams, uploads them, proposes one `Commit`, reads the
+//! result from the local view and trims the WAL. Rounds are sequential, so a session has at most one `Commit`
+//! in flight. This module deletes only WAL objects below an applied trim point, never a data object whose
+//! commit has an unknown outcome.
 
-use super::api::StreamError;
-use super::log::note_reached;
-use super::open::{Ended, OpenStream};
-use super::{Inner, seconds};
+use crate::api::StreamError;
+use crate::log::note_reached;
+use crate::open::{Ended, OpenStream};
+use crate::{Inner, seconds};
 use bytes::Bytes;
 use headwater_env::{add, count, fail_point};
 use headwater_metadata::{Answer, Command, Outcome, Ownership, Position, StreamId, StreamRun, WalSeq};
@@ -20,64 +20,64 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A commit is made when so many bytes are durable and not committed.
-const DUE_BYTES: u64 = 16 << 20;
-/// About so many bytes go into one data object.
-pub(super) const OBJECT_BYTES: u64 = 32 << 20;
-/// At most so many runs are in one `Commit`, so that its log entry stays small.
-const RUNS: usize = 2_000;
-/// At most so many bytes are in one round.
+/// Durable uncommitted bytes that trigger a commit.
+const TRIGGER_BYTES: u64 = 16 << 20;
+/// Target size of a data object.
+pub(crate) const OBJECT_BYTES: u64 = 32 << 20;
+/// Maximum runs per `Commit`, to keep its log entry small.
+const MAX_RUNS: usize = 2_000;
+/// Maximum bytes per round.
 const ROUND_BYTES: u64 = 64 << 20;
 
-/// How the committer is told that there is something to do.
+/// Wakes the commit task.
 #[derive(Default)]
-pub struct Signal {
+pub struct CommitSignal {
     wake: Notify,
-    asked: AtomicBool,
+    requested: AtomicBool,
     bytes: AtomicU64,
 }
 
-impl Signal {
-    /// Somebody waits for a commit.
+impl CommitSignal {
+    /// Requests an immediate commit.
     pub fn request(&self) {
-        self.asked.store(true, Ordering::Release);
+        self.requested.store(true, Ordering::Release);
         self.wake.notify_one();
     }
 
-    /// So many bytes became durable.
+    /// Records newly durable bytes.
     pub fn durable(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        if self.asked.load(Ordering::Acquire) {
+        if self.requested.load(Ordering::Acquire) {
             self.wake.notify_one();
         }
     }
 }
 
-/// What a round does with one stream: it is covered up to here.
+/// The end position and EOF flag that a round commits for each stream.
 type Covered = BTreeMap<StreamId, (Arc<OpenStream>, Position, bool)>;
 
 impl Inner {
-    pub(super) async fn commit_loop(self: Arc<Self>) {
+    pub(crate) async fn commit_loop(self: Arc<Self>) {
         let tick = (self.options.commit_age / 4).clamp(Duration::from_millis(5), Duration::from_millis(500));
         let mut last = self.env.clock.monotonic();
-        let mut over = self.over.subscribe();
+        let mut ended = self.ended.subscribe();
         loop {
             tokio::select! {
                 biased;
-                _ = over.wait_for(|over| *over) => return,
+                _ = ended.wait_for(|ended| *ended) => return,
                 () = self.signal.wake.notified() => {}
                 () = self.env.clock.sleep(tick) => {}
             }
             while self.is_due(last) {
                 last = self.env.clock.monotonic();
-                self.signal.asked.store(false, Ordering::Release);
+                self.signal.requested.store(false, Ordering::Release);
                 self.signal.bytes.store(0, Ordering::Relaxed);
                 match self.commit_all().await {
                     Ok(true) => {}
                     Ok(false) => break,
                     Err(StreamError::Fenced) => return,
                     Err(error) => {
-                        tracing::warn!(%error, "a commit failed; it is tried again");
+                        tracing::warn!(%error, "commit failed; retrying");
                         self.env.clock.sleep(Duration::from_millis(500)).await;
                     }
                 }
@@ -87,7 +87,7 @@ impl Inner {
 
     /// `last`: when the last commit began.
     fn is_due(&self, last: Duration) -> bool {
-        if *self.over.borrow() {
+        if *self.ended.borrow() {
             return false;
         }
         // Objects without records (proofs) are trimmed too.
@@ -95,17 +95,17 @@ impl Inner {
         if objects >= self.options.commit_objects {
             return true;
         }
-        let asked = self.signal.asked.load(Ordering::Acquire)
-            || self.signal.bytes.load(Ordering::Relaxed) >= DUE_BYTES;
-        if asked && self.registry.is_dirty() {
+        let requested = self.signal.requested.load(Ordering::Acquire)
+            || self.signal.bytes.load(Ordering::Relaxed) >= TRIGGER_BYTES;
+        if requested && self.registry.is_dirty() {
             return true;
         }
-        // Without anything to commit the log has what is committed, or of streams that were deleted: it goes, too.
+        // A WAL with only committed records or records of deleted streams still needs trimming.
         let since = self.registry.oldest_dirty().or((objects > 0).then_some(last));
         since.is_some_and(|since| self.env.clock.monotonic().saturating_sub(since) >= self.options.commit_age)
     }
 
-    /// Commits what there is, in as many rounds as it takes. False when there was nothing to do.
+    /// Commits all dirty streams in as many rounds as needed. Returns false if there was nothing to do.
     async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
         let mut dirty = VecDeque::from(self.registry.take_dirty());
         loop {
@@ -113,23 +113,22 @@ impl Inner {
             if dirty.is_empty() {
                 return result;
             }
-            // They are many, and putting them in order takes a while: it is done again only for somebody who
-            // has come to wait for a commit, and is the first then.
-            if result.is_err() || self.signal.asked.load(Ordering::Acquire) {
+            // Sorting many dirty streams is expensive. Re-sort only to prioritize a newly requested commit.
+            if result.is_err() || self.signal.requested.load(Ordering::Acquire) {
                 self.registry.put_back(dirty.into());
-                self.signal.asked.store(true, Ordering::Release);
+                self.signal.requested.store(true, Ordering::Release);
                 return result;
             }
         }
     }
 
-    /// Commits the first of these. False when there was nothing to do.
+    /// Commits streams from the front of `dirty`. Returns false if there was nothing to do.
     async fn commit_round(
         self: &Arc<Self>,
         dirty: &mut VecDeque<Arc<OpenStream>>,
     ) -> Result<bool, StreamError> {
-        let (objects, covered) = self.collect(dirty, seconds(self.stored_ms().await));
-        let _in_hand = self.in_hand(objects.iter().map(|object| object.key));
+        let (objects, covered) = self.collect(dirty, seconds(self.commit_time_ms().await));
+        let _guard = self.guard_objects(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
         for (stream, ..) in covered.values() {
             if stream.has_uncommitted() {
@@ -139,13 +138,13 @@ impl Inner {
         result
     }
 
-    /// Takes what there is to commit of the first of these, as much as one round may have.
+    /// Builds one round's data objects from the front of `dirty`.
     fn collect(&self, dirty: &mut VecDeque<Arc<OpenStream>>, now_s: u32) -> (Vec<Object>, Covered) {
         let mut covered = Covered::new();
         let mut objects = Vec::new();
         let mut writer = Writer::new(now_s);
         let (mut runs, mut bytes) = (0, 0);
-        while runs < RUNS
+        while runs < MAX_RUNS
             && bytes < ROUND_BYTES
             && let Some(stream) = dirty.pop_front()
         {
@@ -155,6 +154,12 @@ impl Inner {
             };
             let last = part.runs.len() - 1;
             let mut checkpoint = part.writers.as_ref().map(|writers| Bytes::from(writers.encode()));
+            // Planted bug: see tests/simulation/planted.rs.
+            headwater_env::fail_point_blocking!("bug.drop_producers", {
+                if self.log.view().stream(stream.id).is_some_and(|it| it.transfer.is_some()) {
+                    checkpoint = Some(crate::checkpoint::Writers::default().encode().into());
+                }
+            });
             bytes += checkpoint.as_ref().map_or(0, Bytes::len) as u64;
             for (i, run) in part.runs.into_iter().enumerate() {
                 let checkpoint = if i == last { checkpoint.take() } else { None };
@@ -184,9 +189,9 @@ impl Inner {
         }
         fail_point!("commit.object_put");
         let trim = self.wal.trim_point(|extent| self.covers(covered, extent));
-        // A session that ends lets go of its streams, and what they have in the log would pass for nobody's.
-        // It is over before it lets go, so a trim point that was found too high is never proposed.
-        self.check()?;
+        // An ending session unloads its streams, which makes their WAL records look obsolete. It is marked
+        // ended first, so this check prevents proposing a trim point that is too high.
+        self.check_session()?;
         let runs: Vec<StreamRun> = objects.iter().flat_map(|object| object.runs.iter().cloned()).collect();
         if runs.is_empty() && self.applied_trim().is_none_or(|applied| trim <= applied) {
             return Ok(false);
@@ -197,7 +202,7 @@ impl Inner {
         match &outcome {
             Outcome::Applied(Answer::Refused(refused)) if !refused.is_empty() => {
                 count(&self.counters.commits_refused);
-                tracing::warn!(?refused, "parts of a commit were refused");
+                tracing::warn!(?refused, "commit was partially rejected");
             }
             Outcome::Rejected(why) => tracing::warn!(%why, "a commit was rejected"),
             _ => {}
@@ -205,51 +210,51 @@ impl Inner {
         count(&self.counters.commits);
         add(&self.counters.commit_runs, runs_len);
         add(&self.counters.commit_objects, objects);
-        let stuck = covered.values().filter(|(stream, end, eof)| !self.take_in(stream, *end, *eof)).count();
-        // A store that is slow to delete holds up no commit.
-        tokio::spawn(self.cut_log());
+        let stuck =
+            covered.values().filter(|(stream, end, eof)| !self.apply_commit(stream, *end, *eof)).count();
+        // Slow deletes must not delay commits.
+        tokio::spawn(self.trim_wal());
         if stuck > 0 {
-            return Err(StreamError::unavailable("the metadata log refused a commit"));
+            return Err(StreamError::unavailable("the metadata log rejected a commit"));
         }
         Ok(true)
     }
 
-    /// Stores an object, however long the store fails: there is nothing better to do with the bytes.
+    /// Uploads an object, retrying until the session ends because the bytes have nowhere else to go.
     async fn put(&self, object: &Object) -> Result<(), StreamError> {
         loop {
-            self.check()?;
+            self.check_session()?;
             match object::put(&self.store, object).await {
                 Ok(()) => return Ok(()),
                 Err(object::PutError::Foreign { object }) => {
-                    tracing::error!(object, "somebody else writes data objects of this session");
+                    tracing::error!(object, "another process is writing this session's data objects");
                     self.end_session();
                     return Err(StreamError::Fenced);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a data object could not be stored; it is tried again");
+                    tracing::warn!(%error, "failed to upload a data object; retrying");
                     self.env.clock.sleep(Duration::from_secs(1)).await;
                 }
             }
         }
     }
 
-    /// Whether what an object of the log holds of a stream is, or is about to be, committed, or is
-    /// nobody's any more.
+    /// Whether a WAL extent is committed, about to be committed, or obsolete.
     fn covers(&self, covered: &Covered, extent: &Extent) -> bool {
         let Some(stream) = self.registry.get(extent.stream) else { return true };
         if stream.epoch != extent.epoch {
             return stream.epoch > extent.epoch;
         }
         let published = stream.published();
-        let about_to = covered.get(&extent.stream).filter(|(there, ..)| Arc::ptr_eq(there, &stream));
+        let about_to = covered.get(&extent.stream).filter(|(current, ..)| Arc::ptr_eq(current, &stream));
         let (end, eof) = about_to.map_or((published.committed, published.committed_eof), |(_, end, eof)| {
             ((*end).max(published.committed), *eof || published.committed_eof)
         });
         end >= extent.end && (eof || !extent.eof)
     }
 
-    /// Forgets the log below the applied trim point, and gives what deletes it.
-    pub(super) fn cut_log(&self) -> impl Future<Output = ()> + Send + use<> {
+    /// Forgets the WAL below the applied trim point and returns a future that deletes it.
+    pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
         let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
         let (log, store) = (self.log.clone(), self.store.clone());
         async move {
@@ -261,13 +266,13 @@ impl Inner {
         }
     }
 
-    /// The session's trim point in the own view.
-    pub(super) fn applied_trim(&self) -> Option<WalSeq> {
+    /// The session's trim point in the local view.
+    pub(crate) fn applied_trim(&self) -> Option<WalSeq> {
         self.log.view().progress(self.session).map(|progress| progress.trim)
     }
 
-    /// Takes in what the own view says of a stream after a commit. False when it still lacks the runs.
-    fn take_in(&self, stream: &Arc<OpenStream>, end: Position, eof: bool) -> bool {
+    /// Updates a stream from the local view after a commit. Returns false if the view still lacks the runs.
+    fn apply_commit(&self, stream: &Arc<OpenStream>, end: Position, eof: bool) -> bool {
         let view = self.log.view();
         match view.stream(stream.id) {
             Some(s)
@@ -279,7 +284,7 @@ impl Inner {
                 s.end >= end && (s.eof || !eof)
             }
             Some(s) if !s.deleted => {
-                tracing::error!(stream = %stream.id, "the stream is no longer this session's");
+                tracing::error!(stream = %stream.id, "this session no longer owns the stream");
                 stream.end(Ended::Fenced);
                 self.registry.remove(stream);
                 true

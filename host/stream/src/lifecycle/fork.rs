@@ -1,17 +1,17 @@
-//! What a fork begins with: finds the source and the place in it, and has the source committed up to
-//! there before the fork is proposed, so that no later crash takes back what the fork stands on.
+//! Resolves a fork's source and position.
 //!
-//! While the source is open this is its owner's business; one that is open nowhere can be forked by
-//! whoever is asked. The proposal names the source's id and epoch and is refused when somebody else has
-//! opened it meanwhile. A fork remembers nothing of its source's writers.
+//! The source is committed up to the fork point before the fork is proposed, so a crash cannot remove
+//! inherited data. Only its owner forks an open source; any node may fork the others. The proposal carries
+//! the source's id and epoch, and is rejected if it has been opened since. Forks do not inherit producer
+//! state.
 
-use super::Inner;
-use super::api::{Create, ForkFrom, ReadFrom, StreamError};
-use super::chain;
-use super::create::Registered;
-use super::open::{OpenStream, Phase};
-use super::read::{Missed, Place};
-use super::uses::InUse;
+use crate::Inner;
+use crate::api::{Create, ForkFrom, ReadFrom, StreamError};
+use crate::lifecycle::create::Registered;
+use crate::open::{OpenStream, Phase};
+use crate::read::chain;
+use crate::read::{AttemptError, Location};
+use crate::usage::InUse;
 use futures_util::stream::StreamExt;
 use headwater_env::{count, fail_point};
 use headwater_metadata::{Expiry, ForkOf, Position, Stream, StreamId, View};
@@ -21,39 +21,41 @@ use headwater_node_protocol::messages::{Boundaries, Skipped};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before a source that changed hands is looked at again.
-const AGAIN: Duration = Duration::from_millis(5);
+/// Delay before retrying after the source's ownership changed.
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// The source as it was found.
+/// A snapshot of the source.
 struct Source {
     id: StreamId,
     content_type: Arc<str>,
     start: Position,
     tail: Position,
-    /// Open here: kept in use until the fork is registered.
+    /// Keeps a locally open source in use until the fork is registered.
     open: Option<InUse>,
 }
 
 impl Inner {
     /// Registers a fork.
-    pub(super) async fn register_fork(
+    pub(crate) async fn register_fork(
         self: &Arc<Self>,
         create: &Create,
         from: &ForkFrom,
-        until: Duration,
+        deadline: Duration,
     ) -> Result<Registered, StreamError> {
         loop {
-            self.check()?;
-            match self.try_fork(create, from, until).await {
-                Ok(Registered::Refused(why)) => tracing::debug!(name = %create.name, %why, "not forked yet"),
+            self.check_session()?;
+            match self.try_fork(create, from, deadline).await {
+                Ok(Registered::Rejected(why)) => {
+                    tracing::debug!(name = %create.name, %why, "fork was rejected")
+                }
                 Ok(registered) => return Ok(registered),
-                Err(Missed::Failed(error)) => return Err(error),
-                Err(Missed::Look) => {}
+                Err(AttemptError::Failed(error)) => return Err(error),
+                Err(AttemptError::Retry) => {}
             }
-            if self.left(until).is_zero() {
-                return Err(StreamError::unavailable("the source of the fork changes hands"));
+            if self.remaining(deadline).is_zero() {
+                return Err(StreamError::unavailable("ownership of the fork's source is changing"));
             }
-            self.env.clock.sleep(AGAIN).await;
+            self.env.clock.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -61,13 +63,13 @@ impl Inner {
         self: &Arc<Self>,
         create: &Create,
         from: &ForkFrom,
-        until: Duration,
-    ) -> Result<Registered, Missed> {
+        deadline: Duration,
+    ) -> Result<Registered, AttemptError> {
         let gone = || StreamError::unavailable("the source of the fork, or the fork, has just been deleted");
-        let source = self.source(from.id.ok_or_else(gone)?, until).await?;
+        let source = self.source(from.id.ok_or_else(gone)?, deadline).await?;
         if !from.inherits_content_type && !same_type(&create.content_type, &source.content_type) {
             let expected = source.content_type.clone();
-            return Err(self.refuse_fork(&source, StreamError::ContentType { expected }).await);
+            return Err(self.reject_fork(&source, StreamError::ContentType { expected }).await);
         }
         let anchor = match from.at {
             ReadFrom::Start => source.start,
@@ -75,9 +77,9 @@ impl Inner {
             ReadFrom::At(position) => position,
         };
         if anchor < source.start {
-            return Err(self.refuse_fork(&source, StreamError::Gone { start: source.start }).await);
+            return Err(self.reject_fork(&source, StreamError::Gone { start: source.start }).await);
         }
-        // Messages are counted in what is committed; for bytes the place is known at once.
+        // Counting messages needs committed data. A byte sub-offset resolves immediately.
         let counts = from.past > 0 && is_json(&source.content_type);
         let needed = match counts {
             true => source.tail.max(anchor),
@@ -89,33 +91,33 @@ impl Inner {
                 true => StreamError::BeyondTail { tail },
                 false => StreamError::ForkBeyondTail { tail },
             };
-            return Err(self.refuse_fork(&source, why).await);
+            return Err(self.reject_fork(&source, why).await);
         }
         if let Some(open) = &source.open {
-            self.committed(open.stream(), needed, until).await?;
+            self.wait_committed(open.stream(), needed, deadline).await?;
         }
         fail_point!("fork.committed");
         let view = self.log.view();
-        let there =
-            view.stream(source.id).filter(|it| !it.deleted && it.end >= needed).ok_or(Missed::Look)?;
-        if chain_length(&view, there) >= MAX_FORK_CHAIN {
-            return Err(Missed::Failed(StreamError::ForkChain));
+        let current =
+            view.stream(source.id).filter(|it| !it.deleted && it.end >= needed).ok_or(AttemptError::Retry)?;
+        if chain_length(&view, current) >= MAX_FORK_CHAIN {
+            return Err(AttemptError::Failed(StreamError::ForkChain));
         }
-        let epoch = source.open.as_ref().map_or(there.epoch, |open| open.stream().epoch);
+        let epoch = source.open.as_ref().map_or(current.epoch, |open| open.stream().epoch);
         let at = match counts {
             false => needed,
-            true => match self.skip_messages(&view, there, anchor, source.tail, from.past).await? {
+            true => match self.skip_messages(&view, current, anchor, source.tail, from.past).await? {
                 Some(at) => at,
                 None => {
                     let why = StreamError::ForkBeyondTail { tail: source.tail };
-                    return Err(self.refuse_fork(&source, why).await);
+                    return Err(self.reject_fork(&source, why).await);
                 }
             },
         };
-        let (content_type, expiry) = inherited(create, from, there);
+        let (content_type, expiry) = inherited(create, from, current);
         let settled = Create { content_type: content_type.clone(), expiry, ..create.clone() };
         let registered =
-            self.register(&settled, Some(ForkOf { source: source.id, epoch, at }), until).await?;
+            self.register(&settled, Some(ForkOf { source: source.id, epoch, at }), deadline).await?;
         if let Registered::New(_) = registered {
             count(&self.counters.forks);
         }
@@ -123,14 +125,14 @@ impl Inner {
     }
 
     /// The source as of a moment after this call began.
-    async fn source(self: &Arc<Self>, id: StreamId, until: Duration) -> Result<Source, Missed> {
-        let place = self.find(id, false, until).await.map_err(|error| match error {
+    async fn source(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<Source, AttemptError> {
+        let location = self.find(id, false, deadline).await.map_err(|error| match error {
             StreamError::NotFound => StreamError::SourceNotFound,
             StreamError::Deleted => StreamError::SourceDeleted,
             error => error,
         })?;
-        match place {
-            Place::Here(open) => {
+        match location {
+            Location::Here(open) => {
                 let stream = open.stream();
                 Ok(Source {
                     id,
@@ -140,7 +142,7 @@ impl Inner {
                     open: Some(open),
                 })
             }
-            Place::Objects(stream) => Ok(Source {
+            Location::Objects(stream) => Ok(Source {
                 id,
                 content_type: stream.content_type.clone(),
                 start: stream.start,
@@ -150,17 +152,22 @@ impl Inner {
         }
     }
 
-    /// A refusal that follows from the source, given when what is known of the source is fresh.
-    async fn refuse_fork(&self, source: &Source, why: StreamError) -> Missed {
+    /// Returns a source-dependent rejection after confirming that the source's state is current.
+    async fn reject_fork(&self, source: &Source, why: StreamError) -> AttemptError {
         let proven = match &source.open {
-            Some(open) => self.prove_for(open.stream()).await,
+            Some(open) => self.confirm_ownership(open.stream()).await,
             None => Ok(()),
         };
-        Missed::Failed(proven.err().unwrap_or(why))
+        AttemptError::Failed(proven.err().unwrap_or(why))
     }
 
     /// Waits until the stream is committed up to `end`, which is durable.
-    async fn committed(&self, stream: &OpenStream, end: Position, until: Duration) -> Result<(), Missed> {
+    async fn wait_committed(
+        &self,
+        stream: &OpenStream,
+        end: Position,
+        deadline: Duration,
+    ) -> Result<(), AttemptError> {
         let mut watch = stream.watch();
         if watch.borrow().committed < end {
             count(&self.counters.fork_commits);
@@ -171,18 +178,18 @@ impl Inner {
                 return Ok(());
             }
             if let Phase::Ended(_) = seen.phase {
-                self.check()?;
-                return Err(Missed::Look);
+                self.check_session()?;
+                return Err(AttemptError::Retry);
             }
             self.signal.request();
-            if self.env.timeout(self.left(until), watch.changed()).await.is_none() {
-                let reason = "the source of the fork could not be committed in time";
+            if self.env.timeout(self.remaining(deadline), watch.changed()).await.is_none() {
+                let reason = "timed out committing the source of the fork";
                 return Err(StreamError::unavailable(reason).into());
             }
         }
     }
 
-    /// The place after `count` messages from `from` on, if the append there has so many before `end`.
+    /// Returns the position `count` messages after `from`, if the append there has that many before `end`.
     async fn skip_messages(
         &self,
         view: &View,
@@ -190,8 +197,8 @@ impl Inner {
         from: Position,
         end: Position,
         mut count: u64,
-    ) -> Result<Option<Position>, Missed> {
-        let pieces = chain::pieces(view, stream, from, end, u64::MAX).ok_or(Missed::Look)?;
+    ) -> Result<Option<Position>, AttemptError> {
+        let pieces = chain::pieces(view, stream, from, end, u64::MAX).ok_or(AttemptError::Retry)?;
         if pieces.is_empty() {
             return Ok(None);
         }
@@ -209,10 +216,10 @@ impl Inner {
         Ok(None)
     }
 
-    /// Whether a fork that exists begins where a repeated create asks for it. Without an offset the create
-    /// asks for the tail of its own time, which any place may have been. What was trimmed since cannot be counted
-    /// again: a place that may be the one is taken for it.
-    pub(super) async fn is_fork_point(
+    /// Whether an existing fork matches the position in a repeated create. A request without an offset meant
+    /// the tail at the time, so it matches any position. Trimmed messages cannot be recounted, so any
+    /// plausible position matches.
+    pub(crate) async fn is_fork_point(
         &self,
         view: &View,
         fork: &Stream,
@@ -226,29 +233,32 @@ impl Inner {
                 return Ok(position.0.checked_add(from.past) == Some(at.0));
             }
             ReadFrom::At(position) => (position.max(fork.start), position < fork.start && position <= at),
-            // The source began then where the fork does, or before that if the fork was trimmed since.
+            // At fork time the source started where the fork starts now, or earlier if the fork was trimmed
+            // since.
             ReadFrom::Start if !counts => {
                 return Ok(at.0.checked_sub(from.past).is_some_and(|first| first <= fork.start.0));
             }
             ReadFrom::Start => (fork.start, fork.start > Position(0)),
         };
-        // What the fork begins with is the same as in the source, which may be deleted by now.
+        // Read through the fork: it has the same prefix, and the source may be deleted.
         match self.skip_messages(view, fork, first, at, from.past).await {
             Ok(end) => Ok(end == Some(at) || end.is_none() && trimmed),
-            Err(Missed::Failed(error)) => Err(error),
-            Err(Missed::Look) => Err(StreamError::unavailable("the stream changes under the request")),
+            Err(AttemptError::Failed(error)) => Err(error),
+            Err(AttemptError::Retry) => {
+                Err(StreamError::unavailable("the stream changed during the request"))
+            }
         }
     }
 }
 
-/// How many streams a fork and its sources are, itself included.
+/// Length of the fork chain, including `stream`.
 fn chain_length(view: &View, stream: &Stream) -> usize {
     let source = |stream: &&Stream| stream.fork.and_then(|fork| view.stream(fork.source)).map(|it| &**it);
     std::iter::successors(Some(stream), source).count()
 }
 
-/// Content type and expiry of a fork: what the create says, or the source's.
-pub(super) fn inherited<'a>(
+/// Resolves a fork's content type and expiry, defaulting to the source's.
+pub(crate) fn inherited<'a>(
     create: &'a Create,
     from: &ForkFrom,
     source: &'a Stream,

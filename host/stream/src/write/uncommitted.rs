@@ -1,10 +1,9 @@
-//! Durable ends of open streams that the metadata does not know yet: what wakes a subscription long before
-//! a commit does.
+//! Tracks durable but uncommitted stream ends, so that subscriptions wake without waiting for a commit.
 //!
-//! An append notes its stream here, which costs an atomic swap, and waits for nobody. What gets lost with
-//! this node is committed by its recovery, so nothing rests on this list but speed.
+//! An append pays one atomic swap and never waits for subscribers. This only reduces latency: if the node
+//! fails, recovery commits the records.
 
-use super::open::OpenStream;
+use crate::open::OpenStream;
 use headwater_metadata::{Interest, Position, StreamId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -14,15 +13,15 @@ use tokio::sync::Notify;
 
 /// The streams of a session that are ahead of the metadata.
 #[derive(Default)]
-pub struct Ahead {
-    /// By name, so that whoever follows a few streams looks at few.
+pub struct UncommittedEnds {
+    /// Ordered by name, so that a narrow interest scans few entries.
     streams: Mutex<BTreeMap<Key, Arc<OpenStream>>>,
-    news: Notify,
+    changed: Notify,
 }
 
 type Key = (Arc<str>, StreamId);
 
-/// A stream that is ahead.
+/// The durable end of a stream that is ahead of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DurableEnd {
     /// The stream.
@@ -33,38 +32,38 @@ pub struct DurableEnd {
     pub end: Position,
 }
 
-impl Ahead {
-    /// A record of the stream has become durable. Comes before its append is answered.
-    pub fn note(&self, stream: &Arc<OpenStream>) {
-        if !stream.noted.swap(true, Ordering::AcqRel) {
+impl UncommittedEnds {
+    /// Records that the stream has a new durable record. Called before the append is acknowledged.
+    pub fn insert(&self, stream: &Arc<OpenStream>) {
+        if !stream.listed.swap(true, Ordering::AcqRel) {
             self.streams.lock().insert(key(stream), stream.clone());
         }
-        self.news.notify_one();
+        self.changed.notify_one();
     }
 
-    /// The stream is not open any more: everything in it is committed, or will be.
-    pub fn forget(&self, stream: &Arc<OpenStream>) {
+    /// Removes a stream that is no longer open. Its records are committed, or will be.
+    pub fn remove(&self, stream: &Arc<OpenStream>) {
         let mut streams = self.streams.lock();
-        if streams.get(&key(stream)).is_some_and(|there| Arc::ptr_eq(there, stream)) {
+        if streams.get(&key(stream)).is_some_and(|current| Arc::ptr_eq(current, stream)) {
             streams.remove(&key(stream));
         }
     }
 
-    /// Resolves when something has become durable since it last did.
-    pub async fn news(&self) {
-        self.news.notified().await;
+    /// Resolves once a record has become durable since the previous notification.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
-    /// What is ahead now, by name.
+    /// Lists the uncommitted ends in name order.
     pub fn list(&self) -> Vec<DurableEnd> {
         let mut streams = self.streams.lock();
         let mut ahead = Vec::with_capacity(streams.len());
         streams.retain(|_, stream| {
-            // The mark goes first: a record that becomes durable after the look notes its stream again.
-            stream.noted.swap(false, Ordering::AcqRel);
+            // Clear the flag first, so that a record that becomes durable after the check re-adds its stream.
+            stream.listed.swap(false, Ordering::AcqRel);
             let end = end(stream);
             if end.is_some() {
-                stream.noted.store(true, Ordering::Release);
+                stream.listed.store(true, Ordering::Release);
             }
             ahead.extend(end.clone());
             end.is_some()
@@ -72,7 +71,8 @@ impl Ahead {
         ahead
     }
 
-    /// What is ahead now of the streams that an interest follows. One that it follows in two ways may come twice.
+    /// Lists the uncommitted ends that match `interest`. A stream matched by both name and pattern may appear
+    /// twice.
     pub fn followed(&self, interest: &Interest) -> Vec<DurableEnd> {
         let streams = self.streams.lock();
         let from = |name: &str| streams.range((Arc::from(name), StreamId(0))..).map(|(_, stream)| stream);
@@ -93,7 +93,7 @@ fn key(stream: &OpenStream) -> Key {
     (stream.name.clone(), stream.id)
 }
 
-/// The durable end, when the metadata does not know it.
+/// The durable end, if it is not committed yet.
 fn end(stream: &OpenStream) -> Option<DurableEnd> {
     let published = stream.published();
     let is_ahead = published.durable > published.committed;

@@ -1,10 +1,9 @@
-//! What an owner must remember of a stream's writers: idempotent producers and the last `Stream-Seq`.
-//! Stored beside the committed runs, rebuilt from the records of a log.
+//! Producer state: a stream's idempotent producers and last `Stream-Seq`. Pure.
 //!
-//! Pure. The stored forms are a version byte and postcard; an unknown version is refused, never
-//! guessed at. `tail.rs` decides with this, `commit.rs` and `recover.rs` store it.
+//! The state is checkpointed with committed runs and rebuilt from WAL records. The format is a version byte
+//! followed by postcard, and unknown versions are rejected.
 
-use super::api::Producer;
+use crate::api::Producer;
 use headwater_node_protocol::limits::{MAX_PRODUCER_IDS, MAX_PRODUCERS, MAX_TOKEN, PRODUCER_SILENCE};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 
 const VERSION: u8 = 3;
 
-/// Where an idempotent producer stands.
+/// The epoch and sequence number of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerState {
     /// Its epoch.
@@ -21,82 +20,82 @@ pub struct ProducerState {
     pub seq: u64,
 }
 
-/// What is remembered of a producer.
+/// A tracked producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownProducer {
-    /// Where it stands.
+    /// Its epoch and sequence number.
     pub state: ProducerState,
-    /// When it was last heard, milliseconds since 1970.
+    /// Time of its last append, in Unix milliseconds.
     pub heard_ms: u64,
 }
 
 impl KnownProducer {
-    /// Whether it may be forgotten for the sake of another one.
-    fn makes_room(&self, now_ms: u64) -> bool {
+    /// Whether it has been idle long enough to be evicted.
+    fn is_evictable(&self, now_ms: u64) -> bool {
         u128::from(now_ms.saturating_sub(self.heard_ms)) >= PRODUCER_SILENCE.as_millis()
     }
 }
 
-/// What is remembered of a stream's writers, as of one position. Cheap to clone.
+/// The producer state of a stream at one position. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writers {
-    /// Idempotent producers, by their own names; at most [`MAX_PRODUCERS`].
+    /// Idempotent producers by id, at most [`MAX_PRODUCERS`].
     #[serde(deserialize_with = "producers")]
     pub producers: imbl::OrdMap<Arc<str>, KnownProducer>,
     /// The last `Stream-Seq`.
     pub seq: Option<Arc<str>>,
 }
 
-/// Takes memory for what comes. The map itself would take it for what is announced, and garbage announces more than
-/// there is.
+/// Decodes through `BTreeMap`, because `OrdMap` preallocates the declared length, which may be huge in
+/// corrupt input.
 fn producers<'de, D: Deserializer<'de>>(from: D) -> Result<imbl::OrdMap<Arc<str>, KnownProducer>, D::Error> {
     BTreeMap::<Arc<str>, KnownProducer>::deserialize(from).map(|known| known.into_iter().collect())
 }
 
-/// What a record carries beside its bytes: how it changes [`Writers`], and when it was made.
+/// Record metadata: the update to [`Writers`] and a timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordMeta {
-    /// The producer that sent it, and its state with it.
+    /// The sending producer and its state after this record.
     pub producer: Option<(Arc<str>, ProducerState)>,
     /// Its `Stream-Seq`.
     pub seq: Option<Arc<str>>,
-    /// The owner's clock, milliseconds since 1970.
+    /// The owner's clock, in Unix milliseconds.
     pub time_ms: u64,
 }
 
-/// Stored bytes that do not read as what they should be.
+/// An error decoding a checkpoint or record metadata.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Of another version of the program, or not ours.
-    #[error("it has version {0}, and this build reads version {known}", known = VERSION)]
+    /// Unsupported format version.
+    #[error("found version {0}, this build reads version {known}", known = VERSION)]
     Version(u8),
-    /// Cut or garbled.
+    /// Truncated or corrupt.
     #[error("malformed")]
     Malformed,
 }
 
 impl Writers {
-    /// Nothing is remembered: nothing needs to be stored.
+    /// Whether there is no state to store.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty() && self.seq.is_none()
     }
 
-    /// Whether a producer that is not known yet finds room.
+    /// Whether a new producer can be admitted.
     pub fn has_room(&self, now_ms: u64) -> bool {
-        !self.is_full() || self.producers.values().any(|it| it.makes_room(now_ms))
+        !self.is_full() || self.producers.values().any(|it| it.is_evictable(now_ms))
     }
 
     fn is_full(&self) -> bool {
         let ids = || self.producers.keys().map(|id| id.len()).sum::<usize>();
-        let many = self.producers.len();
-        many >= MAX_PRODUCERS || (many * MAX_TOKEN >= MAX_PRODUCER_IDS && ids() >= MAX_PRODUCER_IDS)
+        let count = self.producers.len();
+        count >= MAX_PRODUCERS || (count * MAX_TOKEN >= MAX_PRODUCER_IDS && ids() >= MAX_PRODUCER_IDS)
     }
 
-    /// Takes in one record.
+    /// Applies one record.
     pub fn apply(&mut self, meta: &RecordMeta) {
         if let Some((producer, state)) = &meta.producer {
             if !self.producers.contains_key(producer) && self.is_full() {
-                self.make_room(meta.time_ms);
+                self.evict_idle(meta.time_ms);
             }
             self.producers.insert(producer.clone(), KnownProducer { state: *state, heard_ms: meta.time_ms });
         }
@@ -105,32 +104,33 @@ impl Writers {
         }
     }
 
-    /// Forgets an eighth at most, those that were silent longest. After an outage all were silent, and those that were
-    /// at work when it began send again what had no answer: it would be stored twice if they were forgotten. They are
-    /// the last to go, when most of the others were heard since.
-    fn make_room(&mut self, now_ms: u64) {
-        let silent = self.producers.iter().filter(|(_, known)| known.makes_room(now_ms));
-        let mut silent: Vec<_> = silent.map(|(id, known)| (known.heard_ms, id.clone())).collect();
-        silent.sort_unstable();
-        silent.truncate(self.producers.len() / 8);
-        for (_, id) in &silent {
+    /// Evicts the longest-idle producers, at most an eighth of the total.
+    ///
+    /// After an outage every producer looks idle, and those that were active will retry unacknowledged
+    /// appends. Evicting them would store duplicates, so they go last.
+    fn evict_idle(&mut self, now_ms: u64) {
+        let idle = self.producers.iter().filter(|(_, known)| known.is_evictable(now_ms));
+        let mut idle: Vec<_> = idle.map(|(id, known)| (known.heard_ms, id.clone())).collect();
+        idle.sort_unstable();
+        idle.truncate(self.producers.len() / 8);
+        for (_, id) in &idle {
             self.producers.remove(id);
         }
     }
 
-    /// The stored form.
+    /// Encodes to the stored format.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Reads the stored form.
+    /// Decodes the stored format.
     pub fn decode(bytes: &[u8]) -> Result<Writers, DecodeError> {
         decode(bytes)
     }
 }
 
 impl RecordMeta {
-    /// Of a request, at a time.
+    /// Creates the metadata of an append made at `time_ms`.
     pub fn new(producer: Option<&Producer>, seq: Option<&str>, time_ms: u64) -> RecordMeta {
         RecordMeta {
             producer: producer.map(|p| (p.id.clone(), ProducerState { epoch: p.epoch, seq: p.seq })),
@@ -139,19 +139,19 @@ impl RecordMeta {
         }
     }
 
-    /// The stored form.
+    /// Encodes to the stored format.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Reads the stored form.
+    /// Decodes the stored format.
     pub fn decode(bytes: &[u8]) -> Result<RecordMeta, DecodeError> {
         decode(bytes)
     }
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("writing to memory does not fail")
+    postcard::to_extend(value, vec![VERSION]).expect("serializing to memory cannot fail")
 }
 
 fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, DecodeError> {
@@ -192,7 +192,7 @@ mod tests {
             prop_assert_eq!(Writers::decode(&writers.encode()), Ok(writers));
         }
 
-        /// A checkpoint in the middle and the records after it say the same as all records.
+        /// A checkpoint plus the later records equals a replay of all records.
         #[test]
         fn a_checkpoint_stands_for_the_records_before_it(
             records in proptest::collection::vec(record(), 0..20),
@@ -231,21 +231,21 @@ mod tests {
         let most = u64::try_from(MAX_PRODUCERS).unwrap();
         let silence = u64::try_from(PRODUCER_SILENCE.as_millis()).unwrap();
         let mut writers = Writers::default();
-        // Each is heard a millisecond after the one before.
+        // Producers append one millisecond apart.
         for number in 0..most {
             assert!(writers.has_room(number));
             writers.apply(&meta(number, number));
         }
         assert!(!writers.has_room(silence - 1));
         assert!(writers.has_room(silence));
-        // One that is known drives nobody out.
+        // A known producer evicts no other.
         writers.apply(&meta(0, silence));
         assert_eq!(writers.producers.len(), MAX_PRODUCERS);
-        // Two were silent for long enough.
+        // Two have been idle long enough.
         writers.apply(&meta(most, silence + 2));
         assert_eq!(writers.producers.len(), MAX_PRODUCERS - 1);
         assert!(known(&writers, 0) && !known(&writers, 2) && known(&writers, 3));
-        // After an outage all were, and those that were heard last before it are known still.
+        // After an outage all are idle, and the most recently active ones are kept.
         writers.apply(&meta(most + 1, silence + 2));
         writers.apply(&meta(most + 2, 9 * silence));
         assert_eq!(writers.producers.len(), MAX_PRODUCERS - MAX_PRODUCERS / 8 + 1);

@@ -1,19 +1,21 @@
-//! Recovers a retired session: own earlier ones at a restart, and anybody's after an eviction.
+//! Recovers a retired session after a restart or an eviction.
 //!
-//! Its log is sealed first, at the first absent number from its trim point in a view that contains the
-//! retirement: from then on it can acknowledge nothing. Then what its log has past the committed ends
-//! of the streams that are still open in that very session, at that epoch, is put into data objects and
-//! committed in parts, each stream judged alone; one that has to wait lets the others go first. Only after the
-//! last part its log is deleted, and not while a stream lost records in it, nor if it has some that nobody knows.
-//! A crash anywhere, or a second recoverer, repeats work and changes nothing.
+//! 1. Seal its WAL at the first unused number from the trim point, taken from a view that includes the
+//!    retirement. The session can then acknowledge nothing more.
+//! 2. Replay the uncommitted records of streams still open in that session at that epoch.
+//! 3. Upload and commit them in batches. Streams are independent, so a deferred one does not block the rest.
+//! 4. After the last batch, delete the WAL, unless a stream lost records in it or it has records unknown to
+//!    the metadata.
+//!
+//! Every step is idempotent, so a crash or a concurrent recovery only repeats work.
 
-use super::api::StreamError;
-use super::checkpoint::{DecodeError, RecordMeta, Writers};
-use super::commit::OBJECT_BYTES;
-use super::expiry;
-use super::leftovers::InHand;
-use super::log::note_reached;
-use super::{Inner, seconds};
+use crate::api::StreamError;
+use crate::lifecycle::expiry;
+use crate::log::note_reached;
+use crate::maintenance::orphans::PendingObjects;
+use crate::write::checkpoint::{DecodeError, RecordMeta, Writers};
+use crate::write::commit::OBJECT_BYTES;
+use crate::{Inner, seconds};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count, fail_point};
@@ -28,61 +30,63 @@ use headwater_store::wal::{Extent, Record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// At most so many streams are in one part.
-const PART_STREAMS: usize = 1_000;
-/// No further stream is in a part that has so many bytes.
-const PART_BYTES: u64 = 32 << 20;
-/// Checkpoints that are read at the same time: nobody appends to these streams meanwhile.
-const AT_ONCE: usize = 64;
+/// Maximum streams per batch.
+const BATCH_STREAMS: usize = 1_000;
+/// A batch takes no more streams once it reaches this size.
+const BATCH_BYTES: u64 = 32 << 20;
+/// Concurrent checkpoint reads. The streams are unavailable for appends until these finish.
+const CONCURRENCY: usize = 64;
 
-/// What a recovery did.
+/// Statistics of a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Streams let go.
+    /// Streams released.
     pub streams: u64,
-    /// Bytes that were past committed ends.
+    /// Uncommitted bytes recovered.
     pub bytes: u64,
-    /// Streams let go with a gap.
+    /// Streams released with a gap.
     pub damaged: u64,
-    /// Parts proposed.
+    /// Batches proposed.
     pub parts: u64,
 }
 
-/// Why a session is not recovered (yet).
+/// An error recovering a session.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The own view does not have it retired.
+    /// The session is not retired in the local view.
     #[error("session {0} is not retired")]
     NotRetired(Session),
-    /// The store.
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The recovering session, or the metadata log.
+    /// The recovering session or the metadata log failed.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The metadata log refuses to let go of a stream.
-    #[error("stream {stream} of session {session} cannot be let go: {why}")]
+    /// The metadata log rejected the release of a stream.
+    #[error("cannot release stream {stream} of session {session}: {why}")]
     Stuck {
         /// The session.
         session: Session,
-        /// The first stream that stays.
+        /// The first stream that was not released.
         stream: StreamId,
-        /// What was answered.
+        /// The command's outcome.
         why: String,
     },
-    /// Nothing is lost, but it takes a node of another build to recover it.
-    #[error("another build wrote what there is of stream {stream}, and has to recover it: {why}")]
+    /// Unsupported format version. Nothing is lost, but a different build must run the recovery.
+    #[error(
+        "cannot recover stream {stream}: unsupported format version ({why}); use the build that wrote it"
+    )]
     OtherBuild {
-        /// The first stream of which this was found.
+        /// The first affected stream.
         stream: StreamId,
-        /// Both versions.
+        /// The version mismatch.
         why: DecodeError,
     },
 }
 
-/// What the log of a session has for one of its streams.
+/// The uncommitted records of one stream.
 #[derive(Debug, Default)]
-struct Found {
+struct ReplayedStream {
     start: Position,
     next: Position,
     bytes: Vec<Bytes>,
@@ -90,30 +94,30 @@ struct Found {
     was_eof: bool,
     eof: bool,
     damaged: bool,
-    /// An object is lost that may have held something of this stream.
+    /// A lost object may have held records of this stream.
     suspect: bool,
-    /// Why the stream has to wait for another recovery: what is known of its writers cannot be read now.
-    waits: Option<RecoverError>,
+    /// Set if the checkpoint is currently unreadable, which defers the stream to a later attempt.
+    deferred: Option<RecoverError>,
 }
 
-/// A part of a recovery that is ready to be proposed.
-struct Part<'a> {
+/// A recovery batch that is ready to be proposed.
+struct Batch<'a> {
     streams: Vec<Recovered>,
     bytes: u64,
-    _in_hand: Vec<InHand<'a>>,
+    _guard: Vec<PendingObjects<'a>>,
 }
 
-/// What the log of a session has past the committed ends.
+/// Accumulates the uncommitted records of a WAL.
 struct Replay<'a> {
     view: &'a View,
     session: Session,
-    found: BTreeMap<StreamId, Found>,
-    /// Records of streams that the view never had open so.
+    found: BTreeMap<StreamId, ReplayedStream>,
+    /// Records whose stream and epoch were never opened, according to the view.
     unknown: u64,
 }
 
 impl Inner {
-    pub(super) async fn recover(self: &Arc<Self>, retired: Session) -> Result<Recovery, RecoverError> {
+    pub(crate) async fn recover(self: &Arc<Self>, retired: Session) -> Result<Recovery, RecoverError> {
         let view = self.log.view();
         let record = view.retired(retired).ok_or(RecoverError::NotRetired(retired))?;
         let mut recovery = Recovery::default();
@@ -123,25 +127,25 @@ impl Inner {
         let log =
             seal(&self.store, retired, record.nonce, record.wal, record.progress.trim, self.session).await?;
         fail_point!("recover.sealed");
-        tracing::info!(session = %retired, from = %log.from, end = %log.end, "sealed the log of a retired session");
+        tracing::info!(session = %retired, from = %log.from, end = %log.end, "sealed the WAL of a retired session");
         let (mut found, unknown) = self.replay(&view, &log).await?;
         if unknown > 0 {
             add(&self.counters.unknown_records, unknown);
             self.settle(Command::KeepLog { session: retired }).await?;
             tracing::error!(
                 session = %retired, records = unknown,
-                "the metadata log is behind what it had acknowledged: the session had streams open that it \
-                 does not know of, or not so. A majority of the nodes has lost flushed data, or was put back \
-                 from an old copy. The log of the session stays in the store"
+                "the metadata log has lost acknowledged entries: the WAL has records for unknown streams \
+                 or epochs. A majority of nodes lost synced data or was restored from an old backup. \
+                 Retaining the session's WAL in the store"
             );
         }
-        while self.recover_part(retired, &mut found, &mut recovery).await? {
+        while self.recover_batch(retired, &mut found, &mut recovery).await? {
             fail_point!("recover.part");
         }
         let view = self.log.view();
-        // Another recoverer may have found a loss that this one did not get to see.
+        // A concurrent recovery may have found a loss that this one did not see.
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
-            tracing::error!(session = %retired, streams = ended.lost.len(), "the log stays in the store: until a person has accepted what streams have lost in it, or deleted them");
+            tracing::error!(session = %retired, streams = ended.lost.len(), "retaining the WAL until an operator accepts the data loss or deletes the damaged streams");
         } else if note_reached(&*self.log, &self.store).await {
             delete_log(&self.store, &log).await;
         }
@@ -150,56 +154,56 @@ impl Inner {
         Ok(recovery)
     }
 
-    /// What the log has past the committed ends, and how many records of streams that nobody knows.
+    /// Returns the uncommitted records by stream, and the number of records unknown to the metadata.
     async fn replay(
         &self,
         view: &View,
         log: &SealedLog,
-    ) -> Result<(BTreeMap<StreamId, Found>, u64), RecoverError> {
-        let mut replay_ = Replay { view, session: log.session, found: BTreeMap::new(), unknown: 0 };
+    ) -> Result<(BTreeMap<StreamId, ReplayedStream>, u64), RecoverError> {
+        let mut state = Replay { view, session: log.session, found: BTreeMap::new(), unknown: 0 };
         let mut objects = replay(&self.store, log);
         while let Some(object) = objects.next().await {
             match object {
                 Replayed::Records { records, .. } => {
-                    records.iter().try_for_each(|record| replay_.take(record))?;
+                    records.iter().try_for_each(|record| state.take(record))?;
                 }
                 Replayed::Damaged { object, reason, salvaged, held, .. } => {
-                    // Another node may have been quicker, and have deleted the log behind it.
+                    // Another node may have finished the recovery and deleted the WAL.
                     let fresh = self.barrier().await.is_ok();
                     if fresh && self.log.view().retired(log.session).is_none_or(|record| record.recovered) {
                         return Ok((BTreeMap::new(), 0));
                     }
-                    tracing::error!(object, reason, "an object of a write-ahead log is lost");
-                    // Each has a checksum of its own.
-                    salvaged.iter().try_for_each(|record| replay_.take(record))?;
-                    replay_.lost(held.as_deref());
+                    tracing::error!(object, reason, "WAL object is lost");
+                    // Salvaged records passed their own checksums.
+                    salvaged.iter().try_for_each(|record| state.take(record))?;
+                    state.lost(held.as_deref());
                 }
             }
         }
-        let mut found = replay_.found;
+        let mut found = state.found;
         found.values_mut().for_each(|found| found.damaged |= found.suspect);
-        Ok((found, replay_.unknown))
+        Ok((found, state.unknown))
     }
 
-    /// Lets go of some streams; false when the session is recovered.
-    async fn recover_part(
+    /// Commits and releases one batch of streams. Returns false once the session is recovered.
+    async fn recover_batch(
         &self,
         retired: Session,
-        found: &mut BTreeMap<StreamId, Found>,
+        found: &mut BTreeMap<StreamId, ReplayedStream>,
         recovery: &mut Recovery,
     ) -> Result<bool, RecoverError> {
-        self.check()?;
+        self.check_session()?;
         let view = self.log.view();
         if view.retired(retired).is_none_or(|record| record.recovered) {
             return Ok(false);
         }
         let (mut ids, mut last) = choose(&view, retired, found);
-        let why = found.values().find_map(|found| found.waits.clone());
+        let why = found.values().find_map(|found| found.deferred.clone());
         if let (true, false, Some(why)) = (ids.is_empty(), last, why) {
             return Err(why);
         }
-        let Part { streams, bytes, _in_hand } = self.write_part(&view, &ids, found).await?;
-        // What was found for those that have to wait is back: without it they must not be let go.
+        let Batch { streams, bytes, _guard } = self.write_batch(&view, &ids, found).await?;
+        // Deferred streams are back in `found` and must not be released without their records.
         let chosen = ids.len();
         ids.retain(|id| !found.contains_key(id));
         last &= ids.len() == chosen;
@@ -221,25 +225,26 @@ impl Inner {
         recovery.bytes += bytes;
         recovery.damaged += damaged;
         let view = self.log.view();
-        // What was found for it is in this part and nowhere else: the next part would let it go with nothing.
+        // Only this batch had the stream's records. The next one would release it without them.
         if let Some(stream) = ids.into_iter().find(|id| is_open_in(&view, *id, retired).is_some()) {
             return Err(RecoverError::Stuck { session: retired, stream, why: format!("{outcome:?}") });
         }
         Ok(true)
     }
 
-    /// Puts what was found for these streams into data objects, and says what each one's fate is. Those whose
-    /// checkpoints cannot be read are left out, and what was found for them stays in `found`.
-    async fn write_part(
+    /// Uploads the replayed records of `ids` and builds the batch. Streams with unreadable checkpoints are
+    /// left out and stay in `found`.
+    async fn write_batch(
         &self,
         view: &View,
         ids: &[StreamId],
-        found: &mut BTreeMap<StreamId, Found>,
-    ) -> Result<Part<'_>, RecoverError> {
-        // By these times others judge whether the streams are over, or what they keep.
-        let timed = |stream: &Arc<Stream>| expiry::goes_by_times(stream.expiry, view.retention(stream.id));
+        found: &mut BTreeMap<StreamId, ReplayedStream>,
+    ) -> Result<Batch<'_>, RecoverError> {
+        // Other nodes evaluate expiry and retention against these timestamps.
+        let timed =
+            |stream: &Arc<Stream>| expiry::needs_cluster_time(stream.expiry, view.retention(stream.id));
         let now_ms = match ids.iter().filter_map(|id| view.stream(*id)).any(timed) {
-            true => self.known_ms(self.deadline()).await?,
+            true => self.wait_cluster_ms(self.deadline()).await?,
             false => self.wall_ms(),
         };
         let mut writer = Writer::new(seconds(now_ms));
@@ -253,14 +258,14 @@ impl Inner {
                 (stream, found, checkpoint)
             }
         });
-        let mut tails = stream::iter(tails.collect::<Vec<_>>()).buffered(AT_ONCE);
+        let mut tails = stream::iter(tails.collect::<Vec<_>>()).buffered(CONCURRENCY);
         while let Some((stream, tail, checkpoint)) = tails.next().await {
             let (id, epoch) = (stream.id, stream.epoch);
             let mut checkpoint = match checkpoint {
                 Ok(checkpoint) => checkpoint,
                 Err(why) => {
-                    tracing::warn!(stream = %id, %why, "a stream of an ended session has to wait");
-                    found.insert(id, Found { waits: Some(why), ..tail });
+                    tracing::warn!(stream = %id, %why, "stream recovery deferred");
+                    found.insert(id, ReplayedStream { deferred: Some(why), ..tail });
                     continue;
                 }
             };
@@ -273,45 +278,48 @@ impl Inner {
                 continue;
             }
             bytes += tail.next.0 - tail.start.0;
-            let runs = in_runs(tail.start, tail.bytes, self.options.run_bytes);
+            let runs = group_into_runs(tail.start, tail.bytes, self.options.run_bytes);
             let last = runs.len() - 1;
             for (i, (start, bytes)) in runs.into_iter().enumerate() {
                 let checkpoint = if i == last { checkpoint.take() } else { None };
                 writer.add(id, epoch, start, bytes, checkpoint, i == last && tail.eof);
                 written.push(recovered(i == last && tail.damaged));
-                // One stream alone may have all that a node may leave uncommitted, and many have large checkpoints:
-                // what is stored does not stay in memory.
+                // Upload early to bound memory: one stream may fill the whole uncommitted budget, and many
+                // may have large checkpoints.
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(seconds(now_ms)));
-                    stored.push(self.put_part(full).await?);
+                    stored.push(self.put_batch_object(full).await?);
                 }
             }
         }
         if !writer.is_empty() {
-            stored.push(self.put_part(writer).await?);
+            stored.push(self.put_batch_object(writer).await?);
         }
-        let (in_hand, runs): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
+        let (guard, runs): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
         for (recovered, run) in written.iter_mut().zip(runs.into_iter().flatten()) {
             debug_assert_eq!(recovered.run.stream, run.stream);
             recovered.run = run;
         }
         written.append(&mut others);
-        Ok(Part { streams: written, bytes, _in_hand: in_hand })
+        Ok(Batch { streams: written, bytes, _guard: guard })
     }
 
-    /// Stores an object of a part, and says what the part has to name of it.
-    async fn put_part(&self, writer: Writer) -> Result<(InHand<'_>, Vec<StreamRun>), RecoverError> {
+    /// Uploads one object of a batch and returns its guard and runs.
+    async fn put_batch_object(
+        &self,
+        writer: Writer,
+    ) -> Result<(PendingObjects<'_>, Vec<StreamRun>), RecoverError> {
         let object = writer.finish(&self.keys);
-        let in_hand = self.in_hand([object.key]);
+        let guard = self.guard_objects([object.key]);
         object::put(&self.store, &object).await.map_err(|e| StreamError::Store(e.to_string().into()))?;
-        Ok((in_hand, object.runs))
+        Ok((guard, object.runs))
     }
 
-    /// The writers as of the end of what was found, when they have changed.
+    /// Returns the checkpoint after the replayed records, if they changed the producer state.
     async fn checkpoint_after(
         &self,
         stream: &Stream,
-        found: &mut Found,
+        found: &mut ReplayedStream,
     ) -> Result<Option<Bytes>, RecoverError> {
         if found.metas.iter().all(|meta| meta.producer.is_none() && meta.seq.is_none()) {
             return Ok(None);
@@ -324,7 +332,7 @@ impl Inner {
                     return Err(RecoverError::OtherBuild { stream: stream.id, why });
                 }
                 Err(error @ DecodeError::Malformed) => {
-                    tracing::error!(stream = %stream.id, %error, "a checkpoint does not read");
+                    tracing::error!(stream = %stream.id, %error, "cannot decode producer checkpoint");
                     found.damaged = true;
                     Writers::default()
                 }
@@ -333,7 +341,7 @@ impl Inner {
                 return Err(StreamError::Store(error.to_string().into()).into());
             }
             Err(error) => {
-                tracing::error!(stream = %stream.id, %error, "a checkpoint is lost");
+                tracing::error!(stream = %stream.id, %error, "producer checkpoint is lost");
                 found.damaged = true;
                 Writers::default()
             }
@@ -343,16 +351,20 @@ impl Inner {
     }
 }
 
-/// The next streams to let go of, and whether they are the last. Those that have to wait are passed over.
-fn choose(view: &View, retired: Session, found: &BTreeMap<StreamId, Found>) -> (Vec<StreamId>, bool) {
+/// Picks the next batch, skipping deferred streams, and says whether it is the last.
+fn choose(
+    view: &View,
+    retired: Session,
+    found: &BTreeMap<StreamId, ReplayedStream>,
+) -> (Vec<StreamId>, bool) {
     let (mut ids, mut last) = (Vec::new(), true);
     let mut bytes = 0;
     for id in view.open_in(retired) {
-        if found.get(&id).is_some_and(|found| found.waits.is_some()) {
+        if found.get(&id).is_some_and(|found| found.deferred.is_some()) {
             last = false;
             continue;
         }
-        if ids.len() >= PART_STREAMS || bytes >= PART_BYTES {
+        if ids.len() >= BATCH_STREAMS || bytes >= BATCH_BYTES {
             return (ids, false);
         }
         bytes += found.get(&id).map_or(0, |found| found.next.0 - found.start.0);
@@ -361,8 +373,9 @@ fn choose(view: &View, retired: Session, found: &BTreeMap<StreamId, Found>) -> (
     (ids, last)
 }
 
-/// Records one behind the other, in runs of about `run_bytes`: a read has one whole, and it is trimmed as a whole.
-fn in_runs(start: Position, records: Vec<Bytes>, run_bytes: u64) -> Vec<(Position, Vec<Bytes>)> {
+/// Groups consecutive records into runs of about `run_bytes`, since runs are the unit of reading and
+/// trimming.
+fn group_into_runs(start: Position, records: Vec<Bytes>, run_bytes: u64) -> Vec<(Position, Vec<Bytes>)> {
     let mut runs: Vec<(Position, Vec<Bytes>)> = Vec::new();
     let mut end = start;
     for bytes in records {
@@ -381,18 +394,22 @@ fn is_open_in(view: &View, id: StreamId, session: Session) -> Option<&Arc<Stream
 }
 
 impl Replay<'_> {
-    fn found(&mut self, stream: StreamId, epoch: headwater_metadata::StreamEpoch) -> Option<&mut Found> {
-        let there = is_open_in(self.view, stream, self.session).filter(|s| s.epoch == epoch)?;
-        let (end, eof) = (there.end, there.eof);
-        Some(self.found.entry(stream).or_insert_with(|| Found {
+    fn found(
+        &mut self,
+        stream: StreamId,
+        epoch: headwater_metadata::StreamEpoch,
+    ) -> Option<&mut ReplayedStream> {
+        let current = is_open_in(self.view, stream, self.session).filter(|s| s.epoch == epoch)?;
+        let (end, eof) = (current.end, current.eof);
+        Some(self.found.entry(stream).or_insert_with(|| ReplayedStream {
             start: end,
             next: end,
             was_eof: eof,
-            ..Found::default()
+            ..ReplayedStream::default()
         }))
     }
 
-    /// Takes in a record, unless it is committed, or behind a gap.
+    /// Applies a record, unless it is already committed or follows a gap.
     fn take(&mut self, record: &Record) -> Result<(), RecoverError> {
         self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
         let Some(found) = self.found(record.stream, record.epoch) else { return Ok(()) };
@@ -410,18 +427,18 @@ impl Replay<'_> {
                 found.bytes.push(record.bytes.clone());
                 found.eof |= record.eof;
                 found.metas.push(meta);
-                // It continues where the last one ended: nothing of this stream was in between.
+                // The record is contiguous, so no lost object before it held data of this stream.
                 found.suspect = false;
             }
             _ => {
-                tracing::error!(stream = %record.stream, at = %found.next, record = %record.start, "a gap in a stream");
+                tracing::error!(stream = %record.stream, at = %found.next, record = %record.start, "recovery found a gap in a stream");
                 found.damaged = true;
             }
         }
         Ok(())
     }
 
-    /// Takes note of what a lost object held.
+    /// Marks the streams affected by a lost object.
     fn lost(&mut self, held: Option<&[Extent]>) {
         let Some(held) = held else {
             let view = self.view;

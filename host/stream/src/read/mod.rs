@@ -1,87 +1,91 @@
-//! Reads what is there: committed bytes as ranges of data objects, then the tail from memory.
+//! The read path: committed bytes from data objects, then the tail from memory.
 //!
-//! Nothing is parsed or copied. A read ends where an append or a run ends, so every position that is
-//! given out is one. A stream that is open nowhere is read from its objects by whoever is asked, after
-//! a read barrier.
+//! Bytes are not parsed or copied. Reads end at an append or run boundary, so every issued position is one.
+//! Any node serves a stream that is not open from its objects, after a read barrier.
 
-use super::Inner;
-use super::api::{Body, Info, Read, ReadFrom, StreamError};
-use super::chain::{self, Piece};
-use super::expiry;
-use super::lazy::PIECE;
-use super::open::{Ended, OpenStream, Phase, Published};
-use super::owner::store_error;
-use super::step::{Step, next};
-use super::uses::InUse;
+pub(crate) mod chain;
+mod follow;
+pub(crate) mod freshness;
+mod lazy;
+
+use crate::Inner;
+use crate::api::{Body, Info, Read, ReadFrom, StreamError};
+use crate::lifecycle::acquire::store_error;
+use crate::lifecycle::expiry;
+use crate::lifecycle::step::{Step, next};
+use crate::open::{Ended, OpenStream, Phase, Published};
+use crate::usage::InUse;
+use chain::Piece;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::count;
 use headwater_metadata::{Ownership, Position, Stream, StreamId, View};
 use headwater_store::object::ReadError;
+use lazy::CHUNK_SIZE;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So often a read looks again when objects vanish under it.
-pub(super) const TRIES: u32 = 3;
+/// Retries when objects disappear during a read.
+pub(crate) const MAX_RETRIES: u32 = 3;
 
-/// Where the bytes of a stream are: here, or in objects alone.
-pub(super) enum Place {
+/// Where a stream is read from.
+pub(crate) enum Location {
     /// Open here.
     Here(InUse),
-    /// Open nowhere, as a fresh view has it.
+    /// Not open on any node, according to a fresh view.
     Objects(Arc<Stream>),
 }
 
 impl Inner {
-    pub(super) async fn read(
+    pub(crate) async fn read(
         self: &Arc<Self>,
         id: StreamId,
         from: ReadFrom,
         limit: u64,
     ) -> Result<Read, StreamError> {
         count(&self.counters.reads);
-        let until = self.deadline();
-        let mut tries = 0;
+        let deadline = self.deadline();
+        let mut retries = 0;
         loop {
-            let result = match self.find(id, true, until).await? {
-                Place::Here(in_use) => self.read_open(in_use, from, limit, until).await,
-                Place::Objects(stream) => self.read_closed(&stream, from, limit).await,
+            let result = match self.find(id, true, deadline).await? {
+                Location::Here(in_use) => self.read_open(in_use, from, limit, deadline).await,
+                Location::Objects(stream) => self.read_released(&stream, from, limit).await,
             };
             match result {
-                Err(Missed::Look) if tries < TRIES => tries += 1,
-                Err(Missed::Look) => return Err(vanished()),
-                Err(Missed::Failed(error)) => return Err(error),
+                Err(AttemptError::Retry) if retries < MAX_RETRIES => retries += 1,
+                Err(AttemptError::Retry) => return Err(retries_exhausted()),
+                Err(AttemptError::Failed(error)) => return Err(error),
                 Ok(read) => return Ok(read),
             }
         }
     }
 
-    pub(super) async fn info(self: &Arc<Self>, id: StreamId) -> Result<Info, StreamError> {
-        let place = self.find(id, false, self.deadline()).await?;
-        self.describe(id, place).await
+    pub(crate) async fn info(self: &Arc<Self>, id: StreamId) -> Result<Info, StreamError> {
+        let location = self.find(id, false, self.deadline()).await?;
+        self.describe(id, location).await
     }
 
-    pub(super) async fn look(self: &Arc<Self>, id: StreamId) -> Result<Info, StreamError> {
-        let mut place = self.find(id, false, self.deadline()).await?;
-        if let Place::Here(in_use) = &mut place {
-            in_use.looks();
+    pub(crate) async fn inspect(self: &Arc<Self>, id: StreamId) -> Result<Info, StreamError> {
+        let mut location = self.find(id, false, self.deadline()).await?;
+        if let Location::Here(in_use) = &mut location {
+            in_use.set_passive();
         }
-        self.describe(id, place).await
+        self.describe(id, location).await
     }
 
-    async fn describe(self: &Arc<Self>, id: StreamId, place: Place) -> Result<Info, StreamError> {
-        match place {
-            Place::Here(in_use) => {
+    async fn describe(self: &Arc<Self>, id: StreamId, location: Location) -> Result<Info, StreamError> {
+        match location {
+            Location::Here(in_use) => {
                 let stream = in_use.stream();
                 let info = stream.info(self.start_of(id));
-                self.prove_for(stream).await?;
+                self.confirm_ownership(stream).await?;
                 Ok(info)
             }
-            Place::Objects(stream) => Ok(Info {
+            Location::Objects(stream) => Ok(Info {
                 id,
                 name: stream.name.clone(),
                 content_type: stream.content_type.clone(),
                 expiry: stream.expiry,
-                expires_ms: expiry::closed_expires_ms(&stream),
+                expires_ms: expiry::released_expires_ms(&stream),
                 start: stream.start,
                 tail: stream.end,
                 eof: stream.eof,
@@ -89,18 +93,17 @@ impl Inner {
         }
     }
 
-    /// Finds the stream. `touches`: it will be read, which renews the life of some, and those are
-    /// opened.
-    pub(super) async fn find(
+    /// Locates the stream. If `touches` is set, a stream with a TTL is opened so that the read can renew it.
+    pub(crate) async fn find(
         self: &Arc<Self>,
         id: StreamId,
         touches: bool,
-        until: Duration,
-    ) -> Result<Place, StreamError> {
+        deadline: Duration,
+    ) -> Result<Location, StreamError> {
         loop {
-            self.check()?;
-            if let Some(in_use) = self.living(id, until).await? {
-                return Ok(Place::Here(in_use));
+            self.check_session()?;
+            if let Some(in_use) = self.unexpired(id, deadline).await? {
+                return Ok(Location::Here(in_use));
             }
             self.barrier().await?;
             let mut views = self.log.views();
@@ -112,54 +115,55 @@ impl Inner {
             match step {
                 Step::Absent => return Err(StreamError::NotFound),
                 Step::Deleted => return Err(StreamError::Deleted),
-                Step::Load(_) => self.open_once(id, until).await?,
+                Step::Load(_) => self.open_once(id, deadline).await?,
                 Step::Moved(node) if open => return Err(StreamError::Moved(node)),
                 Step::WaitForTransfer => {
-                    self.next_view(&mut views, until, "the stream is moving here").await?
+                    self.next_view(&mut views, deadline, "stream transfer is in progress").await?
                 }
                 Step::WaitForRecovery(_) => {
-                    self.next_view(&mut views, until, "the stream's last owner is being recovered").await?;
+                    self.next_view(&mut views, deadline, "the stream's last owner is being recovered")
+                        .await?;
                 }
                 Step::Moved(_) | Step::Open(_) | Step::Place | Step::Damaged(_) => {
-                    if self.is_over(stream) {
-                        self.expire_closed(stream);
+                    if self.has_expired(stream) {
+                        self.expire_released(stream);
                         return Err(StreamError::NotFound);
                     }
                     if touches && expiry::is_renewed_by_reads(stream.expiry) && !stream.damaged {
-                        return Ok(Place::Here(self.open(id).await?));
+                        return Ok(Location::Here(self.open(id).await?));
                     }
-                    return Ok(Place::Objects(stream.clone()));
+                    return Ok(Location::Objects(stream.clone()));
                 }
             }
         }
     }
 
-    /// The first position that is kept, as far as the own view knows.
-    pub(super) fn start_of(&self, id: StreamId) -> Position {
+    /// The first retained position in the local view.
+    pub(crate) fn start_of(&self, id: StreamId) -> Position {
         self.log.view().stream(id).map_or(Position(0), |stream| stream.start)
     }
 
-    pub(super) async fn read_open(
+    pub(crate) async fn read_open(
         self: &Arc<Self>,
         in_use: InUse,
         from: ReadFrom,
         limit: u64,
-        until: Duration,
-    ) -> Result<Read, Missed> {
+        deadline: Duration,
+    ) -> Result<Read, AttemptError> {
         let stream = in_use.stream().clone();
         if self.is_expired(&stream) {
-            return Err(Missed::Look);
+            return Err(AttemptError::Retry);
         }
-        stream.uses.touch(self.latest_ms());
+        stream.usage.touch(self.latest_ms());
         let seen = stream.published();
         match seen.phase {
             Phase::Serving | Phase::Flushing => {}
-            Phase::Handed => {
-                self.wait_phase(&stream, until).await?;
-                return Err(Missed::Look);
+            Phase::Releasing => {
+                self.wait_phase(&stream, deadline).await?;
+                return Err(AttemptError::Retry);
             }
             Phase::Ended(Ended::Fenced) => return Err(StreamError::Fenced.into()),
-            Phase::Ended(_) => return Err(Missed::Look),
+            Phase::Ended(_) => return Err(AttemptError::Retry),
         }
         let start = self.start_of(stream.id);
         let position = match from {
@@ -169,7 +173,7 @@ impl Inner {
         };
         let tail = seen.durable;
         if position < start || position > tail {
-            self.prove_for(&stream).await?;
+            self.confirm_ownership(&stream).await?;
             let gone = position < start;
             return Err(
                 if gone { StreamError::Gone { start } } else { StreamError::BeyondTail { tail } }.into()
@@ -186,12 +190,12 @@ impl Inner {
             body: hold(body, in_use),
         };
         if read.up_to_date
-            && let Err(error) = self.prove_for(&stream).await
+            && let Err(error) = self.confirm_ownership(&stream).await
         {
             if read.is_empty() {
                 return Err(error.into());
             }
-            // What is durable is served; what it means for the tail is not said.
+            // Serve the durable bytes, but make no claim about the tail.
             (read.up_to_date, read.eof) = (false, false);
         }
         Ok(read)
@@ -204,7 +208,7 @@ impl Inner {
         position: Position,
         seen: Published,
         limit: u64,
-    ) -> Result<(Position, Body), Missed> {
+    ) -> Result<(Position, Body), AttemptError> {
         if position == seen.durable {
             return Ok((position, stream::empty().boxed()));
         }
@@ -212,7 +216,8 @@ impl Inner {
             return Ok(read);
         }
         let view = self.log.view();
-        let committed = view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(Missed::Look)?;
+        let committed =
+            view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?;
         let (next, body) = self.object_bytes(&view, committed, position, limit).await?;
         let left = limit.saturating_sub(next.0 - position.0);
         if next != committed.end || next >= seen.durable || left == 0 {
@@ -220,12 +225,12 @@ impl Inner {
         }
         match self.in_memory(stream, next, seen.durable, left) {
             Some((end, rest)) => Ok((end, body.chain(rest).boxed())),
-            // Committed since the view was taken: what there is will do, the rest comes next.
+            // Evicted since the view was taken. The next read returns the rest.
             None => Ok((next, body)),
         }
     }
 
-    /// What is in memory from `position` on, up to the end of the append in which the limit is reached.
+    /// Reads from memory, ending at an append boundary near `limit`.
     fn in_memory(
         self: &Arc<Self>,
         stream: &Arc<OpenStream>,
@@ -234,14 +239,14 @@ impl Inner {
         limit: u64,
     ) -> Option<(Position, Body)> {
         let next = stream.bytes.cut(position, durable, limit)?;
-        if next.0 - position.0 > PIECE {
-            return Some((next, self.lazily(stream, position, next)));
+        if next.0 - position.0 > CHUNK_SIZE {
+            return Some((next, self.read_lazily(stream, position, next)));
         }
         let pieces = stream.bytes.read(position, next)?;
         Some((next, stream::iter(pieces.into_iter().map(Ok)).boxed()))
     }
 
-    async fn read_closed(&self, stream: &Stream, from: ReadFrom, limit: u64) -> Result<Read, Missed> {
+    async fn read_released(&self, stream: &Stream, from: ReadFrom, limit: u64) -> Result<Read, AttemptError> {
         let position = match from {
             ReadFrom::Start => stream.start,
             ReadFrom::Now => stream.end,
@@ -260,47 +265,47 @@ impl Inner {
             next,
             up_to_date: next == stream.end,
             eof: next == stream.end && stream.eof,
-            expires_ms: expiry::closed_expires_ms(stream),
+            expires_ms: expiry::released_expires_ms(stream),
             body,
         })
     }
 
-    /// Committed bytes from `position` on, up to the end of the run in which the limit is reached. The
-    /// first piece is fetched here: an object that is gone means that the view is old.
+    /// Reads committed bytes, ending at a run boundary near `limit`. Fetches the first piece eagerly, because
+    /// a missing object means that the view is stale.
     async fn object_bytes(
         &self,
         view: &View,
         stream: &Stream,
         position: Position,
         limit: u64,
-    ) -> Result<(Position, Body), Missed> {
-        let pieces = chain::pieces(view, stream, position, stream.end, limit).ok_or(Missed::Look)?;
+    ) -> Result<(Position, Body), AttemptError> {
+        let pieces = chain::pieces(view, stream, position, stream.end, limit).ok_or(AttemptError::Retry)?;
         let Some(next) = pieces.last().map(|piece| piece.to) else {
             return Ok((position, stream::empty().boxed()));
         };
         Ok((next, self.bytes_in(pieces).await?))
     }
 
-    /// The bytes of these pieces, one at least.
-    pub(super) async fn bytes_in(&self, pieces: Vec<Piece>) -> Result<Body, Missed> {
+    /// Streams `pieces`, which must not be empty.
+    pub(crate) async fn bytes_in(&self, pieces: Vec<Piece>) -> Result<Body, AttemptError> {
         count(&self.counters.object_reads);
         let cache = self.cache.clone();
         let mut pieces =
             stream::iter(pieces).flat_map(move |piece| cache.read(&piece.run, piece.from, piece.to)).boxed();
         let first = match pieces.next().await {
-            None => return Err(StreamError::Store("a run has no bytes".into()).into()),
-            Some(Err(ReadError::Gone { .. })) => return Err(Missed::Look),
+            None => return Err(StreamError::Store("unexpected empty run".into()).into()),
+            Some(Err(ReadError::Gone { .. })) => return Err(AttemptError::Retry),
             Some(Err(error)) => return Err(store_error(error).into()),
             Some(Ok(first)) => first,
         };
-        // The answer has begun: who waits for the rest hears of a store that hangs by its end, not by silence.
+        // The response has started. If the store hangs, abort it rather than stall the client.
         let (env, wait) = (self.env.clone(), self.options.wait);
         let rest = stream::unfold(pieces, move |mut pieces| {
             let env = env.clone();
             async move {
                 let piece = match env.timeout(wait, pieces.next()).await {
                     Some(piece) => piece?.map_err(store_error),
-                    None => Err(StreamError::unavailable("the store does not answer")),
+                    None => Err(StreamError::unavailable("store request timed out")),
                 };
                 Some((piece, pieces))
             }
@@ -309,22 +314,22 @@ impl Inner {
     }
 }
 
-/// What a read is told after [`TRIES`].
-pub(super) fn vanished() -> StreamError {
-    StreamError::unavailable("the stream changes under the read")
+/// The error returned after [`MAX_RETRIES`].
+pub(crate) fn retries_exhausted() -> StreamError {
+    StreamError::unavailable("the stream changed during the read")
 }
 
-/// Why an attempt to read gave nothing.
-pub(super) enum Missed {
-    /// The stream has changed: look again.
-    Look,
-    /// This is the answer.
+/// Why one attempt failed.
+pub(crate) enum AttemptError {
+    /// The stream has changed. Retry with a new view.
+    Retry,
+    /// Return this error to the caller.
     Failed(StreamError),
 }
 
-impl From<StreamError> for Missed {
-    fn from(error: StreamError) -> Missed {
-        Missed::Failed(error)
+impl From<StreamError> for AttemptError {
+    fn from(error: StreamError) -> AttemptError {
+        AttemptError::Failed(error)
     }
 }
 

@@ -1,42 +1,42 @@
-//! Who uses an open stream: requests keep it from being closed as idle, live readers keep its TTL from
-//! running out, touches renew it.
+//! Tracks the usage of an open stream. Requests prevent idle release, live readers prevent expiry, and
+//! touches renew the TTL.
 
-use super::open::OpenStream;
+use crate::open::OpenStream;
 use headwater_env::Clock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The uses of one open stream.
-pub struct Uses {
+/// The usage of one open stream.
+pub struct Usage {
     requests: AtomicUsize,
     live: AtomicUsize,
     /// End of the last request, monotonic milliseconds.
     used_ms: AtomicU64,
-    /// Last touch, milliseconds since 1970.
+    /// Last touch, in Unix milliseconds.
     touched_ms: AtomicU64,
-    /// Touched since, at a time that was not known.
+    /// Touched while cluster time was unknown.
     undated: AtomicBool,
     appends: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// Marks a stream as in use for as long as it lives.
+/// A guard that marks a stream as in use.
 pub struct InUse {
     stream: Arc<OpenStream>,
     clock: Arc<dyn Clock>,
-    looks: bool,
+    passive: bool,
 }
 
-/// Marks a stream as having a live reader for as long as it lives.
-pub struct Live {
+/// A guard that marks a stream as having a live reader.
+pub struct LiveReader {
     stream: Arc<OpenStream>,
 }
 
-impl Uses {
+impl Usage {
     /// Unused since `now` (monotonic), last touched at `touched_ms`.
-    pub fn new(now: Duration, touched_ms: u64) -> Uses {
-        Uses {
+    pub fn new(now: Duration, touched_ms: u64) -> Usage {
+        Usage {
             requests: AtomicUsize::new(0),
             live: AtomicUsize::new(0),
             used_ms: AtomicU64::new(millis(now)),
@@ -47,19 +47,18 @@ impl Uses {
         }
     }
 
-    /// Takes note of a durable append.
+    /// Records a durable append.
     pub fn appended(&self, bytes: u64) {
         self.appends.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Durable appends since it was opened, and their bytes.
-    pub fn work(&self) -> (u64, u64) {
+    pub fn totals(&self) -> (u64, u64) {
         (self.appends.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
     }
 
-    /// Takes note of a use that renews a TTL. Without a time it counts as one of the moment at which the time
-    /// is known.
+    /// Renews the TTL. Without a time, the touch is timestamped once cluster time is known.
     pub fn touch(&self, now_ms: Option<u64>) {
         match now_ms {
             Some(now_ms) => drop(self.touched_ms.fetch_max(now_ms, Ordering::Relaxed)),
@@ -72,19 +71,19 @@ impl Uses {
         self.undated.load(Ordering::Relaxed)
     }
 
-    /// The time is known.
+    /// Timestamps any undated touch.
     pub fn date(&self, now_ms: u64) {
         if self.undated.swap(false, Ordering::Relaxed) {
             self.touch(Some(now_ms));
         }
     }
 
-    /// The last touch, milliseconds since 1970.
+    /// The last touch, in Unix milliseconds.
     pub fn touched_ms(&self) -> u64 {
         self.touched_ms.load(Ordering::Relaxed)
     }
 
-    /// Whether anybody reads live.
+    /// Whether the stream has a live reader.
     pub fn has_live_reader(&self) -> bool {
         self.live.load(Ordering::Relaxed) > 0
     }
@@ -99,8 +98,8 @@ impl Uses {
 impl InUse {
     /// Begins a use.
     pub fn new(stream: Arc<OpenStream>, clock: Arc<dyn Clock>) -> InUse {
-        stream.uses.requests.fetch_add(1, Ordering::Relaxed);
-        InUse { stream, clock, looks: false }
+        stream.usage.requests.fetch_add(1, Ordering::Relaxed);
+        InUse { stream, clock, passive: false }
     }
 
     /// The stream.
@@ -108,33 +107,33 @@ impl InUse {
         &self.stream
     }
 
-    /// This use only watches the stream: it does not put off the moment at which it counts as idle.
-    pub fn looks(&mut self) {
-        self.looks = true;
+    /// Prevents this use from resetting the idle timer.
+    pub fn set_passive(&mut self) {
+        self.passive = true;
     }
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let uses = &self.stream.uses;
-        if !self.looks {
-            uses.used_ms.fetch_max(millis(self.clock.monotonic()), Ordering::Relaxed);
+        let usage = &self.stream.usage;
+        if !self.passive {
+            usage.used_ms.fetch_max(millis(self.clock.monotonic()), Ordering::Relaxed);
         }
-        uses.requests.fetch_sub(1, Ordering::Relaxed);
+        usage.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Live {
-    /// Begins to read live.
-    pub fn new(stream: Arc<OpenStream>) -> Live {
-        stream.uses.live.fetch_add(1, Ordering::Relaxed);
-        Live { stream }
+impl LiveReader {
+    /// Registers a live reader.
+    pub fn new(stream: Arc<OpenStream>) -> LiveReader {
+        stream.usage.live.fetch_add(1, Ordering::Relaxed);
+        LiveReader { stream }
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveReader {
     fn drop(&mut self) {
-        self.stream.uses.live.fetch_sub(1, Ordering::Relaxed);
+        self.stream.usage.live.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a node has to do to serve a stream, as its view has it: pure. `owner.rs` does it.
+//! Decides from a metadata view what a node must do to serve a stream. Pure; `acquire` executes the steps.
 
 use headwater_metadata::{
     Digest, Effective, Node, NodeId, Ownership, Position, Session, StreamEpoch, StreamId, View,
@@ -11,19 +11,19 @@ pub enum Step {
     Absent,
     /// It is deleted and kept for its forks.
     Deleted,
-    /// It is open in the own session, at this epoch: load it.
+    /// This session already owns it at this epoch: load it.
     Load(StreamEpoch),
     /// Open it, expecting this epoch.
     Open(StreamEpoch),
-    /// Ask where it shall be.
+    /// Request placement.
     Place,
-    /// Wait: it moves here and is not let go yet.
+    /// It is being transferred here, and the source has not released it yet.
     WaitForTransfer,
-    /// Wait: the session that had it is not recovered yet.
+    /// Its previous owner is not recovered yet.
     WaitForRecovery(Session),
-    /// Records were lost from here on: it is read from its objects, and nobody opens it.
+    /// Records were lost from this position on. It is read from its objects and never opened.
     Damaged(Position),
-    /// Another node has it.
+    /// Another node owns it.
     Moved(NodeId),
 }
 
@@ -57,10 +57,11 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
     }
 }
 
-/// Whether a stream is given to a node before anybody opens it. A closed one may be opened by the node that is
-/// asked for it, which saves a hop, if that node could be given it and there is no policy to be asked: under the
-/// built-in one any candidate will do, another policy may have its reasons. Without a candidate whoever is asked
-/// opens it.
+/// Whether a stream needs placement before it is opened.
+///
+/// To save a hop, the receiving node opens a released stream directly if it is a candidate and the built-in
+/// policy, which accepts any candidate, is active. A custom policy is always consulted. If there are no
+/// candidates, the receiving node opens the stream.
 pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool {
     match effective {
         Effective::Unplaced => true,

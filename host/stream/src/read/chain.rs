@@ -1,8 +1,6 @@
-//! Where the committed bytes of a stream are: in its own runs, and for a fork below where it begins in
-//! those of its source, and so on. Pure.
+//! Maps a committed range to runs, following a fork's chain of sources. Pure.
 //!
-//! A source is never shorter than its forks need, and its bytes never change; it may be deleted, and
-//! is kept then for its forks.
+//! A source's bytes are immutable, and it retains whatever its forks need, even after deletion.
 
 use headwater_metadata::{Position, Run, Stream, View};
 
@@ -11,14 +9,14 @@ use headwater_metadata::{Position, Run, Stream, View};
 pub struct Piece {
     /// The run.
     pub run: Run,
-    /// The first position that is wanted.
+    /// The first position to read.
     pub from: Position,
     /// The position after the last.
     pub to: Position,
 }
 
-/// The pieces that have the bytes from `position` on, up to `end` or the piece in which `limit` bytes
-/// are reached. `None`: the view lacks some, because it is not of the time of `stream`.
+/// Returns the pieces from `position` to `end`, stopping at a run boundary near `limit` bytes. Returns `None`
+/// if runs are missing because `view` and `stream` are from different times.
 pub fn pieces(
     view: &View,
     stream: &Stream,
@@ -48,8 +46,7 @@ pub fn pieces(
     Some(pieces)
 }
 
-/// The streams that have the bytes from `position` to `end`, the last bytes first, each with where its
-/// part ends.
+/// Returns the streams that hold the range, last part first, each with the end of its part.
 fn parts<'a>(
     view: &'a View,
     stream: &'a Stream,
@@ -59,7 +56,7 @@ fn parts<'a>(
     let mut parts = Vec::new();
     let (mut part, mut to) = (stream, end.min(stream.end));
     while position < to {
-        // What was trimmed is there as far as forks need it.
+        // Trimmed ranges remain available if a fork needs them.
         let begin = part.fork.map_or(Position(0), |fork| fork.at);
         if begin < to {
             parts.push((part, to));

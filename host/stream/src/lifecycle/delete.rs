@@ -1,0 +1,224 @@
+//! Deletes streams on request, or when an access finds them expired. Only its owner deletes an open stream;
+//! any node may delete the others.
+//!
+//! The command carries the id and epoch, so a delayed one cannot affect a successor. The owner accepts
+//! nothing between proposing it and learning the outcome.
+
+use crate::Inner;
+use crate::api::StreamError;
+use crate::lifecycle::expiry;
+use crate::lifecycle::step::{Step, next};
+use crate::open::{OpenStream, Phase};
+use futures_util::StreamExt;
+use headwater_env::count;
+use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamId};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum concurrent deletions of expired streams: half a metadata log entry.
+const CONCURRENCY: usize = 128;
+
+/// Why a stream is deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeleteReason {
+    /// A client requested it.
+    Requested,
+    /// It expired. This is rechecked once the stream can no longer be used.
+    Expired,
+}
+
+impl Inner {
+    pub(crate) async fn delete(self: &Arc<Self>, id: StreamId) -> Result<(), StreamError> {
+        let deadline = self.deadline();
+        loop {
+            self.check_session()?;
+            match self.unexpired(id, deadline).await? {
+                Some(in_use) => {
+                    let stream = in_use.stream().clone();
+                    drop(in_use);
+                    // Without a quorum the stream would stop serving and still not be deleted.
+                    self.barrier().await?;
+                    if self.delete_open(&stream, DeleteReason::Requested).await? {
+                        return Ok(());
+                    }
+                }
+                None => {
+                    if self.delete_elsewhere(id, deadline, DeleteReason::Requested).await? {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Deletes a locally open stream in a separate task. Returns false if a release or deletion has already
+    /// started, or an expired stream was renewed.
+    async fn delete_open(
+        self: &Arc<Self>,
+        stream: &Arc<OpenStream>,
+        why: DeleteReason,
+    ) -> Result<bool, StreamError> {
+        if !stream.change_phase(&[Phase::Serving], Phase::Releasing) {
+            return Ok(false);
+        }
+        // No request can renew the stream after the phase change.
+        if why == DeleteReason::Expired && !self.is_expired(stream) {
+            count(&self.counters.expirations_undone);
+            stream.change_phase(&[Phase::Releasing], Phase::Serving);
+            return Ok(false);
+        }
+        let (inner, stream) = (self.clone(), stream.clone());
+        let deleting = tokio::spawn(async move {
+            let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
+            let outcome = inner.settle(command).await?;
+            if inner.unload_if_released(&stream) {
+                count(&inner.counters.deletes);
+                return Ok(());
+            }
+            tracing::warn!(stream = %stream.id, ?outcome, "stream deletion was rejected; resuming service");
+            stream.change_phase(&[Phase::Releasing], Phase::Serving);
+            Err(StreamError::unavailable("the stream could not be deleted"))
+        });
+        let result: Result<(), StreamError> = match deleting.await {
+            Ok(result) => result,
+            Err(_) => Err(StreamError::unavailable("deleting the stream failed")),
+        };
+        result.map(|()| true)
+    }
+
+    /// Deletes a stream that is not open locally. Returns false if the caller should retry.
+    async fn delete_elsewhere(
+        self: &Arc<Self>,
+        id: StreamId,
+        deadline: Duration,
+        why: DeleteReason,
+    ) -> Result<bool, StreamError> {
+        self.barrier().await?;
+        let mut views = self.log.views();
+        views.borrow_and_update();
+        let view = self.log.view();
+        let Some(stream) = view.stream(id) else { return Err(StreamError::NotFound) };
+        match next(&view, id, self.session) {
+            Step::Absent => return Err(StreamError::NotFound),
+            Step::Deleted => return Err(StreamError::Deleted),
+            Step::Load(_) => return self.open_once(id, deadline).await.map(|()| false),
+            Step::WaitForTransfer => {
+                self.next_view(&mut views, deadline, "stream transfer is in progress").await?;
+                return Ok(false);
+            }
+            Step::WaitForRecovery(_) => {
+                self.next_view(&mut views, deadline, "the stream's last owner is being recovered").await?;
+                return Ok(false);
+            }
+            // Redirect only if it is open. Any node may delete a stream that is merely placed.
+            Step::Moved(node) if is_open(stream) => return Err(StreamError::Moved(node)),
+            Step::Moved(_) | Step::Open(_) | Step::Place | Step::Damaged(_) => {}
+        }
+        match (why, self.has_expired(stream)) {
+            (DeleteReason::Requested, true) => {
+                self.expire_released(stream);
+                return Err(StreamError::NotFound);
+            }
+            // It was used meanwhile.
+            (DeleteReason::Expired, false) => return Ok(false),
+            (DeleteReason::Requested, false) | (DeleteReason::Expired, true) => {}
+        }
+        match self.propose(Command::DeleteStream { stream: id, epoch: stream.epoch }).await? {
+            Outcome::Applied(_) | Outcome::Redundant(_) => {
+                count(&self.counters.deletes);
+                Ok(true)
+            }
+            Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(why) => {
+                tracing::debug!(stream = %id, %why, "stream deletion was rejected");
+                if self.remaining(deadline).is_zero() {
+                    return Err(StreamError::unavailable("stream ownership is changing"));
+                }
+                self.env.clock.sleep(Duration::from_millis(5)).await;
+                Ok(false)
+            }
+        }
+    }
+
+    /// The error for a stream deleted during a request, depending on whether forks retain it.
+    pub(crate) fn deleted(&self, id: StreamId) -> StreamError {
+        match self.log.view().stream(id) {
+            Some(_) => StreamError::Deleted,
+            None => StreamError::NotFound,
+        }
+    }
+
+    /// Whether an open stream has expired.
+    pub(crate) fn is_expired(&self, stream: &OpenStream) -> bool {
+        self.renew(stream);
+        let has_expired = |now_ms| expiry::has_expired(stream.expiry, stream.usage.touched_ms(), now_ms);
+        self.earliest_ms().is_some_and(has_expired)
+    }
+
+    /// Renews the TTL for live readers and for uses made while cluster time was unknown.
+    pub(crate) fn renew(&self, stream: &OpenStream) {
+        let now_ms = self.latest_ms();
+        if stream.usage.has_live_reader() {
+            stream.usage.touch(now_ms);
+        }
+        if let Some(now_ms) = now_ms {
+            stream.usage.date(now_ms);
+        }
+    }
+
+    /// Whether a stream that is not open has expired.
+    pub(crate) fn has_expired(&self, stream: &Stream) -> bool {
+        let ends_ms = expiry::released_expires_ms(stream);
+        ends_ms.zip(self.earliest_ms()).is_some_and(|(ends_ms, now_ms)| now_ms >= ends_ms)
+    }
+
+    /// Deletes an expired open stream in the background.
+    pub(crate) fn expire_open(self: &Arc<Self>, stream: &Arc<OpenStream>) {
+        count(&self.counters.expirations);
+        let (inner, stream) = (self.clone(), stream.clone());
+        tokio::spawn(async move { inner.delete_open(&stream, DeleteReason::Expired).await });
+    }
+
+    /// Deletes expired open streams, with bounded concurrency so that other proposals are not starved.
+    pub(crate) async fn expire_all(self: &Arc<Self>, streams: Vec<Arc<OpenStream>>) {
+        let deletes =
+            futures_util::stream::iter(streams).for_each_concurrent(CONCURRENCY, |stream| async move {
+                count(&self.counters.expirations);
+                if let Err(why) = self.delete_open(&stream, DeleteReason::Expired).await {
+                    tracing::debug!(stream = %stream.id, %why, "failed to delete an expired stream; will retry");
+                }
+            });
+        deletes.await;
+    }
+
+    /// Deletes an expired stream that is not open in the background.
+    pub(crate) fn expire_released(self: &Arc<Self>, stream: &Stream) {
+        count(&self.counters.expirations);
+        let (inner, id) = (self.clone(), stream.id);
+        tokio::spawn(async move { inner.delete_expired(id).await });
+    }
+
+    /// Deletes a stream if it is still expired, and waits for the result.
+    pub(crate) async fn delete_expired(self: &Arc<Self>, id: StreamId) -> Result<(), StreamError> {
+        let deadline = self.deadline();
+        let done = match self.serving(id, deadline).await? {
+            Some(in_use) => {
+                let stream = in_use.stream().clone();
+                drop(in_use);
+                !self.is_expired(&stream) || self.delete_open(&stream, DeleteReason::Expired).await?
+            }
+            None => {
+                let view = self.log.view();
+                let expired = view.stream(id).is_some_and(|stream| self.has_expired(stream));
+                !expired || self.delete_elsewhere(id, deadline, DeleteReason::Expired).await?
+            }
+        };
+        tracing::debug!(stream = %id, done, "processed stream expiry");
+        Ok(())
+    }
+}
+
+/// Whether some session has opened the stream and not yet released it.
+fn is_open(stream: &Stream) -> bool {
+    matches!(stream.ownership, headwater_metadata::Ownership::Opened(_))
+}

@@ -1,0 +1,10 @@
+//! Stream creation, ownership changes, expiry and deletion.
+
+pub(crate) mod acquire;
+mod create;
+mod delete;
+pub(crate) mod expiry;
+mod fork;
+pub mod recover;
+pub(crate) mod release;
+pub(crate) mod step;

@@ -1,0 +1,350 @@
+//! Releases stream ownership: on idleness, eviction, transfer and shutdown.
+//!
+//! The stream stops accepting appends, waits until every assigned position is committed, and proposes `Close`
+//! with its tail. It accepts nothing until the outcome is in the local view, and resumes if the command was
+//! rejected. Each release runs in its own task, so it cannot be cancelled halfway.
+//!
+//! Without a quorum there is no outcome and the stream would be unavailable, so idle release and eviction
+//! first pass a read barrier.
+
+use crate::Inner;
+use crate::api::StreamError;
+use crate::lifecycle::expiry;
+use crate::open::{Ended, OpenStream, Phase};
+use crate::registry::OpenSlot;
+use headwater_env::{add, count, fail_point};
+use headwater_metadata::{Command, Ownership, Stream, StreamId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Maximum concurrent releases.
+const CONCURRENCY: usize = 256;
+/// Delay per open stream after a scan that found nothing to evict, about ten times the cost of the scan.
+const SCAN_DELAY_PER_STREAM: Duration = Duration::from_micros(10);
+/// How long one eviction may block further scans.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a stream is released.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReleaseReason {
+    /// Idleness, eviction or shutdown.
+    Unload,
+    /// A transfer to another node. If it is cancelled, the stream resumes.
+    Transfer,
+}
+
+/// The result of handing a stream over to a transfer's target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferOutcome {
+    /// The target owns the stream.
+    Moved,
+    /// The transfer is no longer pending, or this session does not own the stream.
+    NotMoving,
+}
+
+impl Inner {
+    pub(crate) async fn release(self: &Arc<Self>, id: StreamId) -> Result<(), StreamError> {
+        let deadline = self.deadline();
+        while let Some(in_use) = self.serving(id, deadline).await? {
+            let stream = in_use.stream().clone();
+            drop(in_use);
+            if self.release_stream(&stream, ReleaseReason::Unload).await? {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Flushes and releases a stream with a pending transfer. An owned stream that is not in memory (see
+    /// [`Inner::load_absent`]) is loaded first, because only its owner can release it.
+    pub(crate) async fn hand_over(self: &Arc<Self>, id: StreamId) -> Result<TransferOutcome, StreamError> {
+        loop {
+            let deadline = self.deadline();
+            let Some(in_use) = self.serving(id, deadline).await? else {
+                let view = self.log.view();
+                let own = |stream: &Arc<Stream>| stream.ownership == Ownership::Opened(self.session);
+                match view.stream(id).filter(|stream| own(stream) && stream.transfer.is_some()) {
+                    Some(_) => self.open_once(id, deadline).await?,
+                    None => return Ok(TransferOutcome::NotMoving),
+                }
+                continue;
+            };
+            let stream = in_use.stream().clone();
+            drop(in_use);
+            if self.release_stream(&stream, ReleaseReason::Transfer).await? {
+                let moved = stream.published().phase == Phase::Ended(Ended::Released);
+                return Ok(if moved { TransferOutcome::Moved } else { TransferOutcome::NotMoving });
+            }
+        }
+    }
+
+    /// Releases the stream. Returns false if another release or deletion has already started.
+    async fn release_stream(
+        self: &Arc<Self>,
+        stream: &Arc<OpenStream>,
+        reason: ReleaseReason,
+    ) -> Result<bool, StreamError> {
+        if !stream.change_phase(&[Phase::Serving], Phase::Flushing) {
+            return Ok(false);
+        }
+        let (inner, stream) = (self.clone(), stream.clone());
+        let releasing = tokio::spawn(async move { inner.flush_and_release(&stream, reason).await });
+        match releasing.await {
+            Ok(result) => result.map(|()| true),
+            Err(_) => Err(StreamError::unavailable("stream release task failed")),
+        }
+    }
+
+    async fn flush_and_release(
+        self: &Arc<Self>,
+        stream: &Arc<OpenStream>,
+        reason: ReleaseReason,
+    ) -> Result<(), StreamError> {
+        fail_point!("close.stopped");
+        if reason == ReleaseReason::Unload {
+            self.flush(stream).await?;
+        } else {
+            tokio::select! {
+                biased;
+                flushed = self.flush(stream) => flushed?,
+                () = self.transfer_ended(stream) => {}
+            }
+        }
+        fail_point!("close.flushed");
+        // A transfer that was cancelled and immediately restarted may find the stream unflushed.
+        if reason == ReleaseReason::Transfer && !(self.is_transferring(stream) && stream.is_flushed()) {
+            stream.change_phase(&[Phase::Flushing], Phase::Serving);
+            return Ok(());
+        }
+        // Other nodes compute expiry from the last touch, and live readers reach the next owner only later.
+        self.renew(stream);
+        if stream.usage.is_undated() && expiry::is_renewed_by_reads(stream.expiry) {
+            match self.wait_cluster_ms(self.deadline()).await {
+                Ok(now_ms) => stream.usage.date(now_ms),
+                Err(error) => {
+                    stream.change_phase(&[Phase::Flushing], Phase::Serving);
+                    return Err(error);
+                }
+            }
+        }
+        if !stream.change_phase(&[Phase::Flushing], Phase::Releasing) {
+            return Ok(());
+        }
+        let end = stream.assigned();
+        let command = Command::Close {
+            stream: stream.id,
+            epoch: stream.epoch,
+            end,
+            touched_ms: stream.usage.touched_ms(),
+        };
+        let outcome = self.settle(command).await?;
+        fail_point!("close.proposed");
+        if self.unload_if_released(stream) {
+            count(&self.counters.closes);
+            return Ok(());
+        }
+        tracing::warn!(stream = %stream.id, ?outcome, "stream release was rejected; resuming service");
+        count(&self.counters.closes_rejected);
+        stream.change_phase(&[Phase::Releasing], Phase::Serving);
+        Err(StreamError::unavailable("the stream could not be released"))
+    }
+
+    /// Whether the stream has a pending transfer.
+    fn is_transferring(&self, stream: &OpenStream) -> bool {
+        self.log.view().stream(stream.id).is_some_and(|it| it.transfer.is_some())
+    }
+
+    /// Resolves once the stream has no pending transfer.
+    async fn transfer_ended(&self, stream: &OpenStream) {
+        let mut views = self.log.views();
+        while self.is_transferring(stream) {
+            if views.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until everything assigned is durable and committed.
+    async fn flush(&self, stream: &OpenStream) -> Result<(), StreamError> {
+        let mut watch = stream.watch();
+        while !stream.is_flushed() {
+            self.check_session()?;
+            watch.borrow_and_update();
+            if stream.is_flushed() {
+                break;
+            }
+            self.signal.request();
+            if watch.changed().await.is_err() {
+                break;
+            }
+        }
+        self.check_session()
+    }
+
+    /// Unloads the stream if the local view shows that this session no longer owns it. Returns false if it
+    /// still does.
+    pub(crate) fn unload_if_released(&self, stream: &Arc<OpenStream>) -> bool {
+        let view = self.log.view();
+        let how = match view.stream(stream.id) {
+            None => Ended::Deleted,
+            Some(s) if s.deleted => Ended::Deleted,
+            Some(s) if s.ownership == Ownership::Opened(self.session) && s.epoch == stream.epoch => {
+                return false;
+            }
+            Some(_) => Ended::Released,
+        };
+        stream.end(how);
+        self.registry.remove(stream);
+        true
+    }
+
+    /// Reserves capacity for one more open stream, evicting idle ones if necessary.
+    pub(crate) async fn reserve_slot(self: &Arc<Self>, deadline: Duration) -> Result<OpenSlot, StreamError> {
+        loop {
+            if let Some(slot) = self.registry.try_reserve(self.options.max_open) {
+                return Ok(slot);
+            }
+            // A scan visits every open stream, and concurrent scans would pick the same victims.
+            if let Ok(mut next_eviction_scan) = self.next_eviction_scan.try_lock()
+                && self.env.clock.monotonic() >= *next_eviction_scan
+            {
+                if self.evict_idle().await? > 0 {
+                    continue;
+                }
+                let open = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
+                *next_eviction_scan = self.env.clock.monotonic() + SCAN_DELAY_PER_STREAM * open;
+            }
+            if self.remaining(deadline).is_zero() {
+                return Err(StreamError::unavailable("too many streams are open and in use"));
+            }
+            self.env.clock.sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Releases some idle streams and returns how many, or 0 on timeout.
+    async fn evict_idle(self: &Arc<Self>) -> Result<usize, StreamError> {
+        // Evict in batches to amortize the scan.
+        let batch_size = 1 + self.options.max_open / 64;
+        if self.least_recently_used(batch_size).is_empty() {
+            return Ok(0);
+        }
+        self.barrier().await?;
+        // Rescan, because requests may have arrived during the barrier.
+        let (inner, streams) = (self.clone(), self.least_recently_used(batch_size));
+        let releasing = tokio::spawn(async move {
+            let released = inner.release_all(streams).await;
+            add(&inner.counters.room_closes, released as u64);
+            released
+        });
+        Ok(self.env.timeout(EVICTION_TIMEOUT, releasing).await.and_then(Result::ok).unwrap_or(0))
+    }
+
+    /// Returns the least recently used idle streams that are still serving.
+    fn least_recently_used(&self, batch_size: usize) -> Vec<Arc<OpenStream>> {
+        let mut idle: Vec<_> =
+            self.registry.all().into_iter().filter_map(|s| Some((s.usage.idle_since()?, s))).collect();
+        idle.retain(|(_, stream)| stream.published().phase == Phase::Serving);
+        idle.sort_by_key(|(since, stream)| (*since, stream.id));
+        idle.into_iter().take(batch_size).map(|(_, stream)| stream).collect()
+    }
+
+    /// Releases streams concurrently and returns how many succeeded.
+    async fn release_all(self: &Arc<Self>, streams: Vec<Arc<OpenStream>>) -> usize {
+        let mut releasing = JoinSet::new();
+        let mut released = 0;
+        for stream in streams {
+            if releasing.len() >= CONCURRENCY {
+                released += usize::from(matches!(releasing.join_next().await, Some(Ok(true))));
+            }
+            let inner = self.clone();
+            releasing.spawn(async move {
+                matches!(inner.release_stream(&stream, ReleaseReason::Unload).await, Ok(true))
+            });
+        }
+        while let Some(result) = releasing.join_next().await {
+            released += usize::from(matches!(result, Ok(true)));
+        }
+        released
+    }
+
+    /// Periodically releases idle streams and deletes expired ones.
+    pub(crate) async fn idle_loop(self: Arc<Self>) {
+        let interval =
+            (self.options.idle_close / 8).clamp(Duration::from_millis(20), Duration::from_secs(15));
+        let mut ended = self.ended.subscribe();
+        let mut stopping = self.stopping.subscribe();
+        let mut absent = BTreeSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                _ = ended.wait_for(|ended| *ended) => return,
+                _ = stopping.wait_for(|stopping| *stopping) => return,
+                () = self.env.clock.sleep(interval) => {}
+            }
+            absent = self.load_absent(&absent).await;
+            let expired = self.registry.all().into_iter().filter(|stream| self.is_expired(stream)).collect();
+            self.expire_all(expired).await;
+            if self.idle().is_empty() {
+                continue;
+            }
+            if let Err(error) = self.barrier().await {
+                tracing::debug!(%error, "cannot release idle streams: read barrier failed");
+                continue;
+            }
+            // Rescan, because requests may have arrived during the barrier.
+            let released = self.release_all(self.idle()).await;
+            for _ in 0..released {
+                count(&self.counters.idle_closes);
+            }
+        }
+    }
+
+    /// Loads owned streams that are not in memory, so that they are released or expire like the others. This
+    /// happens when an `Open` was abandoned or a checkpoint read failed. Streams not already `absent` in the
+    /// previous round may still be opening and are skipped.
+    async fn load_absent(self: &Arc<Self>, absent: &BTreeSet<StreamId>) -> BTreeSet<StreamId> {
+        let (view, deadline) = (self.log.view(), self.deadline());
+        let now: BTreeSet<_> =
+            view.open_in(self.session).filter(|id| self.registry.get(*id).is_none()).collect();
+        for id in now.intersection(absent) {
+            if let Err(error) = self.open_once(*id, deadline).await {
+                tracing::debug!(stream = %id, %error, "failed to load an owned stream; will retry");
+                if self.remaining(deadline).is_zero() {
+                    break;
+                }
+            }
+        }
+        now
+    }
+
+    /// Returns the streams past the idle timeout.
+    fn idle(&self) -> Vec<Arc<OpenStream>> {
+        let now = self.env.clock.monotonic();
+        let long = |since| now.saturating_sub(since) >= self.options.idle_close;
+        let is_idle = |it: &Arc<OpenStream>| it.usage.idle_since().is_some_and(long) && !self.is_expired(it);
+        self.registry.all().into_iter().filter(is_idle).collect()
+    }
+
+    pub(crate) async fn shutdown(self: &Arc<Self>, limit: Duration) -> bool {
+        self.stopping.send_replace(true);
+        let flushed = self.env.timeout(limit, async {
+            loop {
+                let all = self.registry.all();
+                if all.is_empty() || *self.ended.borrow() {
+                    break;
+                }
+                if self.release_all(all).await == 0 {
+                    self.env.clock.sleep(Duration::from_millis(20)).await;
+                }
+            }
+            self.wal.shutdown().await;
+        });
+        let done = flushed.await.is_some() && self.registry.len() == 0;
+        self.ended.send_replace(true);
+        self.memory.close();
+        self.registry.end_all(Ended::Fenced);
+        done
+    }
+}

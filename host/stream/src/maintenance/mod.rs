@@ -1,0 +1,7 @@
+//! Background work that reclaims space in the store and the metadata.
+
+mod compact;
+pub(crate) mod orphans;
+pub mod relocate;
+mod sweep;
+mod trim;

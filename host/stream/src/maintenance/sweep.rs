@@ -1,0 +1,52 @@
+//! Deletes expired streams in batches. The control loop schedules it; accessed streams expire immediately
+//! instead.
+//!
+//! Only streams that are not open are swept, because the metadata has their last touch. The delete carries
+//! the epoch, so it misses a stream opened in the meantime. Batches are bounded to leave space for other
+//! proposals in every log entry.
+
+use crate::Inner;
+use crate::api::StreamError;
+use headwater_env::{add, count};
+use headwater_metadata::{Command, Outcome, Rejection};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// Deletes per batch: half a metadata log entry.
+const BATCH_SIZE: usize = 128;
+/// Grace period after expiry, because even synchronized clocks differ slightly.
+const GRACE_MS: u64 = 5_000;
+
+impl Inner {
+    /// Returns the batch size, or 0 if there is nothing to do.
+    pub(crate) async fn sweep(self: &Arc<Self>) -> Result<usize, StreamError> {
+        self.check_session()?;
+        let Some(now) = self.earliest_ms().map(|now| now.saturating_sub(GRACE_MS)) else { return Ok(0) };
+        let view = self.log.view();
+        let mut deletes = JoinSet::new();
+        for stream in view.expired(now).filter(|it| view.waits_for_recovery(it).is_none()).take(BATCH_SIZE) {
+            let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
+            let inner = self.clone();
+            deletes.spawn(async move { inner.propose(command).await });
+        }
+        let proposed = deletes.len();
+        let (mut deleted, mut failed) = (0, None);
+        while let Some(done) = deletes.join_next().await {
+            match done {
+                Ok(Ok(Outcome::Applied(_) | Outcome::Redundant(_))) => deleted += 1,
+                Ok(Ok(Outcome::Rejected(Rejection::NotRegistered { .. }))) => {
+                    failed = Some(StreamError::Fenced);
+                }
+                Ok(Ok(Outcome::Rejected(why))) => {
+                    tracing::debug!(%why, "deletion of an expired stream was rejected");
+                    count(&self.counters.sweeps_refused);
+                }
+                Ok(Err(error)) => failed = Some(error),
+                Err(_) => failed = Some(StreamError::unavailable("delete task failed")),
+            }
+        }
+        add(&self.counters.swept, deleted);
+        add(&self.counters.deletes, deleted);
+        failed.map_or(Ok(proposed), Err)
+    }
+}

@@ -1,0 +1,7 @@
+//! The write path: admission, the WAL, and commits to data objects.
+
+pub(crate) mod append;
+pub mod checkpoint;
+pub(crate) mod commit;
+pub mod tail;
+pub(crate) mod uncommitted;
