@@ -1,51 +1,51 @@
-//! Where a webhook may go: decides from a URL and from addresses, never asks the network.
+//! SSRF protection: validates webhook URLs and addresses without network access.
 //!
-//! Whoever may create a subscription makes this node send requests. So they go to public addresses over
-//! HTTPS, and nowhere else; loopback is open only when the operator says so, for tests and development.
-//! `webhook.rs` asks here again with the very address that it connects to.
+//! Anyone who can create a subscription can make this node send requests, so webhooks go only to public
+//! addresses over HTTPS. The operator can allow loopback for tests and development. `webhook` rechecks the
+//! exact address it connects to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use url::{Host, Url};
 
-/// A URL that a webhook may be sent to, as far as can be told without resolving its name.
+/// A webhook URL that passed every check possible without DNS resolution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// Over TLS.
     pub tls: bool,
-    /// A name, or an address in the form that the system reads.
+    /// A host name or IP literal, without brackets.
     pub host: String,
     /// The address, when the URL has one.
     pub ip: Option<IpAddr>,
     /// The port.
     pub port: u16,
-    /// For the header `Host`.
+    /// The value of the `Host` header.
     pub authority: String,
     /// Path and query.
     pub path: String,
 }
 
-/// Why a webhook is not sent there; for the person who created it.
+/// Why a webhook URL is rejected. Shown to the subscription's creator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
     /// Not a URL.
     #[error("webhook.url is not a URL: {0}")]
     Malformed(String),
-    /// Only HTTPS leaves this machine.
-    #[error("webhook.url must be https (http is for loopback, where the operator allows it)")]
+    /// Non-loopback URLs must use HTTPS.
+    #[error("webhook.url must be https (http is only for loopback, if the operator allows it)")]
     NotHttps,
-    /// A password would be logged by everybody on the way.
+    /// The URL has credentials, which would leak into logs.
     #[error("webhook.url must not carry a user name or a password")]
     Credentials,
     /// Not an address of the public Internet.
-    #[error("{0} is not a public address: webhooks do not go to private, local or reserved networks")]
+    #[error("{0} is not a public address: webhooks to private, local or reserved networks are forbidden")]
     Private(String),
-    /// Loopback, and the operator has not opened it.
-    #[error("{0} is this machine: the operator must allow that (--allow-loopback-webhooks)")]
+    /// A loopback address that the operator has not allowed.
+    #[error("{0} is a loopback address, which requires --allow-loopback-webhooks")]
     Loopback(String),
 }
 
 impl Target {
-    /// Reads a URL. `loopback`: requests to this machine are allowed.
+    /// Parses and validates a URL. `loopback` allows loopback targets.
     pub fn parse(text: &str, loopback: bool) -> Result<Target, Forbidden> {
         let url = Url::parse(text).map_err(|e| Forbidden::Malformed(e.to_string()))?;
         let tls = match url.scheme() {
@@ -56,12 +56,12 @@ impl Target {
         if !url.username().is_empty() || url.password().is_some() {
             return Err(Forbidden::Credentials);
         }
-        // Odd spellings of addresses (`0x7f.1`, `2130706433`) are addresses by now.
+        // The parser has already normalized IP forms such as `0x7f.1` and `2130706433`.
         let (host, ip) = match url.host() {
             Some(Host::Domain(name)) => (name.trim_end_matches('.').to_ascii_lowercase(), None),
             Some(Host::Ipv4(ip)) => (ip.to_string(), Some(IpAddr::V4(ip))),
             Some(Host::Ipv6(ip)) => (ip.to_string(), Some(IpAddr::V6(ip))),
-            None => return Err(Forbidden::Malformed("it has no host".to_owned())),
+            None => return Err(Forbidden::Malformed("missing host".to_owned())),
         };
         let is_local = host == "localhost" || host.ends_with(".localhost") || ip.is_some_and(is_loopback);
         match ip {
@@ -93,7 +93,7 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Whether an address is one of the public Internet, for one host.
+/// Whether an address is public unicast.
 fn is_public(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => is_public_v4(ip),
@@ -103,7 +103,7 @@ fn is_public(ip: IpAddr) -> bool {
 
 fn is_public_v4(ip: Ipv4Addr) -> bool {
     let special = match ip.octets() {
-        // This network; shared with a provider; protocol assignments and a relay that is no more; benchmarks.
+        // "This network", carrier-grade NAT, protocol assignments, the deprecated 6to4 relay, benchmarking.
         [0, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [192, 88, 99, _] | [198, 18 | 19, ..] => true,
         // Multicast, reserved, broadcast.
         [224..=255, ..] => true,
@@ -114,7 +114,7 @@ fn is_public_v4(ip: Ipv4Addr) -> bool {
 
 fn is_public_v6(ip: Ipv6Addr) -> bool {
     match ip.segments() {
-        // An address of the old Internet inside one of the new: what counts is where it leads.
+        // 6to4: check the embedded IPv4 address.
         [0x2002, a, b, ..] => is_public_v4(Ipv4Addr::from(u32::from(a) << 16 | u32::from(b))),
         // Tunnels, benchmarks and other special uses; documentation.
         [0x2001, 0..=0x1ff, ..] | [0x2001, 0xdb8, ..] | [0x3fff, 0..=0xfff, ..] => false,

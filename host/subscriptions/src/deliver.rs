@@ -1,11 +1,12 @@
-//! Delivers a wake: a signed request to a webhook, or an event in a wake stream.
+//! Delivers a wake as a signed webhook request or as an event in a wake stream.
 //!
-//! Once for each generation. What fails, or may have failed, is told to the metadata log, which puts the
-//! next generation off; so a receiver that took the wake all the same is fenced, not joined by another one.
+//! Each generation is delivered once. A failed or uncertain delivery is recorded in the metadata log, which
+//! schedules the next generation. A worker that did receive the wake is then fenced instead of running
+//! alongside its successor.
 
-use super::ask::unread;
-use super::webhook::NotSent;
-use super::{Inner, MAX_SHOWN, shown};
+use super::cluster::unread;
+use super::webhook::SendError;
+use super::{Inner, MAX_WAKE_STREAMS, shown};
 use bytes::Bytes;
 use headwater_env::{count, fail_point};
 use headwater_metadata::*;
@@ -20,37 +21,36 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause after the first failure; each further one doubles it,
-const FIRST_PAUSE: u64 = 1_000;
-/// up to this.
-const LONGEST_PAUSE: u64 = 60_000;
-/// A receiver that does not answer for so long has failed, however long its lease is: it may acknowledge later,
-/// and others wait for its place.
-const ANSWER: Duration = Duration::from_secs(30);
-/// An event that a wake stream does not take for so long has failed.
-const EVENT: Duration = Duration::from_secs(10);
-/// Between two attempts of that.
-const AGAIN: Duration = Duration::from_millis(50);
+/// Delay after the first failure. It doubles with each further failure.
+const FIRST_RETRY_MS: u64 = 1_000;
+/// Upper bound on the retry delay, before jitter.
+const MAX_RETRY_MS: u64 = 60_000;
+/// Applies however long the lease is: the worker can acknowledge later, and other deliveries need the slot.
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to retry an append to a wake stream.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay between those retries.
+const EVENT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What a receiver may answer.
+/// The optional body of a webhook response.
 #[derive(Deserialize)]
-struct Answer {
+struct WebhookResponse {
     #[serde(default)]
     done: bool,
 }
 
-/// What became of a delivery.
+/// The result of a successful delivery.
 enum Delivered {
-    /// The worker has it.
-    Taken,
+    /// The worker received the wake.
+    Accepted,
     /// The worker is done up to here.
     Done(BTreeMap<StreamId, Position>),
 }
 
 impl Inner {
-    /// Delivers the wake of this generation and tells the log what became of it.
+    /// Delivers the wake of this generation and records the result in the metadata log.
     pub(super) async fn deliver(&self, streams: &Streams, id: SubscriptionId, generation: u64) {
-        let Ok(_turn) = self.deliveries.acquire().await else { return };
+        let Ok(_permit) = self.deliveries.acquire().await else { return };
         let view = self.log.view();
         let present = view.subscription(id).filter(|it| it.generation == generation).cloned();
         let Some((subscription, wake)) = present.and_then(|it| it.wake.clone().map(|wake| (it, wake))) else {
@@ -58,17 +58,17 @@ impl Inner {
         };
         fail_point!("subscription.deliver");
         let delivered = match &subscription.delivery {
-            Delivery::Webhook(url) => self.call(&subscription, &wake, url).await,
+            Delivery::Webhook(url) => self.call_webhook(&subscription, &wake, url).await,
             Delivery::WakeStream(path) => self.write(streams, &subscription, &wake, path).await,
         };
         fail_point!("subscription.delivered");
         let now_ms = self.agreed_ms().await;
         let again_ms = |now_ms| {
             let failures = subscription.retry.map_or(0, |retry| retry.failures);
-            now_ms + pause(failures, self.env.entropy.u64())
+            now_ms + retry_delay_ms(failures, self.env.entropy.u64())
         };
         let command = match delivered {
-            Ok(Delivered::Taken) => Subscribe::Delivered { subscription: id, generation, now_ms },
+            Ok(Delivered::Accepted) => Subscribe::Delivered { subscription: id, generation, now_ms },
             Ok(Delivered::Done(acks)) => {
                 let (tails, next) = (self.tails(&subscription.interest).await, self.env.entropy.u128());
                 let tails = unread(&self.log.view(), &subscription, &acks, &tails);
@@ -79,27 +79,32 @@ impl Inner {
                 let again_ms = again_ms(now_ms);
                 let (root, name) = (&subscription.interest.root, &subscription.name);
                 let again_s = again_ms.saturating_sub(now_ms).div_ceil(1_000);
-                tracing::warn!(%root, %name, generation, %why, again_s, "a subscription's worker is not reached");
+                tracing::warn!(%root, %name, generation, %why, again_s, "wake delivery failed");
                 Subscribe::Failed { subscription: id, generation, again_ms }
             }
         };
-        let mut told = log::settle(&*self.log, &self.env, Command::Subscribe(command)).await;
-        if told.as_ref().is_ok_and(leaves_the_wake) {
-            tracing::warn!(%id, generation, ?told, "what a worker did is not taken: the next one does it again");
+        let mut outcome = log::settle(&*self.log, &self.env, Command::Subscribe(command)).await;
+        if outcome.as_ref().is_ok_and(wake_still_pending) {
+            tracing::warn!(%id, generation, ?outcome, "wake result was rejected; scheduling redelivery");
             let failed = Subscribe::Failed { subscription: id, generation, again_ms: again_ms(now_ms) };
-            told = log::settle(&*self.log, &self.env, Command::Subscribe(failed)).await;
+            outcome = log::settle(&*self.log, &self.env, Command::Subscribe(failed)).await;
         }
-        // No answer only when the session is over.
-        if let Err(why) = told {
-            tracing::debug!(%id, generation, %why, "the fate of a wake is left to the next session");
+        // This fails only when the session has ended.
+        if let Err(why) = outcome {
+            tracing::debug!(%id, generation, %why, "failed to record the wake result; leaving it to the next session");
         }
     }
 
-    async fn call(&self, subscription: &Subscription, wake: &Wake, url: &str) -> Result<Delivered, String> {
+    async fn call_webhook(
+        &self,
+        subscription: &Subscription,
+        wake: &Wake,
+        url: &str,
+    ) -> Result<Delivered, String> {
         let key = self.key().await.map_err(|why| why.to_string())?;
         let tails = self.tails(&subscription.interest).await;
         let (now_ms, view) = (self.agreed_ms().await, self.log.view());
-        let streams = shown::streams(&view, subscription, &tails, MAX_SHOWN);
+        let streams = shown::streams(&view, subscription, &tails, MAX_WAKE_STREAMS);
         let base = shown::base(&view, &subscription.origin, &self.address);
         let body = json!({
             "subscription_id": subscription.name,
@@ -111,18 +116,19 @@ impl Inner {
         });
         let body = Bytes::from(body.to_string());
         let signature = HeaderValue::try_from(key.sign(&body, now_ms)).map_err(|why| why.to_string())?;
-        // A little less than the lease: that it failed is to be known before it counts as lost.
+        // Stay below the lease, so that the failure is recorded before the wake counts as abandoned.
         let lease_ms = wake.until_ms.saturating_sub(now_ms);
-        let limit = Duration::from_millis(lease_ms / 10 * 9).min(ANSWER);
+        let limit = Duration::from_millis(lease_ms / 10 * 9).min(WEBHOOK_TIMEOUT);
         match self.sender.send(url, signature, body, limit).await {
-            Ok(answer) => {
+            Ok(response) => {
                 count(&self.counters.webhooks);
-                let done = serde_json::from_slice::<Answer>(&answer).is_ok_and(|answer| answer.done);
+                let done =
+                    serde_json::from_slice::<WebhookResponse>(&response).is_ok_and(|response| response.done);
                 let read = streams.iter().filter(|it| it.pending).map(|it| (it.id, it.end));
-                Ok(if done { Delivered::Done(read.collect()) } else { Delivered::Taken })
+                Ok(if done { Delivered::Done(read.collect()) } else { Delivered::Accepted })
             }
             Err(why) => {
-                let forbidden = matches!(why, NotSent::Forbidden(_));
+                let forbidden = matches!(why, SendError::Forbidden(_));
                 count(if forbidden {
                     &self.counters.webhooks_forbidden
                 } else {
@@ -133,8 +139,8 @@ impl Inner {
         }
     }
 
-    /// Writes the event, once at most: an attempt whose fate is unknown is a failure, and the next generation is
-    /// another event. So the stream need not remember who wrote to it.
+    /// Writes the event at most once. An unknown outcome counts as failure and the next generation writes a
+    /// new event, so the stream needs no producer state.
     async fn write(
         &self,
         streams: &Streams,
@@ -157,43 +163,43 @@ impl Inner {
             let now = view.subscription(subscription.id).and_then(|it| it.wake.as_ref());
             now.is_some_and(|now| now.id == wake.id && !now.delivered)
         };
-        let until = self.env.clock.monotonic() + EVENT;
+        let until = self.env.clock.monotonic() + EVENT_TIMEOUT;
         loop {
             if !waits() {
-                // Somebody has claimed it without waiting for the event.
-                return Ok(Delivered::Taken);
+                // A worker claimed the wake without waiting for the event.
+                return Ok(Delivered::Accepted);
             }
             let why = match self.append(streams, &name, &event.to_string()).await {
                 Ok(()) => {
                     count(&self.counters.wake_events);
-                    return Ok(Delivered::Taken);
+                    return Ok(Delivered::Accepted);
                 }
-                Err(NotWritten::Now(why)) if self.env.clock.monotonic() < until => why,
-                Err(NotWritten::Now(why) | NotWritten::GivenUp(why)) => {
+                Err(EventError::Retryable(why)) if self.env.clock.monotonic() < until => why,
+                Err(EventError::Retryable(why) | EventError::Permanent(why)) => {
                     count(&self.counters.wake_event_failures);
-                    return Err(format!("the wake stream `{path}`: {why}"));
+                    return Err(format!("cannot append to wake stream `{path}`: {why}"));
                 }
             };
-            tracing::debug!(stream = name, %why, "a wake stream does not take an event yet");
-            self.env.clock.sleep(AGAIN).await;
+            tracing::debug!(stream = name, %why, "append to wake stream failed; retrying");
+            self.env.clock.sleep(EVENT_RETRY_DELAY).await;
         }
     }
 
     /// Appends one event, wherever the stream is.
-    async fn append(&self, streams: &Streams, name: &str, event: &str) -> Result<(), NotWritten> {
+    async fn append(&self, streams: &Streams, name: &str, event: &str) -> Result<(), EventError> {
         let view = self.log.view();
         let Some(stream) = view.stream_by_name(name).filter(|stream| !stream.deleted) else {
-            return Err(NotWritten::GivenUp("it does not exist".to_owned()));
+            return Err(EventError::Permanent("stream not found".to_owned()));
         };
         let json = is_json(&stream.content_type);
         let placed = match view.effective(stream) {
-            // This node may have no room for streams at all.
+            // Request placement, because this node may not accept streams.
             Effective::Unplaced | Effective::Closed(_) => streams.place(stream.id).await,
             _ => Ok(None),
         };
         let append = Append {
             content_type: Some(stream.content_type.to_string()),
-            // A JSON stream stores its messages with a comma behind each.
+            // A JSON stream stores a comma after each message.
             body: Ok(Bytes::from(format!("{event}{}", if json { ',' } else { '\n' }))),
             eof: false,
             producer: None,
@@ -208,67 +214,72 @@ impl Inner {
             Ok(_) => Ok(()),
             Err(StreamError::Moved(node)) => {
                 let body = if json { event.to_owned() } else { format!("{event}\n") };
-                self.append_there(node, stream, body).await
+                self.append_remote(node, stream, body).await
             }
             Err(
                 error @ (StreamError::Closed { .. }
                 | StreamError::Damaged { .. }
                 | StreamError::OutcomeUnknown(_)),
-            ) => Err(NotWritten::GivenUp(error.to_string())),
-            Err(error) => Err(NotWritten::Now(error.to_string())),
+            ) => Err(EventError::Permanent(error.to_string())),
+            Err(error) => Err(EventError::Retryable(error.to_string())),
         }
     }
 
-    async fn append_there(&self, node: NodeId, stream: &Arc<Stream>, body: String) -> Result<(), NotWritten> {
+    async fn append_remote(
+        &self,
+        node: NodeId,
+        stream: &Arc<Stream>,
+        body: String,
+    ) -> Result<(), EventError> {
         let request = Request::post(&*stream.name)
             .header(header::CONTENT_TYPE, &*stream.content_type)
             .body(Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync())
-            .map_err(|why| NotWritten::GivenUp(why.to_string()))?;
-        let answer = self.peers.forward(node, request).await.map_err(|error| match error {
-            PeerError::Broken { .. } => NotWritten::GivenUp(error.to_string()),
-            _ => NotWritten::Now(error.to_string()),
+            .map_err(|why| EventError::Permanent(why.to_string()))?;
+        let response = self.peers.forward(node, request).await.map_err(|error| match error {
+            PeerError::Broken { .. } => EventError::Permanent(error.to_string()),
+            _ => EventError::Retryable(error.to_string()),
         })?;
-        match answer.status().is_success() {
+        match response.status().is_success() {
             true => Ok(()),
-            false => Err(refused(answer.status(), answer.headers())),
+            false => Err(classify_response(response.status(), response.headers())),
         }
     }
 }
 
-/// Whether the log has refused what became of a wake, and the wake is still to be delivered. The worker had it: no
-/// other one may get the same generation.
-fn leaves_the_wake(outcome: &Outcome) -> bool {
-    use NotSubscribed::{Fenced, Missing};
+/// Whether the result was rejected while the wake remains pending. A worker has already received this
+/// generation, so it must not be delivered again.
+fn wake_still_pending(outcome: &Outcome) -> bool {
+    use SubscriptionError::{Fenced, Missing};
     match outcome {
         Outcome::Rejected(Rejection::Subscription(why)) => !matches!(why, Fenced { .. } | Missing),
         _ => false,
     }
 }
 
-/// Why an event is not in its stream, as far as is known.
-enum NotWritten {
-    /// It is not, and may be later.
-    Now(String),
-    /// It may be, or never will be.
-    GivenUp(String),
+/// An error appending a wake event.
+enum EventError {
+    /// The event was not written, and a retry may succeed.
+    Retryable(String),
+    /// The event may have been written, or never can be.
+    Permanent(String),
 }
 
-/// What another node's refusal of an event means.
-fn refused(status: StatusCode, headers: &HeaderMap) -> NotWritten {
-    let why = format!("its node answered {status}");
+/// Classifies the owner's error response.
+fn classify_response(status: StatusCode, headers: &HeaderMap) -> EventError {
+    let why = format!("the owner responded with {status}");
     let after = headers.get(header::RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse::<u64>().ok());
     match after {
-        Some(after) if Duration::from_secs(after) <= EVENT => NotWritten::Now(why),
-        // Without this header it may have been written; and a damaged stream waits for a person.
-        _ => NotWritten::GivenUp(why),
+        Some(after) if Duration::from_secs(after) <= EVENT_TIMEOUT => EventError::Retryable(why),
+        // Without the header the event may have been written. A long delay means a damaged stream awaiting an
+        // operator.
+        _ => EventError::Permanent(why),
     }
 }
 
-/// Milliseconds until the next attempt, after so many failures before this one. A fifth more or less, so
-/// that those who failed together do not come back together.
-fn pause(failures: u32, random: u64) -> u64 {
-    let pause = FIRST_PAUSE.saturating_mul(1 << failures.min(10)).min(LONGEST_PAUSE);
-    pause - pause / 5 + random % (pause / 5 * 2 + 1)
+/// Retry delay after `failures` earlier failures, with ±20% jitter so that retries do not synchronize.
+fn retry_delay_ms(failures: u32, random: u64) -> u64 {
+    let delay = FIRST_RETRY_MS.saturating_mul(1 << failures.min(10)).min(MAX_RETRY_MS);
+    delay - delay / 5 + random % (delay / 5 * 2 + 1)
 }
 
 #[cfg(test)]
@@ -277,12 +288,12 @@ mod tests {
 
     #[test]
     fn a_wake_is_over_unless_its_acknowledgement_was_refused() {
-        let refused = |why| leaves_the_wake(&Outcome::Rejected(Rejection::Subscription(why)));
-        assert!(refused(NotSubscribed::NotFollowed(StreamId(1))));
-        assert!(!refused(NotSubscribed::Fenced { generation: 2 }));
-        assert!(!refused(NotSubscribed::Missing));
+        let refused = |why| wake_still_pending(&Outcome::Rejected(Rejection::Subscription(why)));
+        assert!(refused(SubscriptionError::NotFollowed(StreamId(1))));
+        assert!(!refused(SubscriptionError::Fenced { generation: 2 }));
+        assert!(!refused(SubscriptionError::Missing));
         let idle = headwater_metadata::Answer::Subscribed(Subscribed::Idle);
-        assert!(!leaves_the_wake(&Outcome::Applied(idle)));
+        assert!(!wake_still_pending(&Outcome::Applied(idle)));
     }
 
     #[test]
@@ -290,7 +301,7 @@ mod tests {
         let again = |after: Option<u64>| {
             let after = after.map(|after| (header::RETRY_AFTER, HeaderValue::from(after)));
             let headers: HeaderMap = after.into_iter().collect();
-            matches!(refused(StatusCode::SERVICE_UNAVAILABLE, &headers), NotWritten::Now(_))
+            matches!(classify_response(StatusCode::SERVICE_UNAVAILABLE, &headers), EventError::Retryable(_))
         };
         assert!(again(Some(1)));
         assert!(!again(Some(60)), "a damaged stream, until a person has seen to it");
@@ -300,9 +311,9 @@ mod tests {
     #[test]
     fn pauses_double_up_to_a_minute() {
         for (failures, expected) in [(0, 1_000), (1, 2_000), (5, 32_000), (6, 60_000), (60, 60_000)] {
-            assert_eq!(pause(failures, 0), expected / 5 * 4);
-            assert_eq!(pause(failures, expected / 5 * 2), expected / 5 * 6);
-            assert!((expected / 5 * 4..=expected / 5 * 6).contains(&pause(failures, u64::MAX)));
+            assert_eq!(retry_delay_ms(failures, 0), expected / 5 * 4);
+            assert_eq!(retry_delay_ms(failures, expected / 5 * 2), expected / 5 * 6);
+            assert!((expected / 5 * 4..=expected / 5 * 6).contains(&retry_delay_ms(failures, u64::MAX)));
         }
     }
 }

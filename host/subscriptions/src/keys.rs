@@ -1,9 +1,8 @@
-//! The keys of the cluster: one signs webhooks, for anybody to verify; one vouches for the tokens that
-//! workers bring back.
+//! Cluster keys: an Ed25519 key signs webhooks, and an HMAC key authenticates worker tokens.
 //!
-//! Both follow from one seed, which is in the metadata log, sealed with the cluster's secret: whoever has the
-//! log alone has no key. A node that cannot open the newest one (the secret was changed) adds another; the
-//! public halves of the last few stay published.
+//! Both derive from a seed stored in the metadata log, encrypted with the cluster secret so that the log
+//! alone reveals no key. A node that cannot decrypt the latest seed (after a secret change) adds a new one.
+//! The last few public keys stay published.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
@@ -19,34 +18,34 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long a token is good at most, in seconds. Its generation is over long before, in most cases.
-pub const TOKEN_LIFE: u64 = 24 * 3600;
+/// Token lifetime in seconds. Its generation usually ends much sooner.
+pub const TOKEN_TTL_SECS: u64 = 24 * 3600;
 
-/// The keys as this node can use them.
+/// Decrypts and caches the cluster's keys.
 pub struct Keyring {
     seal: LessSafeKey,
     opened: Mutex<BTreeMap<Bytes, Option<Arc<Key>>>>,
 }
 
-/// A key that was opened.
+/// A decrypted key.
 pub struct Key {
     pair: Ed25519KeyPair,
     tokens: hmac::Key,
     id: String,
 }
 
-/// Why a token is not taken.
+/// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// It is not one that this cluster gave for this subscription.
-    #[error("the token is not one of this subscription")]
+    /// This cluster did not issue it for this subscription.
+    #[error("the token is invalid for this subscription")]
     Invalid,
-    /// It is too old.
+    /// It has expired.
     #[error("the token has expired")]
     Expired,
 }
 
-/// What a token says.
+/// The JWT claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Claims {
     sub: u64,
@@ -55,18 +54,19 @@ struct Claims {
     exp: u64,
 }
 
-const HEAD: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
+const JWT_HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 
 impl Keyring {
-    /// `secret`: what the nodes of the cluster share; empty where nobody else can reach them.
+    /// `secret` is the cluster secret, which is empty if the nodes are unreachable from outside.
     pub fn new(secret: &[u8]) -> Keyring {
         let key = hmac::sign(&hmac::Key::new(HMAC_SHA256, secret), b"headwater: keys of subscriptions");
-        let key = UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("a digest has the length of a key");
+        let key =
+            UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("a SHA-256 digest is a valid AES-256 key");
         Keyring { seal: LessSafeKey::new(key), opened: Mutex::default() }
     }
 
-    /// A fresh key, sealed.
-    pub fn make(&self, env: &Env, created_ms: u64) -> SigningKey {
+    /// Generates an encrypted key.
+    pub fn generate(&self, env: &Env, created_ms: u64) -> SigningKey {
         let (mut seed, mut nonce) = ([0; 32], [0; NONCE_LEN]);
         env.entropy.fill(&mut seed);
         env.entropy.fill(&mut nonce);
@@ -75,13 +75,12 @@ impl Keyring {
         let aad = Aad::from(public);
         self.seal
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
-            .expect("32 bytes can be sealed");
+            .expect("encrypting 32 bytes cannot fail");
         let sealed = [&nonce[..], &sealed].concat().into();
         SigningKey { public, sealed, created_ms }
     }
 
-    /// The key that signs now, and how many the cluster has had; no key when there is none that this node can
-    /// open.
+    /// Returns the current signing key, if this node can decrypt it, and the number of keys ever added.
     pub fn current(&self, view: &View) -> (Option<Arc<Key>>, u64) {
         match view.signing_keys().next_back() {
             Some((number, key)) => (self.open(key), number),
@@ -96,7 +95,7 @@ impl Keyring {
         }
         let found = self.unseal(key).map(Arc::new);
         if found.is_none() {
-            tracing::warn!("a signing key of the cluster was sealed with another cluster secret");
+            tracing::warn!("cannot decrypt a signing key: it was encrypted with a different cluster secret");
         }
         opened.insert(key.sealed.clone(), found.clone());
         found
@@ -111,7 +110,7 @@ impl Keyring {
         Some(key)
     }
 
-    /// Checks the token of a worker; its generation.
+    /// Verifies a worker's token and returns its generation.
     pub fn verify(
         &self,
         view: &View,
@@ -147,10 +146,10 @@ impl Key {
     }
 
     fn public(&self) -> [u8; 32] {
-        self.pair.public_key().as_ref().try_into().expect("the length of an Ed25519 key")
+        self.pair.public_key().as_ref().try_into().expect("an Ed25519 public key has 32 bytes")
     }
 
-    /// Its name in the key set.
+    /// The key id (`kid`).
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -164,9 +163,9 @@ impl Key {
 
     /// A token for one generation of a subscription.
     pub fn token(&self, subscription: SubscriptionId, generation: u64, now_ms: u64) -> String {
-        let claims = Claims { sub: subscription.0, generation, exp: now_ms / 1000 + TOKEN_LIFE };
-        let claims = serde_json::to_vec(&claims).expect("numbers are JSON");
-        let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(HEAD), URL_SAFE_NO_PAD.encode(claims));
+        let claims = Claims { sub: subscription.0, generation, exp: now_ms / 1000 + TOKEN_TTL_SECS };
+        let claims = serde_json::to_vec(&claims).expect("integer claims serialize to JSON");
+        let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(JWT_HEADER), URL_SAFE_NO_PAD.encode(claims));
         let tag = hmac::sign(&self.tokens, signed.as_bytes());
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag))
     }
@@ -214,7 +213,7 @@ mod tests {
     #[test]
     fn a_signature_is_verified_with_the_published_key() {
         let (env, ring) = (World::new(1).env("n"), Keyring::new(b"secret"));
-        let view = view(&[ring.make(&env, 0)]);
+        let view = view(&[ring.generate(&env, 0)]);
         let key = ring.current(&view).0.unwrap();
         let value = key.sign(b"{}", 1_700_000_000_999);
         let (head, signature) = value.rsplit_once(",ed25519=").unwrap();
@@ -231,17 +230,17 @@ mod tests {
     #[test]
     fn a_token_is_good_for_one_generation_of_one_subscription_and_a_day() {
         let (env, ring) = (World::new(1).env("n"), Keyring::new(b""));
-        let view = view(&[ring.make(&env, 0)]);
+        let view = view(&[ring.generate(&env, 0)]);
         let (one, two) = (SubscriptionId(1), SubscriptionId(2));
         let token = ring.current(&view).0.unwrap().token(one, 7, 5_000);
         assert_eq!(ring.verify(&view, &token, one, 5_000), Ok(7));
         assert_eq!(ring.verify(&view, &token, two, 5_000), Err(BadToken::Invalid));
-        assert_eq!(ring.verify(&view, &token, one, 5_000 + TOKEN_LIFE * 1000), Err(BadToken::Expired));
+        assert_eq!(ring.verify(&view, &token, one, 5_000 + TOKEN_TTL_SECS * 1000), Err(BadToken::Expired));
         let claims = URL_SAFE_NO_PAD.encode(r#"{"sub":1,"generation":8,"exp":99999999999}"#);
         let tag = token.rsplit_once('.').unwrap().1;
         let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
         for forged in [
-            format!("{}.{claims}.{tag}", URL_SAFE_NO_PAD.encode(HEAD)),
+            format!("{}.{claims}.{tag}", URL_SAFE_NO_PAD.encode(JWT_HEADER)),
             format!("{none}.{claims}."),
             format!("{token}x"),
             String::new(),
@@ -253,11 +252,11 @@ mod tests {
     #[test]
     fn another_secret_opens_nothing_and_old_keys_stay_good() {
         let (env, ring, other) = (World::new(1).env("n"), Keyring::new(b"one"), Keyring::new(b"two"));
-        let first = ring.make(&env, 0);
+        let first = ring.generate(&env, 0);
         let token =
             ring.current(&view(std::slice::from_ref(&first))).0.unwrap().token(SubscriptionId(1), 1, 0);
         assert!(other.current(&view(std::slice::from_ref(&first))).0.is_none());
-        let both = view(&[first, ring.make(&env, 0)]);
+        let both = view(&[first, ring.generate(&env, 0)]);
         assert_eq!(ring.verify(&both, &token, SubscriptionId(1), 0), Ok(1));
         assert_eq!(published(&both)["keys"].as_array().map(Vec::len), Some(2));
     }

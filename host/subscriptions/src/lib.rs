@@ -1,14 +1,17 @@
-//! Subscriptions, as a node works for them: what clients ask, and what is done unasked.
+//! Subscriptions: client requests and background wake delivery.
 //!
-//! The state is in the metadata log, which also orders whoever races: a wake belongs to the session whose
-//! command issued it, and a worker is heard while its generation is the present one. So any node answers any
-//! request, and nothing here is remembered that must not be lost. Appends never wait for a subscription:
-//! `stream/ahead.rs` notes them, `plan.rs` decides from that and the view what to do, `run.rs` does it and
-//! `deliver.rs` calls the worker, over `webhook.rs` (where to: `address.rs`) or a wake stream. `ask.rs` asks the
-//! log and the other nodes, `keys.rs` has the keys, `shown.rs` what is shown.
+//! All state is in the metadata log, which also resolves races. A wake belongs to the session that issued it,
+//! and a worker's requests are accepted while its generation is current. Any node can therefore serve any
+//! request, and local state is disposable. Appends never wait for a subscription.
+//!
+//! - `plan`, `run`: derive actions from the view and uncommitted stream ends, and execute them
+//! - `deliver`, `webhook`, `address`: delivery to webhooks and wake streams
+//! - `cluster`: requests to the metadata log and peers
+//! - `keys`: signatures and tokens
+//! - [`shown`]: the representation sent to clients and workers
 
 mod address;
-mod ask;
+mod cluster;
 mod deliver;
 mod keys;
 mod plan;
@@ -20,7 +23,7 @@ pub use address::Forbidden;
 pub use keys::BadToken;
 
 use arc_swap::ArcSwapOption;
-use ask::{awaits_recovery, positions, unread};
+use cluster::{awaits_recovery, positions, unread};
 use headwater_env::{Env, count};
 use headwater_metadata::*;
 use headwater_node_peer::Peers;
@@ -33,27 +36,31 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use webhook::Sender;
 
-/// Durable ends in one command.
+/// Alias of [`AckRequest`].
+pub use self::AckRequest as Said;
+/// Alias of [`RequestError`].
+pub use self::RequestError as Refused;
+
+/// Maximum durable ends in one command.
 const MAX_TAILS: usize = 20_000;
-/// Deliveries at a time; more wait.
-const DELIVERIES: usize = 512;
-/// Streams that a worker is shown with a wake; those with something to read come first, and what is left out
-/// wakes it again.
-const MAX_SHOWN: usize = 1_000;
+/// Maximum concurrent deliveries.
+const MAX_CONCURRENT_DELIVERIES: usize = 512;
+/// Maximum streams listed in a wake. Pending streams come first, and omitted ones trigger another wake.
+const MAX_WAKE_STREAMS: usize = 1_000;
 
 headwater_env::counters! {
-    /// What a node did for subscriptions.
+    /// Subscription counters of a node.
     Counters, CounterSnapshot {
         /// Wakes issued here.
         wakes,
-        /// Wakes that this node had given up: their node had ended before it delivered them, the worker's lease was
-        /// over, or nobody had claimed them.
+        /// Wakes abandoned because the issuing session ended before delivery, the lease expired, or no worker
+        /// claimed them.
         abandoned_wakes,
-        /// Webhooks that arrived.
+        /// Webhooks delivered.
         webhooks,
-        /// Webhooks that did not.
+        /// Webhooks that failed.
         webhook_failures,
-        /// Webhooks not sent because of where they would have gone.
+        /// Webhooks blocked because of a forbidden address.
         webhooks_forbidden,
         /// Events written to wake streams.
         wake_events,
@@ -61,11 +68,11 @@ headwater_env::counters! {
         wake_event_failures,
         /// Claims granted.
         claims,
-        /// Acknowledgements taken.
+        /// Acknowledgements accepted.
         acks,
-        /// Requests of workers whose wake was over.
+        /// Worker requests for a wake that had ended.
         fenced,
-        /// Requests with a token that was not good.
+        /// Requests with an invalid or expired token.
         bad_tokens,
     }
 }
@@ -73,7 +80,7 @@ headwater_env::counters! {
 /// Milliseconds since 1970.
 type AgreedMs = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
-/// What the work for subscriptions is made of.
+/// Arguments of [`Subscriptions::new`].
 pub struct Parts {
     /// This node.
     pub node: NodeId,
@@ -83,20 +90,20 @@ pub struct Parts {
     pub log: Arc<dyn Log>,
     /// The other nodes.
     pub peers: Arc<dyn Peers>,
-    /// The streams of the present session.
+    /// The streams of the current session.
     pub streams: Arc<ArcSwapOption<Streams>>,
-    /// The surroundings.
+    /// The clock, network and disk.
     pub env: Env,
-    /// The time by the nodes' wall clocks, once it is known. One for writing and judging: a lease that is over too
-    /// early costs one more call, one that never ends the whole subscription.
+    /// Cluster time, once known. The same value starts and expires leases: early expiry costs one extra
+    /// delivery, whereas a lease that never expires stalls the subscription.
     pub agreed_ms: AgreedMs,
     /// The cluster's secret.
     pub secret: Vec<u8>,
-    /// Webhooks may go to this machine.
+    /// Allows webhooks to loopback addresses.
     pub loopback: bool,
 }
 
-/// The subscriptions, as this node works for them. Cheap to clone.
+/// A node's subscription service. Cheap to clone.
 #[derive(Clone)]
 pub struct Subscriptions {
     inner: Arc<Inner>,
@@ -117,69 +124,69 @@ struct Inner {
     counters: Counters,
 }
 
-/// What a worker says of its wake.
+/// A worker's acknowledgement, lease renewal or completion of a wake.
 #[derive(Clone, Debug)]
-pub struct Said {
-    /// The number that it was given.
+pub struct AckRequest {
+    /// The wake id.
     pub wake: String,
-    /// The generation that it was given.
+    /// The wake's generation.
     pub generation: u64,
-    /// Paths and offsets up to which it is done.
+    /// Stream paths and the offsets processed so far.
     pub acks: Vec<(String, String)>,
-    /// It is done with the wake.
+    /// Whether the worker has finished the wake.
     pub done: bool,
 }
 
 /// A wake that a worker has claimed.
 #[derive(Clone, Debug)]
 pub struct Claimed {
-    /// Its number.
+    /// The wake id.
     pub wake: u128,
-    /// Its generation.
+    /// The wake's generation.
     pub generation: u64,
-    /// What the worker proves itself with.
+    /// The worker's bearer token.
     pub token: String,
-    /// What there is to read.
-    pub streams: Vec<shown::Shown>,
-    /// How long it may be silent, in milliseconds.
+    /// The streams to read.
+    pub streams: Vec<shown::StreamStatus>,
+    /// The lease duration in milliseconds.
     pub lease_ms: u64,
 }
 
-/// Why a request was refused.
+/// An error from a subscription request.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
-    /// The cluster said no.
+pub enum RequestError {
+    /// The metadata state machine rejected it.
     #[error(transparent)]
-    ByState(#[from] NotSubscribed),
-    /// The URL of a webhook.
+    ByState(#[from] SubscriptionError),
+    /// The webhook URL is not allowed.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// The token.
+    /// The token is invalid or expired.
     #[error(transparent)]
     Token(#[from] BadToken),
     /// Nothing to claim.
-    #[error("there is nothing to read")]
+    #[error("the subscription has no pending work")]
     NoWork,
-    /// An offset that was not given out, or is past the end.
+    /// The stream did not issue the offset, or it is past the end.
     #[error("{0}")]
     Offset(String),
-    /// Not now.
+    /// Temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The durable ends that the metadata does not know yet, of this node's streams that an interest follows.
+/// Returns the uncommitted durable ends of local streams that match `interest`.
 pub fn ends(streams: &Streams, interest: &Interest) -> Tails {
     let ends: BTreeMap<_, _> = streams.ahead_of(interest).into_iter().map(|it| (it.id, it.end)).collect();
     ends.into_iter().take(MAX_TAILS).collect()
 }
 
 impl Subscriptions {
-    /// Work for them begins with [`Subscriptions::run`].
+    /// Creates the service. [`Subscriptions::run`] starts its background work.
     pub fn new(parts: Parts) -> Subscriptions {
         let Parts { node, address, log, peers, streams, env, agreed_ms, secret, loopback } = parts;
         let (keys, sender) = (Keyring::new(&secret), Sender::new(env.clone(), loopback));
-        let (deliveries, counters) = (Semaphore::new(DELIVERIES), Counters::default());
+        let (deliveries, counters) = (Semaphore::new(MAX_CONCURRENT_DELIVERIES), Counters::default());
         let creating = Semaphore::new(1);
         let inner = Inner {
             node,
@@ -198,65 +205,65 @@ impl Subscriptions {
         Subscriptions { inner: Arc::new(inner) }
     }
 
-    /// What was done so far.
+    /// Returns a snapshot of the counters.
     pub fn counters(&self) -> CounterSnapshot {
         self.inner.counters.snapshot()
     }
 
-    /// Works for them as long as the session lasts. `leads` says whether this node looks after what others
-    /// leave undone.
+    /// Issues and delivers wakes for the lifetime of the session. `leads` says whether this node also
+    /// performs the leader's duties.
     pub async fn run(self, streams: Streams, leads: impl Fn() -> bool) {
         run::run(self.inner, streams, leads).await;
     }
 
-    /// Creates a subscription, or finds it with the same configuration; false then. The ends of its streams
-    /// and the time are filled in here.
-    pub async fn create(&self, mut new: NewSubscription) -> Result<(Arc<Subscription>, bool), Refused> {
+    /// Creates a subscription, filling in its stream ends and timestamp. The flag is false if it already
+    /// existed with the same configuration.
+    pub async fn create(&self, mut new: NewSubscription) -> Result<(Arc<Subscription>, bool), RequestError> {
         let inner = &self.inner;
         if let Delivery::Webhook(url) = &new.delivery {
             inner.sender.check(url).await?;
             inner.key().await?;
         }
-        // Each may look at very many streams when it is applied: one at a time, so that what others want comes between.
-        let _turn = inner.creating.acquire().await;
+        // Applying a create may scan many streams. Serialize them so that other commands can interleave.
+        let _permit = inner.creating.acquire().await;
         new.tails = inner.tails(&new.interest).await;
         new.now_ms = inner.now_ms().await?;
-        let (answer, applied) = inner.propose(Subscribe::Create(new)).await?;
-        let Subscribed::Subscription(id) = answer else { return Err(odd(answer)) };
+        let (response, applied) = inner.propose(Subscribe::Create(new)).await?;
+        let Subscribed::Subscription(id) = response else { return Err(unexpected(response)) };
         let view = inner.log.view();
-        Ok((view.subscription(id).cloned().ok_or(NotSubscribed::Missing)?, applied))
+        Ok((view.subscription(id).cloned().ok_or(SubscriptionError::Missing)?, applied))
     }
 
-    /// A subscription, with its streams as they are now.
-    pub async fn find(&self, root: &str, name: &str) -> Result<(Arc<Subscription>, Tails), Refused> {
+    /// Returns a subscription and the uncommitted ends of its streams.
+    pub async fn find(&self, root: &str, name: &str) -> Result<(Arc<Subscription>, Tails), RequestError> {
         let subscription = self.inner.find(root, name).await?;
         let tails = self.inner.tails(&subscription.interest).await;
         Ok((subscription, tails))
     }
 
-    /// Ends a subscription. One that does not exist has ended.
-    pub async fn delete(&self, root: &str, name: &str) -> Result<(), Refused> {
+    /// Deletes a subscription. Succeeds if it does not exist.
+    pub async fn delete(&self, root: &str, name: &str) -> Result<(), RequestError> {
         let ended = match self.inner.find(root, name).await {
             Ok(found) => self.inner.propose(Subscribe::Delete { subscription: found.id }).await.map(drop),
             Err(error) => Err(error),
         };
         match ended {
-            Err(Refused::ByState(NotSubscribed::Missing)) => Ok(()),
+            Err(RequestError::ByState(SubscriptionError::Missing)) => Ok(()),
             other => other,
         }
     }
 
-    /// Follows streams by name too.
-    pub async fn link(&self, root: &str, name: &str, paths: BTreeSet<Arc<str>>) -> Result<(), Refused> {
+    /// Adds explicit links to streams.
+    pub async fn link(&self, root: &str, name: &str, paths: BTreeSet<Arc<str>>) -> Result<(), RequestError> {
         let found = self.inner.find(root, name).await?;
         let interest = Interest { root: root.into(), paths: paths.clone(), ..Interest::default() };
         let tails = self.inner.tails(&interest).await;
         self.inner.propose(Subscribe::Link { subscription: found.id, paths, tails }).await.map(drop)
     }
 
-    /// No longer follows a stream by name. `sent`: its path in a URL. Most clients encode a path there, escapes of its
-    /// own included; others send it as it is.
-    pub async fn unlink(&self, root: &str, name: &str, sent: &str) -> Result<(), Refused> {
+    /// Removes an explicit link. `sent` is the path as it appears in the URL. Most clients percent-encode it,
+    /// including its own escapes, and others send it verbatim.
+    pub async fn unlink(&self, root: &str, name: &str, sent: &str) -> Result<(), RequestError> {
         let found = self.inner.find(root, name).await?;
         let decoded = percent_decode_str(sent).decode_utf8_lossy();
         let paths = [&*decoded, sent].map(|path| path.trim_start_matches('/'));
@@ -267,15 +274,15 @@ impl Subscriptions {
         self.inner.propose(unlink).await.map(drop)
     }
 
-    /// A worker asks for the wake.
-    pub async fn claim(&self, root: &str, name: &str, worker: Arc<str>) -> Result<Claimed, Refused> {
+    /// Claims the wake for a worker.
+    pub async fn claim(&self, root: &str, name: &str, worker: Arc<str>) -> Result<Claimed, RequestError> {
         let inner = &self.inner;
         let found = inner.find(root, name).await?;
         let key = inner.key().await?;
         let tails = inner.tails(&found.interest).await;
         let (now_ms, wake) = (inner.now_ms().await?, inner.env.entropy.u128());
-        let told = unread(&inner.log.view(), &found, &BTreeMap::new(), &tails);
-        let claim = Subscribe::Claim { subscription: found.id, worker, wake, tails: told, now_ms };
+        let pending = unread(&inner.log.view(), &found, &BTreeMap::new(), &tails);
+        let claim = Subscribe::Claim { subscription: found.id, worker, wake, tails: pending, now_ms };
         match inner.propose(claim).await?.0 {
             Subscribed::Woken { generation, wake } => {
                 count(&inner.counters.claims);
@@ -285,80 +292,88 @@ impl Subscriptions {
                     wake,
                     generation,
                     token: key.token(found.id, generation, now_ms),
-                    streams: shown::streams(&view, found, &tails, MAX_SHOWN),
+                    streams: shown::streams(&view, found, &tails, MAX_WAKE_STREAMS),
                     lease_ms: found.lease_ms,
                 })
             }
-            Subscribed::Idle => Err(Refused::NoWork),
-            other => Err(odd(other)),
+            Subscribed::Idle => Err(RequestError::NoWork),
+            other => Err(unexpected(other)),
         }
     }
 
-    /// A worker acknowledges, renews its lease, or is done. True when it, or another one, is woken again.
-    pub async fn ack(&self, root: &str, name: &str, token: &str, said: Said) -> Result<bool, Refused> {
+    /// Acknowledges offsets, renews the lease or completes the wake. Returns true if another wake was issued.
+    pub async fn ack(
+        &self,
+        root: &str,
+        name: &str,
+        token: &str,
+        request: AckRequest,
+    ) -> Result<bool, RequestError> {
         let inner = &self.inner;
         let found = inner.find(root, name).await?;
         let (now_ms, view) = (inner.now_ms().await?, inner.log.view());
         let granted = inner.keys.verify(&view, token, found.id, now_ms).inspect_err(|_| {
             count(&inner.counters.bad_tokens);
         })?;
-        let present = granted == said.generation && found.generation == said.generation;
-        let wake = found.wake.as_ref().filter(|wake| present && shown::wake_id(wake.id) == said.wake);
+        let present = granted == request.generation && found.generation == request.generation;
+        let wake = found.wake.as_ref().filter(|wake| present && shown::wake_id(wake.id) == request.wake);
         let Some(wake) = wake else {
             count(&inner.counters.fenced);
-            return Err(NotSubscribed::Fenced { generation: found.generation }.into());
+            return Err(SubscriptionError::Fenced { generation: found.generation }.into());
         };
-        let needs_ends = said.done || !said.acks.is_empty();
+        let needs_ends = request.done || !request.acks.is_empty();
         let (tails, complete) = match needs_ends {
             true => inner.ends(&found.interest).await,
             false => (Tails::new(), true),
         };
-        let read = |tails| positions(&inner.log.view(), &found.interest, wake, &said.acks, tails);
+        let read = |tails| positions(&inner.log.view(), &found.interest, wake, &request.acks, tails);
         let mut acks = read(&tails);
-        if complete && matches!(acks, Err(Refused::Offset(_))) {
-            // What an owner has committed since it was asked may not be in the own view yet.
-            inner.fresh().await?;
+        if complete && matches!(acks, Err(RequestError::Offset(_))) {
+            // An owner's latest commit may not be in the local view yet.
+            inner.barrier().await?;
             acks = read(&tails);
         }
         let knows_all = complete && !awaits_recovery(&inner.log.view(), &found.interest);
         let acks = match acks {
-            Err(Refused::Offset(why)) if !knows_all => {
-                return Err(Refused::Unavailable(format!("{why}, or its owner does not answer")));
+            Err(RequestError::Offset(why)) if !knows_all => {
+                return Err(RequestError::Unavailable(format!(
+                    "{why}, or the stream's owner is unreachable"
+                )));
             }
             acks => acks?,
         };
-        let tails = match said.done {
+        let tails = match request.done {
             true => unread(&inner.log.view(), &found, &acks, &tails),
             false => Tails::new(),
         };
         let ack = Ack {
             subscription: found.id,
-            generation: said.generation,
+            generation: request.generation,
             wake: wake.id,
             acks,
-            done: said.done,
+            done: request.done,
             next: inner.env.entropy.u128(),
             tails,
             now_ms,
         };
-        let answer = inner.propose(Subscribe::Ack(ack)).await?.0;
+        let response = inner.propose(Subscribe::Ack(ack)).await?.0;
         count(&inner.counters.acks);
-        Ok(matches!(answer, Subscribed::Woken { .. }))
+        Ok(matches!(response, Subscribed::Woken { .. }))
     }
 
     /// The public keys that verify webhooks.
-    pub async fn keys(&self) -> Result<Value, Refused> {
-        self.inner.fresh().await?;
+    pub async fn keys(&self) -> Result<Value, RequestError> {
+        self.inner.barrier().await?;
         Ok(keys::published(&self.inner.log.view()))
     }
 
-    /// The name of the key that signs now.
+    /// The id of the current signing key.
     pub fn key_id(&self) -> Option<String> {
         self.inner.keys.current(&self.inner.log.view()).0.map(|key| key.id().to_owned())
     }
 }
 
-/// An answer that does not fit the question: never, unless two versions disagree.
-fn odd(answer: Subscribed) -> Refused {
-    Refused::Unavailable(format!("an odd answer of the cluster: {answer:?}"))
+/// The error for a response that does not match its command, which only a version mismatch can cause.
+fn unexpected(response: Subscribed) -> RequestError {
+    RequestError::Unavailable(format!("unexpected metadata response: {response:?}"))
 }

@@ -1,4 +1,4 @@
-//! Who wakes whom, and when.
+//! Tests of wake planning.
 
 use super::*;
 use headwater_metadata::testing::*;
@@ -43,25 +43,25 @@ fn the_owner_of_a_stream_wakes_whoever_follows_it() {
     let me = session(1, 10);
     let stream = cluster.open_stream(me, "/a");
     let id = subscribe(&mut cluster, "s");
-    let mut attention = Attention::new(me);
-    assert_eq!(attention.look(&cluster.state.view(), &[], 1, nobody), []);
+    let mut planner = Planner::new(me);
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 1, nobody), []);
     let news = [ahead(stream, 5)];
     let tails = vec![(stream, Position(5))];
     let expected = [Action::Wake(id, tails.clone())];
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), expected);
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), expected, "until the view has it");
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), expected);
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), expected, "until the view has it");
     wake(&mut cluster, me, id, tails, 1);
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), [Action::Deliver(id, 1)]);
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), [Action::Deliver(id, 1)]);
     let delivered = Subscribe::Delivered { subscription: id, generation: 1, now_ms: 1 };
     cluster.propose(me, Command::Subscribe(delivered));
     let more = [ahead(stream, 9)];
-    assert_eq!(attention.look(&cluster.state.view(), &more, 1, nobody), [], "somebody is at it");
-    // It was done with the first five alone, and said so elsewhere.
+    assert_eq!(planner.plan(&cluster.state.view(), &more, 1, nobody), [], "somebody is at it");
+    // The worker acknowledged only the first five, through another node.
     let (acks, tails) = ([(stream, Position(5))].into(), Tails::new());
     let ack = Ack { subscription: id, generation: 1, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
     cluster.propose(session(2, 10), Command::Subscribe(Subscribe::Ack(ack)));
     let rest = Action::Wake(id, vec![(stream, Position(9))]);
-    assert_eq!(attention.look(&cluster.state.view(), &more, 2, nobody), [rest], "and is woken for the rest");
+    assert_eq!(planner.plan(&cluster.state.view(), &more, 2, nobody), [rest], "and is woken for the rest");
 }
 
 #[test]
@@ -70,41 +70,38 @@ fn who_subscribes_after_an_append_was_looked_at_is_not_forgotten() {
     let me = session(1, 10);
     let stream = cluster.open_stream(me, "/a");
     let first = subscribe(&mut cluster, "first");
-    let mut attention = Attention::new(me);
+    let mut planner = Planner::new(me);
     let news = [ahead(stream, 5)];
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody).len(), 1);
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody).len(), 1);
     let second = subscribe(&mut cluster, "second");
-    let woken: Vec<_> = attention.look(&cluster.state.view(), &news, 1, nobody);
+    let woken: Vec<_> = planner.plan(&cluster.state.view(), &news, 1, nobody);
     let ids: Vec<_> = woken.iter().map(|it| if let Action::Wake(id, _) = it { *id } else { first }).collect();
     assert_eq!(ids, [first, second]);
 }
 
-/// More streams than one wake tells of: whatever is acknowledged of them, the rest is news.
+/// With more streams than fit in one wake, those not acknowledged stay pending.
 #[test]
 fn news_of_any_number_of_streams_is_found() {
     let mut cluster = three();
     let me = session(1, 10);
     let id = subscribe(&mut cluster, "s");
-    let names = (0..TOLD * 3).map(|number| format!("/{number}"));
+    let names = (0..MAX_WAKE_TAILS * 3).map(|number| format!("/{number}"));
     let mut news: Vec<_> = names.map(|name| ahead(cluster.open_stream(me, &name), 5)).collect();
-    let mut attention = Attention::new(me);
+    let mut planner = Planner::new(me);
     for generation in 1..=3 {
-        let woken = attention.look(&cluster.state.view(), &news, 1, nobody);
+        let woken = planner.plan(&cluster.state.view(), &news, 1, nobody);
         let [Action::Wake(_, tails)] = &*woken else { panic!("{woken:?}") };
-        assert_eq!(tails.len(), TOLD);
+        assert_eq!(tails.len(), MAX_WAKE_TAILS);
         wake(&mut cluster, me, id, tails.clone(), 1);
-        assert_eq!(
-            attention.look(&cluster.state.view(), &news, 1, nobody),
-            [Action::Deliver(id, generation)]
-        );
+        assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), [Action::Deliver(id, generation)]);
         let (acks, tails) = (tails.iter().copied().collect(), Tails::new());
         let ack = Ack { subscription: id, generation, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
         cluster.propose(me, Command::Subscribe(Subscribe::Ack(ack)));
     }
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), []);
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), []);
     news[0].end = Position(6);
     let last = [Action::Wake(id, vec![(news[0].id, Position(6))])];
-    assert_eq!(attention.look(&cluster.state.view(), &news, 1, nobody), last);
+    assert_eq!(planner.plan(&cluster.state.view(), &news, 1, nobody), last);
 }
 
 #[test]
@@ -114,12 +111,12 @@ fn the_leader_looks_after_what_others_leave() {
     let stream = cluster.open_stream(owner, "/a");
     let id = subscribe(&mut cluster, "s");
     wake(&mut cluster, owner, id, vec![(stream, Position(5))], 1);
-    let mut attention = Attention::new(leader);
-    assert_eq!(attention.look(&cluster.state.view(), &[], 1, nobody), []);
+    let mut planner = Planner::new(leader);
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 1, nobody), []);
     cluster.apply(Entry::Silent(owner));
     let replace = [Action::Wake(id, Tails::new())];
-    assert_eq!(attention.look(&cluster.state.view(), &[], 1, || false), []);
-    assert_eq!(attention.look(&cluster.state.view(), &[], 1, || true), replace, "its session has ended");
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 1, || false), []);
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 1, || true), replace, "its session has ended");
 }
 
 #[test]
@@ -131,8 +128,8 @@ fn a_lost_worker_is_replaced_when_its_lease_is_over() {
     wake(&mut cluster, me, id, vec![(stream, Position(5))], 1_000);
     let delivered = Subscribe::Delivered { subscription: id, generation: 1, now_ms: 1_000 };
     cluster.propose(me, Command::Subscribe(delivered));
-    let mut attention = Attention::new(me);
-    assert_eq!(attention.look(&cluster.state.view(), &[], 1_999, nobody), []);
+    let mut planner = Planner::new(me);
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 1_999, nobody), []);
     let replace = [Action::Wake(id, Tails::new())];
-    assert_eq!(attention.look(&cluster.state.view(), &[], 2_000, || true), replace);
+    assert_eq!(planner.plan(&cluster.state.view(), &[], 2_000, || true), replace);
 }

@@ -1,11 +1,11 @@
-//! Does what `plan.rs` decides, for one session: each thing in a task of its own, one of a kind for each
-//! subscription at a time. Decides nothing.
+//! Executes a session's planned actions, each in its own task, with at most one of each kind per
+//! subscription.
 //!
-//! A wake that was issued here is found in the view like any other, so it does not matter whose request it
-//! was that issued it, or whether that one has gone.
+//! Locally issued wakes are found in the view like any other, so delivery does not depend on the request that
+//! issued them.
 
-use super::plan::{Action, Attention};
-use super::{Inner, Refused};
+use super::plan::{Action, Planner};
+use super::{Inner, RequestError};
 use headwater_env::count;
 use headwater_metadata::{Subscribe, SubscriptionId, Tails};
 use headwater_node_stream::Streams;
@@ -14,31 +14,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Leases and retries are looked after this often.
+/// Interval for checking leases and retries.
 const TICK: Duration = Duration::from_millis(200);
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(5);
-/// Looking takes a share of the time at most, however many streams have news: one in so many parts.
-const SHARE: u32 = 10;
-/// Pause after the metadata log gave no answer.
-const RETRY: Duration = Duration::from_millis(500);
+/// Minimum delay between rounds.
+const MIN_DELAY: Duration = Duration::from_millis(5);
+/// Sleep this many times as long as planning took, to bound its CPU share.
+const SLEEP_RATIO: u32 = 10;
+/// Delay after a failed proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Works as long as the session lasts.
+/// Runs for the lifetime of the session.
 pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) {
     let mut views = inner.log.views();
-    let mut attention = Attention::new(streams.session());
+    let mut planner = Planner::new(streams.session());
     let mut busy: BTreeSet<(SubscriptionId, Option<u64>)> = BTreeSet::new();
     let mut tasks = JoinSet::new();
     let clock = inner.env.clock.clone();
     loop {
         views.borrow_and_update();
         let began = clock.monotonic();
-        let nobody = inner.log.view().subscription_count() == 0;
-        let ahead = if nobody { Vec::new() } else { streams.ahead() };
-        // Not older than what is ahead: it has all of those streams.
+        let no_subscriptions = inner.log.view().subscription_count() == 0;
+        let ahead = if no_subscriptions { Vec::new() } else { streams.ahead() };
+        // Take the view after `ahead`, so that it contains all those streams.
         let view = inner.log.view();
-        // Whose lease is over is not known before the time is.
-        let actions = (inner.agreed_ms)().map(|now_ms| attention.look(&view, &ahead, now_ms, &leads));
+        // Lease expiry cannot be evaluated without cluster time.
+        let actions = (inner.agreed_ms)().map(|now_ms| planner.plan(&view, &ahead, now_ms, &leads));
         for action in actions.into_iter().flatten() {
             let key = match &action {
                 Action::Deliver(id, generation) => (*id, Some(*generation)),
@@ -56,15 +56,15 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
             }
         }
         let took = clock.monotonic().saturating_sub(began);
-        clock.sleep(PAUSE.max(took * SHARE)).await;
+        clock.sleep(MIN_DELAY.max(took * SLEEP_RATIO)).await;
         let mut done = tokio::select! {
             biased;
             changed = views.changed() => if changed.is_err() { return } else { None },
             done = tasks.join_next(), if !tasks.is_empty() => done,
-            () = streams.news(), if !nobody => None,
-            () = clock.sleep(TICK), if !nobody => None,
+            () = streams.news(), if !no_subscriptions => None,
+            () = clock.sleep(TICK), if !no_subscriptions => None,
         };
-        // All that have ended, however many: a subscription is not woken again before.
+        // Reap every finished task, because its subscription cannot be woken again until then.
         while let Some(ended) = done.take().or_else(|| tasks.try_join_next()) {
             if let Ok(key) = ended {
                 busy.remove(&key);
@@ -74,22 +74,22 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
 }
 
 impl Inner {
-    /// Issues a wake, unless somebody else was faster.
+    /// Issues a wake, unless a concurrent proposal already did.
     async fn wake(&self, subscription: SubscriptionId, tails: Tails) {
         let abandons = self.log.view().subscription(subscription).is_some_and(|it| it.wake.is_some());
         let (wake, now_ms) = (self.env.entropy.u128(), self.agreed_ms().await);
         match self.propose(Subscribe::Wake { subscription, wake, tails, now_ms }).await {
             Ok((answer, true)) => {
-                tracing::debug!(%subscription, ?answer, abandons, "looked after a subscription");
+                tracing::debug!(%subscription, ?answer, abandons, "wake command applied");
                 if abandons {
                     count(&self.counters.abandoned_wakes);
                 }
             }
-            // Somebody else was faster.
-            Ok((_, false)) | Err(Refused::ByState(_)) => {}
+            // A concurrent proposal won.
+            Ok((_, false)) | Err(RequestError::ByState(_)) => {}
             Err(why) => {
-                tracing::debug!(%subscription, %why, "a subscription is not woken yet");
-                self.env.clock.sleep(RETRY).await;
+                tracing::debug!(%subscription, %why, "failed to issue a wake; will retry");
+                self.env.clock.sleep(RETRY_DELAY).await;
             }
         }
     }

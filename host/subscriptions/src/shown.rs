@@ -1,4 +1,4 @@
-//! What workers and clients are shown of a subscription: its streams with offsets, its URLs. Pure.
+//! The representation of a subscription for clients and workers: streams, offsets and URLs. Pure.
 
 use headwater_metadata::{Origin, Position, Stream, StreamId, Subscription, Tails, View};
 use headwater_node_protocol::offset::{self, Family};
@@ -6,31 +6,34 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stays as it is in one segment of a URL.
+/// Alias of [`StreamStatus`].
+pub use self::StreamStatus as Shown;
+
+/// Escapes everything but unreserved characters in a URL path segment.
 const SEGMENT: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A stream of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct StreamStatus {
     /// The stream.
     pub id: StreamId,
     /// Its path below the root.
     pub path: String,
-    /// It is followed by name, perhaps by the pattern too.
+    /// Whether it is explicitly linked. It may also match the pattern.
     pub by_name: bool,
     /// The offset up to which it is acknowledged; `-1` before the first.
     pub acked: String,
     /// The offset of its durable end.
     pub tail: String,
-    /// The same as a position.
+    /// The position of its durable end.
     pub end: Position,
-    /// There is something to read.
+    /// Whether it has unacknowledged data.
     pub pending: bool,
 }
 
-/// The streams of a subscription, those with something to read first; `limit` at most, and others with the next
-/// generation. Streams that never had anything in them are left out.
-pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: usize) -> Vec<Shown> {
+/// Lists up to `limit` streams, pending ones first, rotating with each generation. Omits streams that never
+/// had data.
+pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: usize) -> Vec<StreamStatus> {
     let tails: BTreeMap<StreamId, Position> = tails.iter().copied().collect();
     let show = |stream: &Stream| {
         let end = tails.get(&stream.id).map_or(stream.end, |tail| stream.end.max(*tail));
@@ -38,7 +41,7 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         let family = Family::of(view, stream);
         let never = subscription.cursors.get(stream.id).is_none() && acked == Position(0);
         let path = subscription.interest.path(&stream.name).unwrap_or_default();
-        Shown {
+        StreamStatus {
             id: stream.id,
             path: path.to_owned(),
             by_name: subscription.interest.paths.contains(path),
@@ -49,35 +52,31 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         }
     };
     let generation = subscription.generation;
-    let told = || {
-        let told = in_turn(tails.iter(), generation, limit);
-        told.filter_map(|(id, tail)| Some((view.stream(*id)?, *tail)))
+    let reported = || {
+        let reported = rotate(tails.iter(), generation, limit);
+        reported.filter_map(|(id, tail)| Some((view.stream(*id)?, *tail)))
     };
-    let unread = in_turn(view.unread_ids(subscription.id), generation, limit);
+    let unread = rotate(view.unread_ids(subscription.id), generation, limit);
     let unread = unread.filter_map(|id| view.stream(*id));
-    let news = told().filter(|(stream, tail)| *tail > subscription.acked(stream));
+    let news = reported().filter(|(stream, tail)| *tail > subscription.acked(stream));
     let known = subscription.cursors.iter().filter_map(|(id, _)| view.stream(id));
     let mut seen = BTreeSet::new();
     let mut once = |stream: &&std::sync::Arc<Stream>| !stream.deleted && seen.insert(stream.id);
-    let all = unread.chain(news.chain(told()).map(|(stream, _)| stream)).chain(known);
+    let all = unread.chain(news.chain(reported()).map(|(stream, _)| stream)).chain(known);
     let all = all.filter(|stream| once(stream));
     all.take(limit).map(|stream| show(stream)).collect()
 }
 
-/// More than are shown begin at another place with each generation. The first ones may have news again before the
-/// last ones were ever shown.
-fn in_turn<T>(
-    all: impl Iterator<Item = T> + Clone,
-    generation: u64,
-    limit: usize,
-) -> impl Iterator<Item = T> {
+/// Rotates a list longer than `limit` by generation, so that busy streams at the front cannot starve the
+/// rest.
+fn rotate<T>(all: impl Iterator<Item = T> + Clone, generation: u64, limit: usize) -> impl Iterator<Item = T> {
     let (count, turn) = (all.clone().count(), usize::try_from(generation).unwrap_or_default());
     let begin = if count > limit { turn.wrapping_mul(limit) % count } else { 0 };
     all.clone().skip(begin).chain(all.take(begin))
 }
 
-/// A stream as a worker gets it with its wake.
-pub fn in_a_wake(stream: &Shown) -> Value {
+/// The JSON for a stream in a wake.
+pub fn in_a_wake(stream: &StreamStatus) -> Value {
     json!({
         "path": stream.path,
         "link_type": link_type(stream.by_name),
@@ -87,17 +86,18 @@ pub fn in_a_wake(stream: &Shown) -> Value {
     })
 }
 
-/// How a stream came to be followed.
+/// The `link_type` wire value.
 pub fn link_type(by_name: bool) -> &'static str {
     if by_name { "explicit" } else { "glob" }
 }
 
-/// The number of a wake, as workers know it.
+/// Formats a wake id for workers.
 pub fn wake_id(wake: u128) -> String {
     format!("w_{wake:032x}")
 }
 
-/// The base URL under which the subscription's worker reaches the cluster. `here` is the node that says so.
+/// The base URL at which the worker reaches the cluster. `here` is the local node's address, used as a
+/// fallback.
 pub fn base(view: &View, origin: &Origin, here: &str) -> String {
     match origin {
         Origin::Url(url) => url.to_string(),
@@ -108,7 +108,7 @@ pub fn base(view: &View, origin: &Origin, here: &str) -> String {
     }
 }
 
-/// The URL of something of a subscription.
+/// The URL of an action on a subscription.
 pub fn action_url(base: &str, subscription: &Subscription, action: &str) -> String {
     let name = utf8_percent_encode(&subscription.name, &SEGMENT);
     format!("{base}{}__ds/subscriptions/{name}/{action}", subscription.interest.root)
@@ -122,11 +122,11 @@ pub fn keys_url(base: &str, root: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ask::tests::{ME, woken};
+    use crate::cluster::tests::{ME, woken};
     use headwater_metadata::testing::three;
     use headwater_metadata::*;
 
-    /// Else a worker with many busy streams is called for what it was not shown, again and again.
+    /// Otherwise a worker with many busy streams is woken repeatedly for streams it is never shown.
     #[test]
     fn news_comes_before_what_is_read_and_not_committed() {
         let mut cluster = three();

@@ -1,6 +1,7 @@
-//! Sends one webhook: resolves the name, checks where it leads, connects to that very address, and reads
-//! a little of the answer. Never follows a redirect, and never looks at a name twice: what was checked is
-//! what is connected to, whatever the name says a moment later.
+//! The webhook HTTP client.
+//!
+//! It resolves the host once, validates the addresses and connects to a validated one, which defeats DNS
+//! rebinding. It never follows redirects and reads a bounded amount of the response.
 
 use super::address::{self, Forbidden, Target};
 use bytes::{Bytes, BytesMut};
@@ -18,10 +19,10 @@ use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
-/// How long a connection may take.
-const CONNECT: Duration = Duration::from_secs(5);
-/// So much of an answer is read: it says `{"done":true}`, or nothing of interest.
-const MAX_ANSWER: usize = 64 << 10;
+/// Timeout for each connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Response size limit. Only `{"done":true}` is meaningful.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Sends webhooks.
 pub struct Sender {
@@ -30,59 +31,64 @@ pub struct Sender {
     tls: OnceLock<Result<Arc<ClientConfig>, rustls::Error>>,
 }
 
-/// Why a webhook did not arrive, or nobody knows whether it did.
+/// Why a delivery failed or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
-pub enum NotSent {
-    /// It must not go there.
+pub enum SendError {
+    /// The target is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// The name or the connection.
+    /// DNS resolution or the connection failed.
     #[error("{0}")]
     Connection(#[from] io::Error),
-    /// No certificates on this machine, say.
-    #[error("TLS cannot be used here: {0}")]
+    /// TLS setup failed, for example for lack of root certificates.
+    #[error("TLS initialization failed: {0}")]
     Tls(rustls::Error),
-    /// The exchange broke off.
+    /// The HTTP exchange failed.
     #[error("{0}")]
     Http(#[from] hyper::Error),
     /// Any status that is not a success.
-    #[error("the receiver answered {0}")]
+    #[error("webhook responded with {0}")]
     Status(StatusCode),
-    /// It took too long.
-    #[error("the receiver did not answer within {0:?}")]
-    Late(Duration),
+    /// The request timed out.
+    #[error("webhook timed out after {0:?}")]
+    Timeout(Duration),
 }
 
 impl Sender {
-    /// `loopback`: requests to this machine are allowed.
+    /// `loopback` allows loopback targets.
     pub fn new(env: Env, loopback: bool) -> Sender {
         Sender { env, loopback, tls: OnceLock::new() }
     }
 
-    /// Reads a URL and looks whether its name leads to a place that is allowed. A name that nobody knows
-    /// is left to the delivery.
+    /// Validates a URL and its resolved addresses. A host that does not resolve is accepted and checked on
+    /// delivery.
     pub async fn check(&self, url: &str) -> Result<(), Forbidden> {
         let target = Target::parse(url, self.loopback)?;
-        match self.env.timeout(CONNECT, self.addresses(&target)).await {
-            Some(Err(NotSent::Forbidden(why))) => Err(why),
+        match self.env.timeout(CONNECT_TIMEOUT, self.addresses(&target)).await {
+            Some(Err(SendError::Forbidden(why))) => Err(why),
             _ => Ok(()),
         }
     }
 
-    /// Sends a request, once. The answer is the beginning of the body of a success.
+    /// Sends one request without retrying and returns the body of a successful response.
     pub async fn send(
         &self,
         url: &str,
         signature: HeaderValue,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Bytes, NotSent> {
+    ) -> Result<Bytes, SendError> {
         let target = Target::parse(url, self.loopback)?;
         let exchange = self.exchange(&target, signature, body);
-        self.env.timeout(limit, exchange).await.unwrap_or(Err(NotSent::Late(limit)))
+        self.env.timeout(limit, exchange).await.unwrap_or(Err(SendError::Timeout(limit)))
     }
 
-    async fn exchange(&self, target: &Target, signature: HeaderValue, body: Bytes) -> Result<Bytes, NotSent> {
+    async fn exchange(
+        &self,
+        target: &Target,
+        signature: HeaderValue,
+        body: Bytes,
+    ) -> Result<Bytes, SendError> {
         let connection = self.connect(target).await?;
         let (mut sender, serving) = hyper::client::conn::http1::handshake(TokioIo::new(connection)).await?;
         let request = Request::post(&target.path)
@@ -92,41 +98,41 @@ impl Sender {
             .header("webhook-signature", signature)
             .body(Full::new(body))
             .map_err(io::Error::other)?;
-        let answer = async {
-            let answer = sender.send_request(request).await?;
-            match answer.status().is_success() {
-                true => Ok(beginning(answer.into_body()).await),
-                false => Err(NotSent::Status(answer.status())),
+        let response = async {
+            let response = sender.send_request(request).await?;
+            match response.status().is_success() {
+                true => Ok(read_body(response.into_body()).await),
+                false => Err(SendError::Status(response.status())),
             }
         };
         // The connection lives as long as the exchange.
-        tokio::pin!(answer);
+        tokio::pin!(response);
         tokio::select! {
             biased;
-            answer = &mut answer => answer,
+            response = &mut response => response,
             ended = serving => match ended {
-                Ok(()) => answer.await,
+                Ok(()) => response.await,
                 Err(error) => Err(error.into()),
             },
         }
     }
 
-    async fn connect(&self, target: &Target) -> Result<Box<dyn Connection>, NotSent> {
-        let mut failed = io::Error::other("the name has no address");
+    async fn connect(&self, target: &Target) -> Result<Box<dyn Connection>, SendError> {
+        let mut failed = io::Error::other("DNS lookup returned no addresses");
         for ip in self.addresses(target).await? {
             let authority = SocketAddr::new(ip, target.port).to_string();
-            match self.env.timeout(CONNECT, self.env.net.connect(&authority)).await {
+            match self.env.timeout(CONNECT_TIMEOUT, self.env.net.connect(&authority)).await {
                 Some(Ok(connection)) if target.tls => return self.secure(target, connection).await,
                 Some(Ok(connection)) => return Ok(connection),
                 Some(Err(error)) => failed = error,
-                None => failed = io::Error::other(format!("{authority} does not answer")),
+                None => failed = io::Error::other(format!("timed out connecting to {authority}")),
             }
         }
         Err(failed.into())
     }
 
-    /// The addresses of the target that a webhook may go to; an error when it has none but others.
-    async fn addresses(&self, target: &Target) -> Result<Vec<IpAddr>, NotSent> {
+    /// Resolves the target to its allowed addresses. Fails if it has only forbidden ones.
+    async fn addresses(&self, target: &Target) -> Result<Vec<IpAddr>, SendError> {
         let found = match target.ip {
             Some(ip) => vec![ip],
             None => self.env.net.resolve(&target.host).await?,
@@ -135,8 +141,8 @@ impl Sender {
             found.into_iter().partition(|ip| address::check(*ip, self.loopback).is_ok());
         match refused.first() {
             Some(ip) if allowed.is_empty() => {
-                tracing::info!(host = target.host, %ip, "a webhook may not go there");
-                // Whoever asks hears the name that they gave, and not where this node's network has it.
+                tracing::info!(host = target.host, %ip, "webhook host resolves to a forbidden address");
+                // Report the host name, so that internal addresses are not disclosed.
                 Err(Forbidden::Private(target.host.clone()).into())
             }
             _ => Ok(allowed),
@@ -147,29 +153,29 @@ impl Sender {
         &self,
         target: &Target,
         connection: Box<dyn Connection>,
-    ) -> Result<Box<dyn Connection>, NotSent> {
-        // Reading the machine's certificates takes a while: once.
+    ) -> Result<Box<dyn Connection>, SendError> {
+        // Loading system certificates is slow, so do it once.
         let config = self.tls.get_or_init(|| {
             let provider = Arc::new(aws_lc_rs::default_provider());
             let builder =
                 ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
             Ok(Arc::new(builder.with_platform_verifier()?.with_no_client_auth()))
         });
-        let config = config.clone().map_err(NotSent::Tls)?;
+        let config = config.clone().map_err(SendError::Tls)?;
         let name = ServerName::try_from(target.host.clone()).map_err(io::Error::other)?;
         let secured = tokio_rustls::TlsConnector::from(config).connect(name, connection).await?;
         Ok(Box::new(secured))
     }
 }
 
-/// The beginning of a body, as far as it comes whole.
-async fn beginning(mut body: Incoming) -> Bytes {
+/// Reads a body up to its end or first error. An oversized body is treated as empty.
+async fn read_body(mut body: Incoming) -> Bytes {
     let mut bytes = BytesMut::new();
     while let Some(Ok(frame)) = body.frame().await {
         if let Ok(data) = frame.into_data() {
             bytes.extend_from_slice(&data);
         }
-        if bytes.len() > MAX_ANSWER {
+        if bytes.len() > MAX_RESPONSE_BYTES {
             return Bytes::new();
         }
     }
@@ -183,7 +189,7 @@ mod tests {
     use headwater_env::{BoxFuture, Listener, Net};
     use parking_lot::Mutex;
 
-    /// A network of one name, whose addresses change, and where nobody listens.
+    /// A network with one host name whose addresses change, and no listeners.
     #[derive(Default)]
     struct Names {
         addresses: Mutex<Vec<IpAddr>>,
@@ -224,11 +230,11 @@ mod tests {
         );
         lead(&["1.1.1.1"]);
         assert!(sender.check(URL).await.is_ok());
-        assert!(matches!(send().await, Err(NotSent::Connection(_))));
+        assert!(matches!(send().await, Err(SendError::Connection(_))));
         lead(&["169.254.169.254"]);
-        assert!(matches!(send().await, Err(NotSent::Forbidden(_))), "and when it is used");
+        assert!(matches!(send().await, Err(SendError::Forbidden(_))), "and when it is used");
         lead(&["127.0.0.1", "1.0.0.1", "fd00::1"]);
-        assert!(matches!(send().await, Err(NotSent::Connection(_))));
+        assert!(matches!(send().await, Err(SendError::Connection(_))));
         assert_eq!(*names.tried.lock(), ["1.1.1.1:443", "1.0.0.1:443"], "by address, never by name");
     }
 }

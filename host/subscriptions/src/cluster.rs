@@ -1,8 +1,8 @@
-//! What the work for subscriptions asks of the metadata log and of the owners of streams.
+//! Requests to the metadata log and to stream owners, and validation of acknowledgements against the results.
 
 use super::keys::Key;
-use super::plan::TOLD;
-use super::{Inner, MAX_TAILS, Refused, ends};
+use super::plan::MAX_WAKE_TAILS;
+use super::{Inner, MAX_TAILS, RequestError, ends};
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, count};
 use headwater_metadata::*;
@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another node may take to tell its durable ends. What is not told is committed later.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Timeout for fetching a peer's durable ends. Missed ends become visible when they are committed.
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a request waits until the nodes have compared their clocks.
-const COMPARED: Duration = Duration::from_secs(5);
+/// How long a request waits for cluster time.
+const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Inner {
-    /// The wall clock that the nodes agree on, as soon as it is known. Leases and tokens go by it, since another
-    /// node than the one that grants them may judge them.
+    /// Waits for cluster time. Leases and tokens use it because one node may grant them and another validate
+    /// them.
     pub(super) async fn agreed_ms(&self) -> u64 {
         loop {
             if let Some(now_ms) = (self.agreed_ms)() {
@@ -31,98 +31,101 @@ impl Inner {
         }
     }
 
-    /// The same for a request, which does not wait for ever.
-    pub(super) async fn now_ms(&self) -> Result<u64, Refused> {
-        let known = self.env.timeout(COMPARED, self.agreed_ms()).await;
-        known.ok_or_else(|| Refused::Unavailable("the nodes have not compared their clocks yet".to_owned()))
+    /// Like `agreed_ms`, with a timeout for client requests.
+    pub(super) async fn now_ms(&self) -> Result<u64, RequestError> {
+        let known = self.env.timeout(CLOCK_SYNC_TIMEOUT, self.agreed_ms()).await;
+        known.ok_or_else(|| RequestError::Unavailable("cluster time is not synchronized yet".to_owned()))
     }
 
-    pub(super) async fn fresh(&self) -> Result<(), Refused> {
+    pub(super) async fn barrier(&self) -> Result<(), RequestError> {
         let fresh = self.log.barrier().await;
-        fresh.map_err(|error| Refused::Unavailable(format!("the cluster has no quorum: {error}")))
+        fresh.map_err(|error| RequestError::Unavailable(format!("the cluster has no quorum: {error}")))
     }
 
-    pub(super) async fn find(&self, root: &str, name: &str) -> Result<Arc<Subscription>, Refused> {
-        self.fresh().await?;
+    pub(super) async fn find(&self, root: &str, name: &str) -> Result<Arc<Subscription>, RequestError> {
+        self.barrier().await?;
         let found = self.log.view().subscription_by_name(root, name).cloned();
-        Ok(found.ok_or(NotSubscribed::Missing)?)
+        Ok(found.ok_or(SubscriptionError::Missing)?)
     }
 
-    /// What the cluster answers, and whether that changed something.
-    pub(super) async fn propose(&self, command: Subscribe) -> Result<(Subscribed, bool), Refused> {
+    /// Proposes a command. Returns its result and whether it changed the state.
+    pub(super) async fn propose(&self, command: Subscribe) -> Result<(Subscribed, bool), RequestError> {
         let outcome = self.log.propose(Command::Subscribe(command)).await.map_err(|error| match error {
             ProposeError::TooLarge { .. } => {
-                NotSubscribed::TooLarge("the request is too large".into()).into()
+                SubscriptionError::TooLarge("the request is too large".into()).into()
             }
-            error => Refused::Unavailable(format!("the cluster gave no answer: {error}")),
+            error => RequestError::Unavailable(format!("subscription update failed: {error}")),
         })?;
         let applied = matches!(outcome, Outcome::Applied(_));
         match outcome {
-            Outcome::Applied(Answer::Subscribed(answer)) | Outcome::Redundant(Answer::Subscribed(answer)) => {
-                if let (Subscribed::Woken { .. }, true) = (&answer, applied) {
+            Outcome::Applied(Answer::Subscribed(response))
+            | Outcome::Redundant(Answer::Subscribed(response)) => {
+                if let (Subscribed::Woken { .. }, true) = (&response, applied) {
                     count(&self.counters.wakes);
                 }
-                Ok((answer, applied))
+                Ok((response, applied))
             }
             Outcome::Rejected(Rejection::Subscription(why)) => {
-                if let NotSubscribed::Fenced { .. } = why {
+                if let SubscriptionError::Fenced { .. } = why {
                     count(&self.counters.fenced);
                 }
                 Err(why.into())
             }
-            other => Err(Refused::Unavailable(format!("not now: {other:?}"))),
+            other => {
+                Err(RequestError::Unavailable(format!("subscription update was not applied: {other:?}")))
+            }
         }
     }
 
-    /// What owners know of the ends of followed streams before the metadata does.
+    /// Fetches the uncommitted ends of followed streams from their owners.
     pub(super) async fn tails(&self, interest: &Interest) -> Tails {
         self.ends(interest).await.0
     }
 
-    /// The same, and whether these are all. What is missing is committed some day, by the owner that knows it or by
-    /// its recovery.
+    /// Like `tails`, and also says whether the result is complete. Missing ends are eventually committed by
+    /// the owner or its recovery.
     pub(super) async fn ends(&self, interest: &Interest) -> (Tails, bool) {
         let own = self.streams.load_full().map(|streams| ends(&streams, interest));
         let view = self.log.view();
         let others = view.sessions().map(|live| live.session).filter(|it| it.node != self.node);
         let others = others.filter(|session| view.open_count(*session) > 0).map(|session| session.node);
         let others: Vec<NodeId> = others.collect();
-        let asked = others.into_iter().map(|node| self.ask(node, interest));
-        let mut told: Vec<Option<Tails>> = join_all(asked).await;
-        told.push(own);
-        together(told)
+        let requests = others.into_iter().map(|node| self.peer_tails(node, interest));
+        let mut reported: Vec<Option<Tails>> = join_all(requests).await;
+        reported.push(own);
+        merge_tails(reported)
     }
 
-    fn ask<'a>(&'a self, node: NodeId, interest: &'a Interest) -> BoxFuture<'a, Option<Tails>> {
+    fn peer_tails<'a>(&'a self, node: NodeId, interest: &'a Interest) -> BoxFuture<'a, Option<Tails>> {
         Box::pin(async move {
-            let told = peer::uncommitted_tails(&*self.peers, node, interest);
-            self.env.timeout(PATIENCE, told).await?.ok()
+            let reported = peer::uncommitted_tails(&*self.peers, node, interest);
+            self.env.timeout(PEER_TIMEOUT, reported).await?.ok()
         })
     }
 
-    /// The key that signs. The first one is made when it is needed, and so is one in the place of a key that
-    /// this node cannot open.
-    pub(super) async fn key(&self) -> Result<Arc<Key>, Refused> {
+    /// Returns the signing key. Generates one if there is none or this node cannot decrypt the latest.
+    pub(super) async fn key(&self) -> Result<Arc<Key>, RequestError> {
         loop {
             let (key, known) = self.keys.current(&self.log.view());
             if let Some(key) = key {
                 return Ok(key);
             }
-            let key = self.keys.make(&self.env, self.now_ms().await?);
+            let key = self.keys.generate(&self.env, self.now_ms().await?);
             self.propose(Subscribe::AddKey { key, known }).await?;
         }
     }
 }
 
-/// What the owners have told, and whether that is all: each has answered, and nothing was cut.
-fn together(told: Vec<Option<Tails>>) -> (Tails, bool) {
-    let answered = told.iter().all(Option::is_some);
-    let tails: Tails = told.into_iter().flatten().flatten().take(MAX_TAILS).collect();
-    let complete = answered && tails.len() < MAX_TAILS;
+/// Merges the owners' responses. The result is complete if all responded and nothing was truncated.
+fn merge_tails(reported: Vec<Option<Tails>>) -> (Tails, bool) {
+    let all_responded = reported.iter().all(Option::is_some);
+    let tails: Tails = reported.into_iter().flatten().flatten().take(MAX_TAILS).collect();
+    let complete = all_responded && tails.len() < MAX_TAILS;
     (tails, complete)
 }
 
-/// A few ends past what is acknowledged, `acks` included, to issue the next wake with: every node gets them in its log.
+/// Picks ends that remain unacknowledged after `acks`, for the next wake. Only a few, because they are
+/// replicated to every node.
 pub(super) fn unread(
     view: &View,
     subscription: &Subscription,
@@ -133,47 +136,49 @@ pub(super) fn unread(
         let acked = view.stream(*id).map(|stream| subscription.acked(stream));
         acked.is_some_and(|acked| *tail > acked) && acks.get(id).is_none_or(|acked| tail > acked)
     };
-    tails.iter().filter(unread).take(TOLD).copied().collect()
+    tails.iter().filter(unread).take(MAX_WAKE_TAILS).copied().collect()
 }
 
-/// Whether an owner of followed streams has ended and nobody knows yet how much they have: its log is still to be
-/// replayed.
+/// Whether the end of a followed stream is unknown because its owner's WAL awaits replay.
 pub(super) fn awaits_recovery(view: &View, interest: &Interest) -> bool {
     let mut open = view.unrecovered().flat_map(|ended| view.open_in(ended.session));
     open.any(|id| view.stream(id).is_some_and(|stream| interest.follows(&stream.name)))
 }
 
-/// Reads acknowledgements: paths that are followed, offsets that were given out and are not past the end. Streams
-/// that are gone since the wake are left out, so that a worker may delete what it is done with.
+/// Validates acknowledgements: the path must be followed, and the offset issued by the stream and not past
+/// its end. Streams removed since the wake are skipped, so a worker may delete streams it has finished.
 pub(super) fn positions(
     view: &View,
     interest: &Interest,
     wake: &Wake,
     acks: &[(String, String)],
     tails: &Tails,
-) -> Result<BTreeMap<StreamId, Position>, Refused> {
+) -> Result<BTreeMap<StreamId, Position>, RequestError> {
     let tails: BTreeMap<StreamId, Position> = tails.iter().copied().collect();
     let mut positions = BTreeMap::new();
     for (path, text) in acks {
         let name = format!("{}{path}", interest.root);
-        let wrong = |why: &dyn std::fmt::Display| Refused::Offset(format!("the offset for `{path}`: {why}"));
-        let offset::Offset::Token(token) = offset::parse(text).map_err(|why| wrong(&why))? else {
-            return Err(wrong(&"name the one that was read up to"));
+        let invalid =
+            |why: &dyn std::fmt::Display| RequestError::Offset(format!("invalid offset for `{path}`: {why}"));
+        let offset::Offset::Token(token) = offset::parse(text).map_err(|why| invalid(&why))? else {
+            return Err(invalid(&"expected an offset returned by a read"));
         };
         let there = view.stream_by_name(&name).filter(|stream| !stream.deleted);
         let is_gone = wake.has_outlived(interest, &name, there.map(|stream| &**stream));
         let stream = match there.filter(|_| interest.follows(&name)) {
             Some(stream) => stream,
             None if is_gone => continue,
-            None => return Err(Refused::Offset(format!("`{path}` is not followed"))),
+            None => {
+                return Err(RequestError::Offset(format!("`{path}` is not followed by this subscription")));
+            }
         };
         let position = match token.position(&offset::Family::of(view, stream)) {
             Ok(position) => position,
             Err(_) if is_gone => continue,
-            Err(why) => return Err(wrong(&why)),
+            Err(why) => return Err(invalid(&why)),
         };
         if position > tails.get(&stream.id).map_or(stream.end, |tail| stream.end.max(*tail)) {
-            return Err(wrong(&"it is past the end of the stream"));
+            return Err(invalid(&"it is past the end of the stream"));
         }
         let furthest = positions.entry(stream.id).or_insert(position);
         *furthest = position.max(*furthest);
@@ -205,7 +210,7 @@ pub(super) mod tests {
             now_ms: 0,
         };
         let mut subscribe = |command| match cluster.propose(ME, Command::Subscribe(command)) {
-            Outcome::Applied(Answer::Subscribed(answer)) => answer,
+            Outcome::Applied(Answer::Subscribed(response)) => response,
             other => panic!("{other:?}"),
         };
         let Subscribed::Subscription(id) = subscribe(Subscribe::Create(new)) else { panic!() };
@@ -250,33 +255,35 @@ pub(super) mod tests {
         for bad in
             [("foreign", token(foreign, 0)), ("jobs/kept", token(foreign, 5)), ("jobs/kept", token(kept, 6))]
         {
-            assert!(matches!(read(std::slice::from_ref(&bad)), Err(Refused::Offset(_))), "{bad:?}");
+            assert!(matches!(read(std::slice::from_ref(&bad)), Err(RequestError::Offset(_))), "{bad:?}");
         }
     }
 
     #[test]
     fn ends_are_all_known_when_every_owner_has_answered_and_none_was_cut() {
-        let told = |count: usize| Some(vec![(StreamId(1), Position(5)); count]);
-        assert_eq!(together(vec![told(1), told(2)]), (told(3).unwrap(), true));
-        assert_eq!(together(vec![told(1), None]), (told(1).unwrap(), false));
-        for cut in [vec![told(MAX_TAILS), told(0)], vec![told(MAX_TAILS - 1), told(2)]] {
-            assert_eq!(together(cut), (told(MAX_TAILS).unwrap(), false));
+        let reported = |count: usize| Some(vec![(StreamId(1), Position(5)); count]);
+        assert_eq!(merge_tails(vec![reported(1), reported(2)]), (reported(3).unwrap(), true));
+        assert_eq!(merge_tails(vec![reported(1), None]), (reported(1).unwrap(), false));
+        for cut in [vec![reported(MAX_TAILS), reported(0)], vec![reported(MAX_TAILS - 1), reported(2)]] {
+            assert_eq!(merge_tails(cut), (reported(MAX_TAILS).unwrap(), false));
         }
     }
 
     #[test]
     fn a_wake_is_issued_with_a_few_ends_that_are_not_acknowledged() {
         let mut cluster = three();
-        let streams: Vec<_> =
-            (0..TOLD + 9).map(|number| cluster.open_stream(ME, &format!("/jobs/{number}"))).collect();
+        let streams: Vec<_> = (0..MAX_WAKE_TAILS + 9)
+            .map(|number| cluster.open_stream(ME, &format!("/jobs/{number}")))
+            .collect();
         let id = woken(&mut cluster, streams[0]);
         let view = cluster.state.view();
-        let told = |at: u64| move |stream: &StreamId| (*stream, Position(at));
-        // Nothing has come to the first ones since, and something to the next one.
-        let tails: Tails = streams[..2].iter().map(told(5)).chain(streams[2..].iter().map(told(6))).collect();
-        let acks: BTreeMap<_, _> = streams[..3].iter().map(told(5)).collect();
+        let reported = |at: u64| move |stream: &StreamId| (*stream, Position(at));
+        // The first two streams have no data past their acknowledgements; the third does.
+        let tails: Tails =
+            streams[..2].iter().map(reported(5)).chain(streams[2..].iter().map(reported(6))).collect();
+        let acks: BTreeMap<_, _> = streams[..3].iter().map(reported(5)).collect();
         let unread = unread(&view, view.subscription(id).unwrap(), &acks, &tails);
-        assert_eq!(unread, tails[2..2 + TOLD]);
+        assert_eq!(unread, tails[2..2 + MAX_WAKE_TAILS]);
     }
 
     #[test]
