@@ -1,29 +1,31 @@
-//! Which streams go from where to where: to empty a node, and to bring the assignment back to the shares
-//! that the policy gives. Pure: a view, and the policy's placement as a question.
+//! Plans stream transfers for drains and rebalances from a view and a placement policy.
 //!
-//! Decides, moves nothing. `execute.rs` empties nodes, `rebalance.rs` carries a balancing out.
+//! Pure: `execute` performs drains and `rebalance` performs rebalances.
 
 use headwater_metadata::{
     Candidate, Command, Digest, NodeId, Ownership, Placement, Reported, Stream, StreamEpoch, StreamId, View,
     least_ratio,
 };
-use headwater_node_stream::Busy;
+use headwater_node_stream::StreamLoad;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A stream that shall be on another node.
+/// Alias of [`Remaining`].
+pub use self::Remaining as Left;
+
+/// A planned transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The stream.
     pub stream: StreamId,
-    /// Its name, for people.
+    /// Its name, for display.
     pub name: Arc<str>,
     /// Its epoch.
     pub epoch: StreamEpoch,
-    /// Who has it.
+    /// The current owner.
     pub source: NodeId,
-    /// Who shall have it.
+    /// The new owner.
     pub target: NodeId,
 }
 
@@ -32,16 +34,16 @@ impl Move {
         Move { stream: stream.id, name: stream.name.clone(), epoch: stream.epoch, source, target }
     }
 
-    /// What has to be proposed for it.
+    /// The command that starts the transfer.
     pub fn command(&self) -> Command {
         Command::Transfer { stream: self.stream, epoch: self.epoch, target: self.target }
     }
 }
 
-/// New owners for up to `limit` streams that a node has open, by the active policy, or the built-in rule
-/// where it does not say. The policy is asked on behalf of the node. Streams on their way are left out.
+/// Chooses new owners for up to `limit` streams open on `node`, skipping pending transfers. Calls the active
+/// policy on behalf of `node` and falls back to the built-in rule.
 pub fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) -> Vec<Move> {
-    let mut candidates = expected(view);
+    let mut candidates = projected_candidates(view);
     candidates.retain(|it| it.id != node);
     let open = view.session_of(node).into_iter().flat_map(|session| view.open_in(session));
     let staying = open.filter_map(|id| view.stream(id)).filter(|it| it.transfer.is_none()).take(limit);
@@ -53,43 +55,44 @@ pub fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) 
     staying.filter_map(choose).collect()
 }
 
-/// The candidates with the streams that they will have once pending moves are over.
-fn expected(view: &View) -> Vec<Candidate> {
+/// The candidates, with their stream counts after pending transfers complete.
+fn projected_candidates(view: &View) -> Vec<Candidate> {
     let mut candidates = view.choices();
-    candidates.iter_mut().for_each(|it| it.assigned = will_have(view, it.id));
+    candidates.iter_mut().for_each(|it| it.assigned = projected_count(view, it.id));
     candidates
 }
 
-fn will_have(view: &View, node: NodeId) -> u64 {
+fn projected_count(view: &View, node: NodeId) -> u64 {
     let (coming, leaving) = (view.coming(node).count() as u64, view.leaving(node).count() as u64);
     (view.assigned(node).total() + coming).saturating_sub(leaving)
 }
 
-/// Registered nodes that have no slots, so that nothing is their share. Those that are emptied are left out:
-/// they give away what they have by themselves.
+/// Registered nodes with no slots, and hence no share. Excludes draining nodes, which transfer their own
+/// streams.
 fn without_slots(view: &View) -> impl Iterator<Item = NodeId> {
     let nodes = view.nodes().filter(|node| node.live.is_some() && !node.empties() && node.slots == 0);
     nodes.map(|node| node.id)
 }
 
-/// The fewest moves that give every node its share again. A share goes by slots where the built-in
-/// rule decides (`built_in` names its component); another policy is asked for each stream anew, as if the
-/// stream had no owner, and what it answers counts; `busy` says what streams take, for one that places by
-/// load. A node without slots gives back what it has; one that is emptied does that by itself.
+/// Plans the fewest transfers that restore each node's share.
+///
+/// Under the built-in policy (digest `built_in`), shares are proportional to slots. A custom policy places
+/// every stream again as if it had no owner, with per-stream load from `busy`. Nodes without slots lose all
+/// their streams. Draining nodes are left to transfer their own.
 pub fn rebalance(
     view: &View,
     placement: &dyn Placement,
     built_in: Digest,
-    busy: &BTreeMap<StreamId, Busy>,
+    busy: &BTreeMap<StreamId, StreamLoad>,
 ) -> Vec<Move> {
     match view.asked_policy() {
-        Some(policy) if policy.digest != built_in => as_asked(view, placement, busy),
+        Some(policy) if policy.digest != built_in => by_policy(view, placement, busy),
         _ => by_share(view),
     }
 }
 
-/// Streams of a node that can be moved, the ones first whose move costs least: those that are not open,
-/// then those that were opened the fewest times.
+/// A node's transferable streams, cheapest first: those that are not open, then those opened the fewest
+/// times.
 fn movable(view: &View, node: NodeId) -> Vec<Arc<Stream>> {
     let open = view.session_of(node).into_iter().flat_map(|session| view.open_in(session));
     let open = open.filter_map(|id| view.stream(id)).filter(|it| it.transfer.is_none());
@@ -100,11 +103,11 @@ fn movable(view: &View, node: NodeId) -> Vec<Arc<Stream>> {
 }
 
 fn by_share(view: &View) -> Vec<Move> {
-    let mut nodes = expected(view);
+    let mut nodes = projected_candidates(view);
     nodes.extend(without_slots(view).map(|id| Candidate {
         id,
         slots: 0,
-        assigned: will_have(view, id),
+        assigned: projected_count(view, id),
         labels: BTreeMap::new(),
         load: None,
     }));
@@ -128,8 +131,8 @@ fn by_share(view: &View) -> Vec<Move> {
     moves
 }
 
-/// What each node should have, by slots, in whole streams. What does not divide goes to nodes that have
-/// more than their part already, so that nothing moves for it, and then where the most is cut off.
+/// Apportions streams by slots. Remainders go first to nodes already above their share, which avoids
+/// transfers, and then by largest fraction.
 fn shares(nodes: &[Candidate]) -> Vec<u64> {
     let total: u128 = nodes.iter().map(|node| u128::from(node.assigned)).sum();
     let slots: u128 = nodes.iter().map(|node| u128::from(node.slots)).sum::<u128>().max(1);
@@ -145,10 +148,10 @@ fn shares(nodes: &[Candidate]) -> Vec<u64> {
     shares
 }
 
-/// Asks the policy for every stream, beginning at the fullest node: a policy that counts then says the
-/// same with the fewest moves, and one that does not count says the same in any order.
-fn as_asked(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, Busy>) -> Vec<Move> {
-    let mut nodes = expected(view);
+/// Places every stream with the policy, starting at the fullest node. This minimizes transfers for
+/// count-based policies and does not affect others.
+fn by_policy(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, StreamLoad>) -> Vec<Move> {
+    let mut nodes = projected_candidates(view);
     let mut moves = Vec::new();
     for source in without_slots(view) {
         for stream in movable(view, source) {
@@ -158,19 +161,19 @@ fn as_asked(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, Bu
             moves.push(Move::of(&stream, source, target.node));
         }
     }
-    moves.extend(busy_ones(view, placement, busy, &mut nodes));
-    // What is left brings no load: who carries much need not be rid of it.
+    moves.extend(place_busy_streams(view, placement, busy, &mut nodes));
+    // The remaining streams are idle, so moving them would not relieve a loaded node.
     nodes.iter_mut().for_each(|it| it.load = None);
     let idle = |node| movable(view, node).into_iter().filter(|it| !busy.contains_key(&it.id));
     let mut left: Vec<_> = nodes.iter().map(|node| idle(node.id).collect::<Vec<_>>().into_iter()).collect();
     loop {
-        let unasked = (0..nodes.len()).filter(|at| left[*at].len() > 0);
-        let fullest = unasked.reduce(|a, b| if fuller(&nodes[b], &nodes[a]) { b } else { a });
+        let unvisited = (0..nodes.len()).filter(|at| left[*at].len() > 0);
+        let fullest = unvisited.reduce(|a, b| if fuller(&nodes[b], &nodes[a]) { b } else { a });
         let Some(at) = fullest else { return moves };
         let Some(stream) = left[at].next() else { return moves };
         let source = nodes[at].id;
         nodes[at].assigned = nodes[at].assigned.saturating_sub(1);
-        let target = wanted(view, placement, source, &stream, &nodes);
+        let target = policy_target(view, placement, source, &stream, &nodes);
         nodes.iter_mut().filter(|it| it.id == target).for_each(|it| it.assigned += 1);
         if target != source {
             moves.push(Move::of(&stream, source, target));
@@ -178,8 +181,8 @@ fn as_asked(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, Bu
     }
 }
 
-/// Where the policy wants a stream that `source` has. One that fails wants nothing: what it has placed stays.
-fn wanted(
+/// The policy's target for a stream on `source`. If the policy fails, the stream stays.
+fn policy_target(
     view: &View,
     placement: &dyn Placement,
     source: NodeId,
@@ -190,15 +193,15 @@ fn wanted(
     chosen.map_or(source, |chosen| chosen.node)
 }
 
-/// Asks the policy for the streams that bring load, the busiest first. One moves only where it is better
-/// off: with it, the new node carries less than the old one does now. So nothing goes to and fro.
-fn busy_ones(
+/// Places the streams that carry load, busiest first. To prevent oscillation, a stream moves only if the
+/// target would then carry less than the source does now.
+fn place_busy_streams(
     view: &View,
     placement: &dyn Placement,
-    busy: &BTreeMap<StreamId, Busy>,
+    busy: &BTreeMap<StreamId, StreamLoad>,
     nodes: &mut [Candidate],
 ) -> Vec<Move> {
-    let open = |(id, work): (&StreamId, &Busy)| {
+    let open = |(id, work): (&StreamId, &StreamLoad)| {
         let stream = view.stream(*id).filter(|it| it.transfer.is_none())?;
         match stream.ownership {
             Ownership::Opened(session) if view.session_of(session.node) == Some(session) => {
@@ -214,7 +217,7 @@ fn busy_ones(
         let Some(from) = nodes.iter().position(|it| it.id == source) else { continue };
         let before = nodes[from].clone();
         shift(&mut nodes[from], work, false);
-        let target = wanted(view, placement, source, stream, nodes);
+        let target = policy_target(view, placement, source, stream, nodes);
         let to = nodes.iter().position(|it| it.id == target).filter(|to| *to != from);
         let after = to.map(|to| {
             let mut after = nodes[to].clone();
@@ -232,8 +235,8 @@ fn busy_ones(
     moves
 }
 
-/// Gives a node an open stream with its work, or takes it away.
-fn shift(node: &mut Candidate, work: Busy, gain: bool) {
+/// Adds an open stream and its load to a node, or removes them.
+fn shift(node: &mut Candidate, work: StreamLoad, gain: bool) {
     let by = |old: u64, by: u64| if gain { old.saturating_add(by) } else { old.saturating_sub(by) };
     node.assigned = by(node.assigned, 1);
     if let Some(Reported { load, .. }) = &mut node.load {
@@ -246,7 +249,7 @@ fn shift(node: &mut Candidate, work: Busy, gain: bool) {
 fn carries_less(a: &Candidate, b: &Candidate) -> bool {
     let cost = |it: &Candidate| {
         let load = it.load.unwrap_or_default().load;
-        u128::from(Busy { appends: load.appends, bytes: load.bytes }.cost())
+        u128::from(StreamLoad { appends: load.appends, bytes: load.bytes }.cost())
     };
     cost(a) * u128::from(b.slots) < cost(b) * u128::from(a.slots)
 }
@@ -255,23 +258,23 @@ fn fuller(a: &Candidate, b: &Candidate) -> bool {
     u128::from(a.assigned) * u128::from(b.slots) > u128::from(b.assigned) * u128::from(a.slots)
 }
 
-/// How far emptying a node has come.
+/// The streams that remain on a draining node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Left {
-    /// Streams that it still has.
+pub struct Remaining {
+    /// Total remaining streams.
     pub left: u64,
-    /// Of these, on their way to another node.
+    /// Those with a pending transfer.
     pub moving: u64,
-    /// Of these, open in an ended session whose log is not replayed yet.
+    /// Those open in a retired session that awaits recovery.
     pub recovering: u64,
-    /// Of these, without a node that could take them.
+    /// Those that no node can accept.
     pub without_candidate: u64,
 }
 
-/// What a node that is being emptied still has, and what holds it.
-pub fn left(view: &View, node: NodeId) -> Left {
+/// Counts a draining node's remaining streams by what they are waiting for.
+pub fn left(view: &View, node: NodeId) -> Remaining {
     let assigned = view.assigned(node);
-    // What is placed on a node without a session is placed anew when somebody asks for it.
+    // Streams placed on a node without a session are placed again on their next request.
     let placed = if view.session_of(node).is_some() { assigned.placed } else { 0 };
     let left = placed + assigned.opened;
     let ended = view.unrecovered().filter(|ended| ended.session.node == node);
@@ -280,7 +283,7 @@ pub fn left(view: &View, node: NodeId) -> Left {
     let moving = view.leaving(node).filter(waiting).count() as u64;
     let without_candidate =
         if view.gives_away(node) { 0 } else { left.saturating_sub(moving).saturating_sub(recovering) };
-    Left { left, moving, recovering, without_candidate }
+    Remaining { left, moving, recovering, without_candidate }
 }
 
 #[cfg(test)]

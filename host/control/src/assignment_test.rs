@@ -1,4 +1,4 @@
-//! Where streams go when a node is emptied, and which ones move for a balance.
+//! Tests of drain and rebalance planning.
 
 use super::*;
 use headwater_metadata::testing::*;
@@ -6,7 +6,7 @@ use headwater_metadata::{Choice, Needs, Outcome, Position, StreamEpoch, Subject}
 
 const NO_POLICY: Digest = Digest([9; 32]);
 
-/// A policy that answers by a closure.
+/// A policy implemented by a closure.
 struct Policy<F>(F);
 
 impl<F: Fn(&[Candidate]) -> Choice + Send + Sync> Placement for Policy<F> {
@@ -29,7 +29,7 @@ fn failing() -> impl Placement {
     Policy(|_: &[Candidate]| Choice::Fault)
 }
 
-/// The built-in rule, as a policy that is asked.
+/// The built-in rule as a custom policy.
 fn counting() -> impl Placement {
     Policy(|candidates: &[Candidate]| least_ratio::choose(candidates).map_or(Choice::None, Choice::Node))
 }
@@ -49,7 +49,7 @@ fn with(counts: [u64; 3]) -> Cluster {
     cluster
 }
 
-/// Makes a policy decide; which one does not matter, the test answers for it.
+/// Activates an arbitrary policy. The test supplies its decisions.
 fn with_policy(cluster: &mut Cluster) {
     let by = session(1, 10);
     let put = Command::PutPolicy {
@@ -96,7 +96,7 @@ fn an_emptied_node_asks_the_active_policy() {
     let mut cluster = with([4, 0, 0]);
     with_policy(&mut cluster);
     assert_eq!(counts(&away(&cluster.state.view(), NodeId(1), &all_to(3), 9), |it| it.target), [(3, 4)]);
-    // What it says counts only if it is a candidate: the node itself is none.
+    // The policy's choice must be a candidate, which the draining node is not.
     assert_eq!(
         counts(&away(&cluster.state.view(), NodeId(1), &all_to(1), 9), |it| it.target),
         [(2, 2), (3, 2)]
@@ -123,14 +123,14 @@ fn with_nobody_to_take_them_no_stream_moves_and_the_reason_is_counted() {
     }
     let view = cluster.state.view();
     assert_eq!(away(&view, NodeId(1), &Native, 9), []);
-    assert_eq!(left(&view, NodeId(1)), Left { left: 5, without_candidate: 5, ..Left::default() });
+    assert_eq!(left(&view, NodeId(1)), Remaining { left: 5, without_candidate: 5, ..Remaining::default() });
     applied(cluster.propose(session(1, 10), slots(3, 1)));
     let transfer = Command::Transfer { stream: StreamId(1), epoch: StreamEpoch(1), target: NodeId(3) };
     applied(cluster.propose(session(1, 10), transfer));
     let view = cluster.state.view();
-    assert_eq!(left(&view, NodeId(1)), Left { left: 5, moving: 1, ..Left::default() });
+    assert_eq!(left(&view, NodeId(1)), Remaining { left: 5, moving: 1, ..Remaining::default() });
     cluster.register(session(1, 20));
-    let recovering = Left { left: 5, recovering: 5, ..Left::default() };
+    let recovering = Remaining { left: 5, recovering: 5, ..Remaining::default() };
     assert_eq!(
         left(&cluster.state.view(), NodeId(1)),
         recovering,
@@ -147,9 +147,9 @@ fn what_is_placed_on_a_node_that_is_gone_is_not_left_there() {
     let there = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(3) };
     applied(cluster.propose(one, there));
     applied(cluster.propose(one, drain(3)));
-    assert_eq!(left(&cluster.state.view(), NodeId(3)), Left { left: 3, ..Left::default() });
+    assert_eq!(left(&cluster.state.view(), NodeId(3)), Remaining { left: 3, ..Remaining::default() });
     applied(cluster.propose(one, Command::Evict { session: session(3, 10), silent: false }));
-    let recovering = Left { left: 2, recovering: 2, ..Left::default() };
+    let recovering = Remaining { left: 2, recovering: 2, ..Remaining::default() };
     assert_eq!(left(&cluster.state.view(), NodeId(3)), recovering);
 }
 
@@ -185,7 +185,7 @@ fn shares_go_by_slots_and_a_node_without_any_gives_back_what_it_has() {
     applied(cluster.propose(session(1, 10), drain(1)));
     let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(3, 3)], "what is emptied needs nobody: 13 and 7");
-    // Whom the policy would have them go to is asked for those of a node without slots, too.
+    // The policy also places the streams of a node without slots.
     applied(cluster.propose(session(1, 10), undrain(1)));
     with_policy(&mut cluster);
     let moves = rebalance(&cluster.state.view(), &all_to(3), Digest::BUILTIN, &BTreeMap::new());

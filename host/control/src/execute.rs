@@ -1,15 +1,15 @@
-//! Carries the plan out: each action in a task of its own, one task for each action at a time.
+//! Executes planned actions, with at most one task per action.
 //!
-//! Decides nothing. What fails is tried again after a pause, as long as the plan still asks for it.
+//! A failed action is retried after a delay for as long as the plan includes it.
 
-use super::plan::{AT_A_TIME, Action, Facts, plan};
-use super::upkeep::Upkeep;
-use super::{assignment, collect, guard, movement, report, shadow};
+use super::maintenance::Job;
+use super::plan::{Action, Facts, MAX_CONCURRENT_TRANSFERS, plan};
+use super::{assignment, gc, movement, report, rollback, shadow};
 use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::count;
 use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
-use headwater_node_stream::{HandedOver, Streams};
+use headwater_node_stream::{Streams, TransferOutcome};
 use headwater_policy::Planner;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -18,29 +18,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The plan is made at least this often.
+/// Maximum interval between planning rounds.
 const TICK: Duration = Duration::from_millis(250);
-/// And at most this often.
-const PAUSE: Duration = Duration::from_millis(10);
-/// What failed is tried again after this time.
-const RETRY: Duration = Duration::from_secs(1);
-/// A stream that cannot be handed over in this time is said to be held up.
-const SLOW: Duration = Duration::from_secs(10);
+/// Delay after a view change, to limit the planning rate.
+const DEBOUNCE: Duration = Duration::from_millis(10);
+/// Delay before retrying a failed action.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A transfer that takes longer is reported as blocked.
+const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 
 /// Plans and acts for one session, until it is dropped.
 pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
     let mut views = controller.metadata.views();
-    let mut keepers = JoinSet::new();
-    keepers.spawn(collect::run(controller.clone()));
-    keepers.spawn(collect::relocate(controller.clone(), streams.clone()));
-    for work in [Upkeep::Sweep, Upkeep::Trim] {
-        keepers.spawn(work.run(controller.clone(), streams.clone()));
+    let mut background = JoinSet::new();
+    background.spawn(gc::run(controller.clone()));
+    background.spawn(gc::relocate(controller.clone(), streams.clone()));
+    for work in [Job::Sweep, Job::Trim] {
+        background.spawn(work.run(controller.clone(), streams.clone()));
     }
-    keepers.spawn(guard::run(controller.clone()));
-    keepers.spawn(shadow::run(controller.clone()));
-    keepers.spawn(report::run(controller.clone(), streams.clone(), me.node));
-    let mut control = Control {
-        heard: BTreeMap::new(),
+    background.spawn(rollback::run(controller.clone()));
+    background.spawn(shadow::run(controller.clone()));
+    background.spawn(report::run(controller.clone(), streams.clone(), me.node));
+    let mut executor = Executor {
+        retired_at: BTreeMap::new(),
         waits: BTreeMap::new(),
         busy: BTreeSet::new(),
         tasks: JoinSet::new(),
@@ -52,53 +52,54 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
     };
     loop {
         views.borrow_and_update();
-        control.turn();
-        let clock = control.controller.env.clock.clone();
+        executor.tick();
+        let clock = executor.controller.env.clock.clone();
         tokio::select! {
             biased;
-            Some(done) = control.tasks.join_next() => {
+            Some(done) = executor.tasks.join_next() => {
                 if let Ok((action, done)) = done {
-                    control.finished(action, done);
+                    executor.finished(action, done);
                 }
             }
             changed = views.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                clock.sleep(PAUSE).await;
+                clock.sleep(DEBOUNCE).await;
             }
             () = clock.sleep(TICK) => {}
         }
     }
 }
 
-struct Control {
+struct Executor {
     controller: Arc<Controller>,
     streams: Streams,
     me: Session,
-    /// When this process heard of the end of a session, monotonic.
-    heard: BTreeMap<Session, Duration>,
+    /// Monotonic time at which this process saw each session retire.
+    retired_at: BTreeMap<Session, Duration>,
     /// Actions that failed, and when they may be tried again.
     waits: BTreeMap<Action, Duration>,
     busy: BTreeSet<Action>,
     tasks: JoinSet<(Action, bool)>,
-    /// The view of the turn before.
+    /// The view of the previous round.
     before: Arc<View>,
-    /// Streams that another node has let go of for this one.
+    /// Streams that were transferred to this node.
     arrived: BTreeSet<StreamId>,
 }
 
-impl Control {
-    fn turn(&mut self) {
+impl Executor {
+    fn tick(&mut self) {
         let (view, now) = (self.controller.metadata.view(), self.controller.env.clock.monotonic());
         let unrecovered: BTreeSet<Session> = view.unrecovered().map(|ended| ended.session).collect();
-        self.heard.retain(|session, _| unrecovered.contains(session));
+        self.retired_at.retain(|session, _| unrecovered.contains(session));
         for session in unrecovered {
-            self.heard.entry(session).or_insert(now);
+            self.retired_at.entry(session).or_insert(now);
         }
         self.controller.movement.look(&view);
-        self.receive(&view);
-        let known_for = self.heard.iter().map(|(s, heard)| (*s, now.saturating_sub(*heard))).collect();
+        self.track_arrivals(&view);
+        let known_for =
+            self.retired_at.iter().map(|(s, retired_at)| (*s, now.saturating_sub(*retired_at))).collect();
         let facts = Facts {
             view: &view,
             me: self.me,
@@ -110,13 +111,15 @@ impl Control {
         for action in plan(&facts) {
             if !self.waits.contains_key(&action) && self.busy.insert(action) {
                 let (controller, streams) = (self.controller.clone(), self.streams.clone());
-                self.tasks.spawn(async move { (action, done(perform(&controller, &streams, action)).await) });
+                self.tasks.spawn(async move {
+                    (action, catch_panic(perform(&controller, &streams, action)).await)
+                });
             }
         }
     }
 
-    /// Notes what came here from another node since the last turn, and forgets what is not here or open.
-    fn receive(&mut self, view: &Arc<View>) {
+    /// Adds streams transferred here since the last round, and drops those that are now open or elsewhere.
+    fn track_arrivals(&mut self, view: &Arc<View>) {
         let me = self.me.node;
         let came = view.newly_placed(&self.before, me);
         let handed = came.filter(|(_, owner)| matches!(owner, Some(Ownership::Opened(s)) if s.node != me));
@@ -131,18 +134,17 @@ impl Control {
     fn finished(&mut self, action: Action, done: bool) {
         self.busy.remove(&action);
         if !done {
-            self.waits.insert(action, self.controller.env.clock.monotonic() + RETRY);
+            self.waits.insert(action, self.controller.env.clock.monotonic() + RETRY_DELAY);
         }
     }
 }
 
-/// What came of an action. One that panics has failed and is tried again like any other: nobody else does what
-/// it is for.
-async fn done(performing: impl Future<Output = bool>) -> bool {
+/// Treats a panic as a failure so that the action is retried. Nothing else would perform it.
+async fn catch_panic(performing: impl Future<Output = bool>) -> bool {
     AssertUnwindSafe(performing).catch_unwind().await.unwrap_or(false)
 }
 
-/// Does it; false when it has to be tried again.
+/// Performs an action. Returns false if it must be retried.
 async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action) -> bool {
     match action {
         Action::Recover(session) => recover(controller, streams, session).await,
@@ -157,12 +159,12 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
             };
             let proposed = controller.metadata.propose(Command::CancelTransfer { stream, epoch }).await;
             if matches!(proposed, Ok(Outcome::Applied(_))) {
-                tracing::info!(%stream, "took a move back: its target takes nothing any more");
+                tracing::info!(%stream, "cancelled a transfer: the target no longer accepts streams");
                 count(&controller.movement.counters.withdrawn);
             }
             proposed.is_ok()
         }
-        Action::Empty => empty(controller, streams.session()).await,
+        Action::Empty => drain(controller, streams.session()).await,
         Action::PlaceAgain(stream) => {
             let proposed = controller.metadata.propose(Command::Place { stream }).await;
             if matches!(proposed, Ok(Outcome::Applied(_))) {
@@ -177,24 +179,23 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
 async fn hand_over(controller: &Controller, streams: &Streams, stream: StreamId) -> bool {
     headwater_env::fail_point!("transfer.pending");
     let mut handing = pin!(streams.hand_over(stream));
-    let handed = match controller.env.timeout(SLOW, handing.as_mut()).await {
+    let handed = match controller.env.timeout(SLOW_TRANSFER, handing.as_mut()).await {
         Some(handed) => handed,
         None => {
-            let why =
-                "what it holds is not committed yet: the shared store is slow, or the cluster has no quorum";
+            let why = "its data is not committed yet: the shared store is slow, or the cluster has no quorum";
             controller.movement.note(stream, Some(why.to_owned()));
             handing.await
         }
     };
     let why = match handed {
         Ok(handed) => {
-            if handed == HandedOver::Moved {
+            if handed == TransferOutcome::Moved {
                 count(&controller.movement.counters.completed);
             }
             None
         }
         Err(why) => {
-            tracing::warn!(%stream, %why, "a stream cannot be handed over yet");
+            tracing::warn!(%stream, %why, "stream transfer failed; will retry");
             Some(why.to_string())
         }
     };
@@ -203,21 +204,21 @@ async fn hand_over(controller: &Controller, streams: &Streams, stream: StreamId)
     done
 }
 
-/// Asks for moves of what is open here, as many as may be under way.
-async fn empty(controller: &Arc<Controller>, me: Session) -> bool {
+/// Proposes transfers for locally open streams, up to the concurrency limit.
+async fn drain(controller: &Arc<Controller>, me: Session) -> bool {
     let (view, policies) = (controller.metadata.view(), controller.policies.clone());
-    let room = AT_A_TIME.saturating_sub(view.leaving(me.node).count());
-    let plan = move || assignment::away(&view, me.node, &Planner(&policies), room);
-    let planned = tokio::task::spawn_blocking(plan).await;
-    // Asked now: whoever wanted the node empty may have changed their mind.
+    let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(me.node).count());
+    let plan = move || assignment::away(&view, me.node, &Planner(&policies), capacity);
+    let planned = controller.env.spawn_blocking(plan).await;
+    // The drain may have been cancelled during planning.
     if !controller.metadata.view().gives_away(me.node) {
         return true;
     }
     movement::start(controller, planned.unwrap_or_default()).await > 0
 }
 
-/// Opens a stream that came here, so that its next request finds it open. A node that is full leaves that
-/// to the request, which will have others closed.
+/// Opens a transferred stream ahead of its next request. At the open stream limit this is left to the
+/// request, which evicts other streams.
 async fn pre_open(controller: &Controller, streams: &Streams, stream: StreamId) -> bool {
     if streams.open_count() >= controller.max_open {
         return false;
@@ -228,26 +229,26 @@ async fn pre_open(controller: &Controller, streams: &Streams, stream: StreamId) 
             true
         }
         Err(why) => {
-            tracing::debug!(%stream, %why, "a stream that came here is not open yet");
+            tracing::debug!(%stream, %why, "failed to pre-open a transferred stream");
             false
         }
     }
 }
 
 async fn recover(controller: &Controller, streams: &Streams, session: Session) -> bool {
-    // Where its log is sealed follows from the state: not from one that no other node has.
+    // The seal position depends on the metadata, so do not act on state that no other node has.
     if let Err(why) = controller.metadata.barrier().await {
-        tracing::warn!(%session, %why, "the recovery is not begun yet");
+        tracing::warn!(%session, %why, "cannot start session recovery; will retry");
         return false;
     }
-    tracing::info!(%session, "recovers an ended session");
+    tracing::info!(%session, "recovering a retired session");
     match streams.recover(session).await {
         Ok(_) => {
-            collect::leftovers(controller, session).await;
+            gc::delete_orphans(controller, session).await;
             true
         }
         Err(why) => {
-            tracing::warn!(%session, %why, "the recovery is not done; it is tried again");
+            tracing::warn!(%session, %why, "session recovery failed; will retry");
             false
         }
     }
@@ -259,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_action_that_panics_has_failed() {
-        assert!(done(async { true }).await);
-        assert!(!done(async { panic!("a bug") }).await);
+        assert!(catch_panic(async { true }).await);
+        assert!(!catch_panic(async { panic!("a bug") }).await);
     }
 }

@@ -1,39 +1,38 @@
-//! Tells the leader, with the heartbeats, what this node sees of the shared store.
+//! Reports this node's view of store health to the leader through heartbeats.
 //!
-//! Looks at what the node does anyway: requests that had to be repeated while the write-ahead log stands
-//! still mean that the store fails. A node that had nothing to put knows nothing; it tries the store when
-//! the leader asks, because another node's fails, and when it repeats requests itself: one object that
-//! cannot be read is no reason to take its streams from it.
+//! Health is inferred from normal traffic: retries without WAL progress mean that the store is failing. An
+//! idle node has no evidence, so it probes when the leader asks (because another node reports failure). It
+//! also probes after its own retries, so that one unreadable object does not cost it its streams.
 
 use crate::Controller;
 use headwater_metadata::WalSeq;
 use headwater_node_stream::Streams;
-use headwater_raft::StoreSeen;
+use headwater_raft::StoreHealth;
 use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// So many looks without a repeated request, and the store counts as working again.
-const QUIET: u32 = 10;
-/// For so many looks it counts that something was stored: for less than `STORE_FAILS`, also while the node tries the
-/// store and hears nothing, when a look takes twice as long.
-const FRESH: u32 = 10;
+/// Samples without retries after which a failure is cleared.
+const RETRY_SAMPLES: u32 = 10;
+/// Samples for which a successful write counts. Must span less than the leader's store failure timeout, even
+/// when probe timeouts double the sample interval.
+const SUCCESS_SAMPLES: u32 = 10;
 
-/// Watches for ever.
+/// Monitors the store until cancelled.
 pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
     let (mut health, lease) = (Health::default(), controller.metadata.lease());
     loop {
         controller.env.clock.sleep(INTERVAL).await;
         let retries = controller.store.counters().snapshot().retries;
         let before = health.seen;
-        let seen = health.look(retries, streams.wal().durable());
-        if (seen == StoreSeen::Fails) != (before == StoreSeen::Fails) {
-            let works = seen != StoreSeen::Fails;
-            tracing::warn!(works, "the shared store {}", if works { "works again" } else { "fails" });
+        let seen = health.sample(retries, streams.wal().durable());
+        if (seen == StoreHealth::Fails) != (before == StoreHealth::Fails) {
+            let works = seen != StoreHealth::Fails;
+            tracing::warn!(works, "the shared store {}", if works { "has recovered" } else { "is failing" });
         }
         lease.store_seen(seen);
-        if health.troubled > 0 || (health.fresh < FRESH / 2 && lease.shall_try_store()) {
-            // What comes of it shows at the next looks.
+        if health.retry_ttl > 0 || (health.success_ttl < SUCCESS_SAMPLES / 2 && lease.shall_try_store()) {
+            // The result shows up in the following samples.
             controller.env.timeout(INTERVAL, streams.wal().prove()).await;
         }
     }
@@ -43,25 +42,25 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
 struct Health {
     retries: u64,
     durable: Option<WalSeq>,
-    seen: StoreSeen,
-    /// Looks for which it still counts that a request was repeated.
-    troubled: u32,
-    /// Looks for which it still counts that something was stored.
-    fresh: u32,
+    seen: StoreHealth,
+    /// Samples until the last retry stops counting.
+    retry_ttl: u32,
+    /// Samples until the last successful write stops counting.
+    success_ttl: u32,
 }
 
 impl Health {
-    /// Takes in what was counted so far.
-    fn look(&mut self, retries: u64, durable: WalSeq) -> StoreSeen {
+    /// Updates the health from the current counters.
+    fn sample(&mut self, retries: u64, durable: WalSeq) -> StoreHealth {
         let stored = self.durable.is_some_and(|before| durable > before);
-        let repeated = retries > self.retries;
-        self.troubled = if repeated { QUIET } else { self.troubled.saturating_sub(1) };
-        self.fresh = if stored { FRESH } else { self.fresh.saturating_sub(1) };
-        let failed = self.seen == StoreSeen::Fails;
+        let retried = retries > self.retries;
+        self.retry_ttl = if retried { RETRY_SAMPLES } else { self.retry_ttl.saturating_sub(1) };
+        self.success_ttl = if stored { SUCCESS_SAMPLES } else { self.success_ttl.saturating_sub(1) };
+        let failed = self.seen == StoreHealth::Fails;
         self.seen = match () {
-            () if !stored && (repeated || (failed && self.troubled > 0)) => StoreSeen::Fails,
-            () if self.fresh > 0 => StoreSeen::Works,
-            () => StoreSeen::Nothing,
+            () if !stored && (retried || (failed && self.retry_ttl > 0)) => StoreHealth::Fails,
+            () if self.success_ttl > 0 => StoreHealth::Works,
+            () => StoreHealth::Nothing,
         };
         (self.retries, self.durable) = (retries, Some(durable));
         self.seen
@@ -70,37 +69,37 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use super::StoreSeen::*;
+    use super::StoreHealth::*;
     use super::*;
     use headwater_raft::STORE_FAILS;
 
     #[test]
     fn a_store_fails_while_requests_are_repeated_and_the_log_stands_still() {
         let mut health = Health::default();
-        let mut look = |retries, durable| health.look(retries, WalSeq(durable));
-        assert_eq!(look(0, 0), Nothing);
-        assert_eq!(look(1, 5), Works, "the log moves on");
-        assert_eq!(look(2, 5), Fails);
-        assert_eq!(look(2, 5), Fails, "one look without a repeat says nothing");
-        assert_eq!(look(3, 6), Works, "something was stored");
-        assert_eq!(look(4, 6), Fails);
-        for _ in 1..QUIET {
-            assert_eq!(look(4, 6), Fails);
+        let mut sample = |retries, durable| health.sample(retries, WalSeq(durable));
+        assert_eq!(sample(0, 0), Nothing);
+        assert_eq!(sample(1, 5), Works, "the log moves on");
+        assert_eq!(sample(2, 5), Fails);
+        assert_eq!(sample(2, 5), Fails, "one look without a repeat says nothing");
+        assert_eq!(sample(3, 6), Works, "something was stored");
+        assert_eq!(sample(4, 6), Fails);
+        for _ in 1..RETRY_SAMPLES {
+            assert_eq!(sample(4, 6), Fails);
         }
-        assert_ne!(look(4, 6), Fails, "nothing was asked of it for a while");
-        for _ in 0..FRESH {
-            look(4, 6);
+        assert_ne!(sample(4, 6), Fails, "nothing was asked of it for a while");
+        for _ in 0..SUCCESS_SAMPLES {
+            sample(4, 6);
         }
-        assert_eq!(look(4, 6), Nothing, "what was stored long ago says nothing of now");
+        assert_eq!(sample(4, 6), Nothing, "what was stored long ago says nothing of now");
     }
 
     #[test]
     fn what_was_stored_before_an_outage_is_forgotten_when_others_are_judged_by_it() {
         let mut health = Health::default();
-        health.look(0, WalSeq(0));
-        assert_eq!(health.look(0, WalSeq(1)), Works);
+        health.sample(0, WalSeq(0));
+        assert_eq!(health.sample(0, WalSeq(1)), Works);
         let mut looks = 1;
-        while health.look(0, WalSeq(1)) == Works {
+        while health.sample(0, WalSeq(1)) == Works {
             looks += 1;
         }
         assert!(INTERVAL * 2 * looks <= STORE_FAILS, "{looks} looks");

@@ -1,28 +1,28 @@
-//! What a node does unasked: recovers ended sessions, hands streams over, deletes what nothing refers to.
+//! A node's background control loops: session recovery, stream transfers and garbage collection.
 //!
-//! Nothing here is needed for safety: whatever two nodes do at the same time, the metadata log takes it once.
+//! Safety does not depend on them. If two nodes act concurrently, the metadata log applies the change once.
 //!
-//! - `plan.rs`: decides, from a view and the time alone; `assignment.rs`: which streams go where
-//! - `execute.rs`: does it, each action in a task of its own; `rebalance.rs`: does what an operator asked for
-//! - `movement.rs`: what is counted and known of moves
-//! - `collect.rs`: cleans the store; `upkeep.rs`: deletes streams that are over, trims those not kept whole
-//! - `health.rs`: tells the leader whether this node works; `report.rs`: tells all nodes what it carries
-//! - `guard.rs`: rolls back a policy that fails too often; `shadow.rs`: asks the one that is tried
+//! - `plan`, `assignment`: pure decisions
+//! - `execute`, `rebalance`: run planned actions and operator-requested rebalances
+//! - `movement`: transfer proposals, progress and counters
+//! - `gc`, `maintenance`: garbage collection, expiry and retention
+//! - `health`, `report`: store health and load reports
+//! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
-mod collect;
 mod execute;
-mod guard;
+mod gc;
 mod health;
+mod maintenance;
 pub mod movement;
 mod plan;
 pub mod rebalance;
 mod report;
+mod rollback;
 mod shadow;
-mod upkeep;
 
-pub use collect::after as collect_after;
 pub use execute::run;
+pub use gc::after as collect_after;
 pub use health::watch_store;
 pub use movement::Movement;
 pub use plan::{Action, Facts, plan};

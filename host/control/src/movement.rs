@@ -1,8 +1,7 @@
-//! What a process does and knows about streams that move: counters, drains it has seen begin, why a
-//! stream cannot leave, and the proposals themselves.
+//! Proposes stream transfers and tracks their counters, drain progress and failure reasons.
 
 use crate::Controller;
-use crate::assignment::{self, Left, Move};
+use crate::assignment::{self, Move, Remaining};
 use headwater_env::count;
 use headwater_metadata::{Command, NodeId, Outcome, StreamId, View};
 use parking_lot::Mutex;
@@ -11,42 +10,42 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 headwater_env::counters! {
-    /// Counters of moves, of one process.
+    /// Transfer counters of one process.
     Counters, CounterSnapshot {
-        /// Moves that this process asked for and that were taken.
+        /// Proposed transfers that were accepted.
         started,
-        /// Moves that this process asked for and that were refused.
+        /// Proposed transfers that were rejected.
         refused,
-        /// Streams that this node flushed, closed and so gave to the target of their move.
+        /// Streams flushed and released to a transfer's target.
         completed,
-        /// Moves that this process took back because somebody asked for it.
+        /// Transfers cancelled on request.
         cancelled,
-        /// Moves that this node took back because the target takes nothing any more.
+        /// Transfers cancelled because the target no longer accepts streams.
         withdrawn,
-        /// Streams that this node opened when their source had let go, before anybody asked for them.
+        /// Transferred streams opened before their first request.
         preopened,
-        /// Streams that were placed here, never opened, and placed again while this node was emptied.
+        /// Streams placed here but never opened that were placed again during a drain.
         placed_again,
     }
 }
 
-/// What this process knows of streams that move.
+/// This process's view of transfers.
 #[derive(Default)]
 pub struct Movement {
-    /// What was done.
+    /// The transfer counters.
     pub counters: Counters,
-    /// Nodes that are being emptied, with the streams that they had when this process first saw it.
-    begun: Mutex<BTreeMap<NodeId, u64>>,
-    /// Streams of this node that could not be handed over, and why; tried again as long as they are here.
+    /// Each draining node's stream count when this process first saw the drain.
+    drain_start: Mutex<BTreeMap<NodeId, u64>>,
+    /// Local streams whose transfer is blocked, with the reason. They are retried while they remain here.
     held: Mutex<BTreeMap<StreamId, String>>,
 }
 
-/// How far emptying a node has come, as one process knows it.
+/// The progress of a drain, as seen by one process.
 pub struct Progress {
-    /// Streams that have left since this process has known of it.
+    /// Streams that have left since this process first saw the drain.
     pub moved: u64,
-    /// What is left.
-    pub left: Left,
+    /// The remaining streams.
+    pub left: Remaining,
 }
 
 impl Movement {
@@ -60,18 +59,18 @@ impl Movement {
         count(&self.counters.cancelled);
     }
 
-    /// Takes in a view: nodes that are emptied from now on, or not any more.
+    /// Updates the tracked drains and transfers from a view.
     pub fn look(&self, view: &View) {
-        let mut begun = self.begun.lock();
-        begun.retain(|node, _| view.node(*node).is_some_and(headwater_metadata::Node::empties));
+        let mut drain_start = self.drain_start.lock();
+        drain_start.retain(|node, _| view.node(*node).is_some_and(headwater_metadata::Node::empties));
         for node in view.nodes().filter(|node| node.empties()) {
-            begun.entry(node.id).or_insert_with(|| view.assigned(node.id).total());
+            drain_start.entry(node.id).or_insert_with(|| view.assigned(node.id).total());
         }
         let mut held = self.held.lock();
         held.retain(|id, _| view.stream(*id).is_some_and(|stream| stream.transfer.is_some()));
     }
 
-    /// Notes why a stream could not be handed over, or that it was.
+    /// Sets or clears the reason why a stream's transfer is blocked.
     pub fn note(&self, stream: StreamId, why: Option<String>) {
         let mut held = self.held.lock();
         match why {
@@ -80,12 +79,12 @@ impl Movement {
         };
     }
 
-    /// Why a stream of this node could not be handed over at the last attempt.
+    /// Why the last attempt to transfer a local stream failed.
     pub fn why(&self, stream: StreamId) -> Option<String> {
         self.held.lock().get(&stream).cloned()
     }
 
-    /// How many streams of this node could not be handed over at the last attempt, by why.
+    /// Counts blocked local transfers by reason.
     pub fn held(&self) -> BTreeMap<String, u64> {
         let mut held = BTreeMap::new();
         for why in self.held.lock().values() {
@@ -94,26 +93,26 @@ impl Movement {
         held
     }
 
-    /// How far emptying a node has come.
+    /// Returns the progress of a node's drain.
     pub fn progress(&self, view: &View, node: NodeId) -> Progress {
         let left = assignment::left(view, node);
-        let begun = self.begun.lock().get(&node).copied().unwrap_or(left.left);
-        Progress { moved: begun.saturating_sub(left.left), left }
+        let drain_start = self.drain_start.lock().get(&node).copied().unwrap_or(left.left);
+        Progress { moved: drain_start.saturating_sub(left.left), left }
     }
 }
 
-/// Asks for moves, all at once; how many were taken. A refused one is no harm: the stream moved, was
-/// deleted, or the target takes nothing any more.
+/// Proposes transfers concurrently and returns how many were accepted. A rejection is harmless: the stream
+/// moved or was deleted, or the target no longer accepts streams.
 pub async fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> usize {
     let mut proposals = JoinSet::new();
     for it in moves {
         let controller = controller.clone();
         proposals.spawn(async move { start_one(&controller, &it).await.is_ok() });
     }
-    proposals.join_all().await.into_iter().filter(|taken| *taken).count()
+    proposals.join_all().await.into_iter().filter(|accepted| *accepted).count()
 }
 
-/// Asks for one move; why it was not taken, otherwise.
+/// Proposes one transfer.
 pub async fn start_one(controller: &Controller, it: &Move) -> Result<(), String> {
     let counters = &controller.movement.counters;
     let why = match controller.metadata.propose(it.command()).await {
@@ -126,11 +125,11 @@ pub async fn start_one(controller: &Controller, it: &Move) -> Result<(), String>
         Err(why) => why.to_string(),
     };
     count(&counters.refused);
-    tracing::debug!(stream = %it.name, source = %it.source, target = %it.target, %why, "a move was refused");
+    tracing::debug!(stream = %it.name, source = %it.source, target = %it.target, %why, "transfer was rejected");
     Err(why)
 }
 
-/// Takes back the pending moves of these streams; how many there were.
+/// Cancels the pending transfers of these streams and returns how many there were.
 pub async fn cancel(controller: &Arc<Controller>, streams: Vec<StreamId>) -> usize {
     let view = controller.metadata.view();
     let mut proposals = JoinSet::new();

@@ -1,8 +1,6 @@
-//! Decides what this node shall do unasked. Pure: a view, who this is, and for how long it has known of
-//! each ended session.
+//! Plans a node's background actions from the view and the time since each session retired. Pure.
 //!
-//! `execute.rs` carries the actions out. The same action comes again until the view shows that it is
-//! done, so nothing is lost when an attempt fails.
+//! An action is planned again until the view shows it done, so a failed attempt loses nothing.
 
 use headwater_metadata::{
     LockIdentity, Node, NodeId, Ownership, Retired, RetiredBy, Session, StreamId, View,
@@ -10,31 +8,31 @@ use headwater_metadata::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// So many streams of a node are on their way at a time.
-pub const AT_A_TIME: usize = 64;
-/// After so many eviction periods a restarted node loses its claim on its own streams.
-const CLAIM: u32 = 3;
+/// Maximum concurrent transfers per node.
+pub const MAX_CONCURRENT_TRANSFERS: usize = 64;
+/// Eviction periods after which a restarted node loses its claim on its streams.
+const CLAIM_PERIODS: u32 = 3;
 
-/// Something to do.
+/// A planned action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
-    /// Seal the log of an ended session, replay it, let go of its streams.
+    /// Seal and replay the WAL of a retired session, and release its streams.
     Recover(Session),
-    /// The node of a replaced session did not recover it in time: its streams are anybody's.
+    /// Let any node take the streams of a replaced session that its own node did not recover in time.
     Disown(Session),
-    /// Flush and close an open stream that is on its way to another node.
+    /// Flush and release a stream with a pending transfer.
     HandOver(StreamId),
-    /// Take back a move to a node that takes nothing any more.
+    /// Cancel a transfer whose target no longer accepts streams.
     Withdraw(StreamId),
-    /// Find new owners for open streams of this node, which is being emptied.
+    /// Find new owners for the open streams of this draining node.
     Empty,
-    /// Have a stream placed again that was placed on this node and never opened.
+    /// Request a new placement for a stream that was placed here and never opened.
     PlaceAgain(StreamId),
-    /// Open a stream that another node has just let go of for this one.
+    /// Open a stream that was just transferred here.
     PreOpen(StreamId),
 }
 
-/// What the decision rests on.
+/// The inputs of [`plan`].
 pub struct Facts<'a> {
     /// The published view.
     pub view: &'a View,
@@ -42,39 +40,38 @@ pub struct Facts<'a> {
     pub me: Session,
     /// The data-directory lock that this process holds.
     pub lock: &'a LockIdentity,
-    /// For how long this process has known that a session ended; one that is not here ended just now.
+    /// Time since this process saw each session retire. Zero if missing.
     pub known_for: &'a BTreeMap<Session, Duration>,
-    /// Streams that another node has let go of for this one, and that are not open yet.
+    /// Streams transferred here that are not open yet.
     pub arrived: &'a BTreeSet<StreamId>,
 }
 
-/// What there is to do now, in order.
+/// Returns the actions due now, in order.
 pub fn plan(facts: &Facts<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
     for ended in facts.view.unrecovered() {
         let known_for = facts.known_for.get(&ended.session).copied().unwrap_or_default();
-        if ended.keeps_streams() && known_for >= ended.evict_after * CLAIM {
+        if ended.keeps_streams() && known_for >= ended.evict_after * CLAIM_PERIODS {
             actions.push(Action::Disown(ended.session));
         }
-        if due(facts, ended).is_some_and(|after| known_for >= after) {
+        if recovery_delay(facts, ended).is_some_and(|after| known_for >= after) {
             actions.push(Action::Recover(ended.session));
         }
     }
-    actions.extend(departures(facts).take(AT_A_TIME));
-    actions.extend(emptying(facts));
-    actions.extend(facts.arrived.iter().take(AT_A_TIME).map(|id| Action::PreOpen(*id)));
+    actions.extend(outgoing_transfers(facts).take(MAX_CONCURRENT_TRANSFERS));
+    actions.extend(drain_actions(facts));
+    actions.extend(facts.arrived.iter().take(MAX_CONCURRENT_TRANSFERS).map(|id| Action::PreOpen(*id)));
     actions
 }
 
-/// When it is this node's turn to recover the session, counted from when it heard of its end.
+/// How long after seeing a session retire this node should recover it.
 ///
-/// A lease of the session may still run for two lease times, unless the session was evicted for
-/// silence, or this process holds the very lock that the session held: then its process is gone. A
-/// restarted node comes first for its own session; the others follow one eviction period apart,
-/// beginning with another node for each session. All periods are those that the session itself ran with:
-/// this node's own may be another.
-fn due(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
-    // Who was evicted for silence had no lease left.
+/// The session's lease may last two more lease periods, unless it was evicted for missed heartbeats or this
+/// process holds its data directory lock, which proves that its process is gone. A restarted node goes first
+/// for its own session. The others follow one eviction period apart, in an order that rotates by session. All
+/// periods come from the retired session's configuration, which may differ from this node's.
+fn recovery_delay(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
+    // A session evicted for missed heartbeats has no lease left.
     let leases = if ended.why == RetiredBy::Silent { Duration::ZERO } else { ended.evict_after / 3 * 2 };
     if ended.session.node == facts.me.node {
         let same_lock = ended.lock == *facts.lock;
@@ -85,32 +82,36 @@ fn due(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
     let place = others.iter().position(|node| *node == facts.me.node)?;
     let first = usize::try_from(ended.session.epoch.0 % others.len() as u64).unwrap_or(0);
     let turn = u32::try_from((place + others.len() - first) % others.len()).unwrap_or(u32::MAX);
-    // A node that came back takes care of what it left.
+    // A restarted node recovers its own session first.
     let own_first = ended.why == RetiredBy::Replaced || facts.view.session_of(ended.session.node).is_some();
     Some(leases + ended.evict_after.saturating_mul(turn.saturating_add(u32::from(own_first))))
 }
 
-/// Open streams on their way to another node.
-fn departures<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = Action> + 'a {
+/// Actions for open streams with a pending transfer.
+fn outgoing_transfers<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = Action> + 'a {
     let (view, me) = (facts.view, facts.me);
     view.leaving(me.node).filter_map(|id| view.stream(id)).filter_map(move |stream| {
         let target = stream.transfer.filter(|_| stream.ownership == Ownership::Opened(me))?.target;
-        // It was a target when the move was asked for, and has become none since.
+        // The target may have stopped accepting streams since the transfer was proposed.
         let refuses = !view.node(target).is_some_and(Node::takes_streams);
         Some(if refuses { Action::Withdraw(stream.id) } else { Action::HandOver(stream.id) })
     })
 }
 
-/// What a node does that is being emptied while somebody could take its streams.
-fn emptying(facts: &Facts<'_>) -> Vec<Action> {
+/// Actions for a draining node, if another node can accept its streams.
+fn drain_actions(facts: &Facts<'_>) -> Vec<Action> {
     let (view, me) = (facts.view, facts.me);
     if !view.gives_away(me.node) {
         return Vec::new();
     }
     let staying = |id: StreamId| view.stream(id).is_some_and(|it| it.transfer.is_none());
-    let room = view.leaving(me.node).take(AT_A_TIME).count() < AT_A_TIME;
-    let empty = (room && view.open_in(me).any(staying)).then_some(Action::Empty);
-    empty.into_iter().chain(view.placed_on(me.node).take(AT_A_TIME).map(Action::PlaceAgain)).collect()
+    let has_capacity =
+        view.leaving(me.node).take(MAX_CONCURRENT_TRANSFERS).count() < MAX_CONCURRENT_TRANSFERS;
+    let empty = (has_capacity && view.open_in(me).any(staying)).then_some(Action::Empty);
+    empty
+        .into_iter()
+        .chain(view.placed_on(me.node).take(MAX_CONCURRENT_TRANSFERS).map(Action::PlaceAgain))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Who recovers what and when; what is handed over.
+//! Tests of recovery scheduling and transfer planning.
 
 use super::*;
 use headwater_metadata::testing::*;

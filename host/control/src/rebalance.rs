@@ -1,11 +1,11 @@
-//! Carries a balancing out: so many moves at a time, one after another, until all were asked for.
+//! Runs a rebalance with bounded concurrency.
 //!
-//! Every move is a pending transfer in the metadata log before anything happens, and its source carries
-//! it out. So when the process that runs this dies, what was begun ends and the rest is not begun.
+//! Each transfer is recorded in the metadata log first and performed by its source node. If this process
+//! dies, started transfers complete and the rest never start.
 
 use super::assignment::{self, Move};
 use super::movement;
-use super::plan::AT_A_TIME;
+use super::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::Controller;
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Ownership, Placement, StreamId, Subject};
 use headwater_policy::Planner;
@@ -16,29 +16,32 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A move that takes longer is left to itself: it stays pending until its source lets go.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(50);
+/// Alias of [`PlanError`].
+pub use self::PlanError as NotPlanned;
 
-/// How far a balancing has come.
+/// How long to wait for a transfer. After that it stays pending until its source releases the stream.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The progress of a rebalance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Whether it goes on.
+    /// Whether it is still running.
     pub running: bool,
-    /// Moves in all.
+    /// Transfers planned.
     pub planned: u64,
-    /// Streams that are where they should be.
+    /// Transfers completed.
     pub done: u64,
-    /// Moves that were not made, by why.
+    /// Failed transfers by reason.
     pub failed: BTreeMap<String, u64>,
 }
 
-/// The balancing of one process: one at a time.
+/// The rebalance state of a process, which runs one at a time.
 #[derive(Clone, Default)]
 pub struct Rebalance(Arc<Mutex<Progress>>);
 
 impl Rebalance {
-    /// How far the last one has come.
+    /// Returns the progress of the latest rebalance.
     pub fn progress(&self) -> Progress {
         self.0.lock().clone()
     }
@@ -52,78 +55,79 @@ impl Rebalance {
     }
 }
 
-/// Plans and simulations share the instances of placement with the log: they are made one after the other.
+/// Serializes plans and simulations, which share policy instances with the metadata state machine.
 pub static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Why there is no plan.
+/// An error planning a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotPlanned {
-    /// A bug.
-    #[error("planning broke off")]
+pub enum PlanError {
+    /// The planning task panicked.
+    #[error("rebalance planning task failed")]
     BrokeOff,
-    /// The time was up.
-    #[error("the active policy takes too long for so many streams: activate least-ratio to balance by slots")]
+    /// Planning timed out.
+    #[error("planning with the active policy timed out: activate least-ratio to balance by slots")]
     TooSlow,
 }
 
-/// The moves that would bring the assignment back to the policy's proportions, if they are found while there is
-/// `time`.
+/// Plans the transfers that restore the policy's proportions. Gives up when `has_time` returns false.
 pub async fn plan(
     controller: &Arc<Controller>,
-    time: impl Fn() -> bool + Send + Sync + 'static,
-) -> Result<Vec<Move>, NotPlanned> {
-    let turn = ONE_AT_A_TIME.lock().await;
+    has_time: impl Fn() -> bool + Send + Sync + 'static,
+) -> Result<Vec<Move>, PlanError> {
+    let lock = ONE_AT_A_TIME.lock().await;
     let (view, policies) = (controller.metadata.view(), controller.policies.clone());
     let busy = match view.asked_policy() {
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
         _ => BTreeMap::new(),
     };
     let (built_in, _) = headwater_policy::builtin();
-    // A policy that is asked for every stream takes its time.
+    // Calling the policy for every stream is slow.
     let plan = move || {
-        let _turn = turn;
-        in_time(Planner(&policies), time, |asked| assignment::rebalance(&view, asked, built_in, &busy))
+        let _lock = lock;
+        with_time_limit(Planner(&policies), has_time, |placement| {
+            assignment::rebalance(&view, placement, built_in, &busy)
+        })
     };
-    let planned = tokio::task::spawn_blocking(plan);
-    planned.await.map_err(|_| NotPlanned::BrokeOff)?
+    let planned = controller.env.spawn_blocking(plan);
+    planned.await.map_err(|_| PlanError::BrokeOff)?
 }
 
-fn in_time(
-    asked: impl Placement,
-    time: impl Fn() -> bool + Send + Sync,
+fn with_time_limit(
+    placement: impl Placement,
+    has_time: impl Fn() -> bool + Send + Sync,
     plan: impl FnOnce(&dyn Placement) -> Vec<Move>,
-) -> Result<Vec<Move>, NotPlanned> {
-    let asked = InTime { asked, time, is_up: AtomicBool::new(false) };
-    let moves = plan(&asked);
-    if asked.is_up.into_inner() { Err(NotPlanned::TooSlow) } else { Ok(moves) }
+) -> Result<Vec<Move>, PlanError> {
+    let placement = TimeLimited { placement, has_time, timed_out: AtomicBool::new(false) };
+    let moves = plan(&placement);
+    if placement.timed_out.into_inner() { Err(PlanError::TooSlow) } else { Ok(moves) }
 }
 
-/// Asks a policy while there is time. Then nobody is asked any more, and the plan is worth nothing.
-struct InTime<P, T> {
-    asked: P,
-    time: T,
-    is_up: AtomicBool,
+/// Calls a policy until time runs out. After that it makes no more calls, and the plan must be discarded.
+struct TimeLimited<P, T> {
+    placement: P,
+    has_time: T,
+    timed_out: AtomicBool,
 }
 
-impl<P: Placement, T: Fn() -> bool + Send + Sync> Placement for InTime<P, T> {
+impl<P: Placement, T: Fn() -> bool + Send + Sync> Placement for TimeLimited<P, T> {
     fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        if self.is_up.load(Relaxed) || !(self.time)() {
-            self.is_up.store(true, Relaxed);
+        if self.timed_out.load(Relaxed) || !(self.has_time)() {
+            self.timed_out.store(true, Relaxed);
             return Choice::None;
         }
-        self.asked.place(policy, subject, candidates)
+        self.placement.place(policy, subject, candidates)
     }
 
     fn not_a_candidate(&self, policy: Digest, named: NodeId) {
-        self.asked.not_a_candidate(policy, named);
+        self.placement.not_a_candidate(policy, named);
     }
 
     fn engine(&self) -> Digest {
-        self.asked.engine()
+        self.placement.engine()
     }
 }
 
-/// Starts these moves in the background; false when a balancing runs here.
+/// Runs the transfers in the background. Returns false if a rebalance is already running here.
 pub fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> bool {
     {
         let mut progress = controller.rebalance.0.lock();
@@ -135,27 +139,27 @@ pub fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> bool {
     }
     let controller = controller.clone();
     tokio::spawn(async move {
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for it in moves {
-            if under_way.len() >= AT_A_TIME
-                && let Some(Ok(result)) = under_way.join_next().await
+            if in_flight.len() >= MAX_CONCURRENT_TRANSFERS
+                && let Some(Ok(result)) = in_flight.join_next().await
             {
                 controller.rebalance.ended(result);
             }
             let controller = controller.clone();
-            under_way.spawn(async move { carry_out(&controller, it).await });
+            in_flight.spawn(async move { transfer(&controller, it).await });
         }
-        while let Some(ended) = under_way.join_next().await {
-            controller.rebalance.ended(ended.unwrap_or_else(|_| Err("the move broke off".to_owned())));
+        while let Some(ended) = in_flight.join_next().await {
+            controller.rebalance.ended(ended.unwrap_or_else(|_| Err("the transfer task failed".to_owned())));
         }
         controller.rebalance.0.lock().running = false;
-        tracing::info!(progress = ?controller.rebalance.progress(), "balanced");
+        tracing::info!(progress = ?controller.rebalance.progress(), "rebalance finished");
     });
     true
 }
 
-/// Asks for a move and waits until it is over.
-async fn carry_out(controller: &Controller, it: Move) -> Result<(), String> {
+/// Proposes a transfer and waits for it to finish.
+async fn transfer(controller: &Controller, it: Move) -> Result<(), String> {
     headwater_env::fail_point!("rebalance.move");
     movement::start_one(controller, &it).await?;
     let began = controller.env.clock.monotonic();
@@ -165,13 +169,13 @@ async fn carry_out(controller: &Controller, it: Move) -> Result<(), String> {
             Some(stream) if stream.transfer.is_none() => {
                 return arrived(it.stream, stream.ownership, it.target);
             }
-            None => return Err("the stream was deleted meanwhile".to_owned()),
+            None => return Err("the stream was deleted during the transfer".to_owned()),
             Some(_) => {}
         }
-        if controller.env.clock.monotonic().saturating_sub(began) > PATIENCE {
-            return Err("the move is still under way".to_owned());
+        if controller.env.clock.monotonic().saturating_sub(began) > TRANSFER_TIMEOUT {
+            return Err("the transfer is still in progress".to_owned());
         }
-        controller.env.clock.sleep(LOOK).await;
+        controller.env.clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -180,8 +184,8 @@ fn arrived(stream: StreamId, ownership: Ownership, target: NodeId) -> Result<(),
         Ownership::Placed(node) if node == target => Ok(()),
         Ownership::Opened(session) if session.node == target => Ok(()),
         other => {
-            tracing::debug!(%stream, ?other, %target, "a move ended elsewhere");
-            Err("the move was taken back".to_owned())
+            tracing::debug!(%stream, ?other, %target, "transfer did not reach its target");
+            Err("the transfer was cancelled".to_owned())
         }
     }
 }
@@ -199,12 +203,12 @@ mod tests {
         for number in 0..9 {
             cluster.open_stream(by, &format!("/{number}"));
         }
-        let plan = |cluster: &headwater_metadata::testing::Cluster, time: bool| {
+        let plan = |cluster: &headwater_metadata::testing::Cluster, has_time: bool| {
             let view = cluster.state.view();
-            in_time(
+            with_time_limit(
                 Native,
-                move || time,
-                |asked| assignment::rebalance(&view, asked, Digest::BUILTIN, &BTreeMap::new()),
+                move || has_time,
+                |placement| assignment::rebalance(&view, placement, Digest::BUILTIN, &BTreeMap::new()),
             )
         };
         assert_eq!(plan(&cluster, false).map(|moves| moves.len()), Ok(6), "nobody is asked");
@@ -212,6 +216,6 @@ mod tests {
         cluster.propose(by, Command::PutPolicy { name, version, needs, component: b"p".as_slice().into() });
         cluster.propose(by, Command::ActivatePolicy { policy: sha256(b"p"), after: None });
         assert_eq!(plan(&cluster, true).map(|moves| moves.len()), Ok(6));
-        assert_eq!(plan(&cluster, false), Err(NotPlanned::TooSlow));
+        assert_eq!(plan(&cluster, false), Err(PlanError::TooSlow));
     }
 }

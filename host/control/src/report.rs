@@ -1,7 +1,7 @@
-//! Says in the metadata log what this node carries, for policies that place by it. From the first time on the
-//! node is given streams.
+//! Reports this node's load to the metadata log for load-aware policies. The first report makes the node
+//! eligible for streams.
 //!
-//! Only what has changed is said: a cluster that does nothing writes nothing.
+//! Only changes are reported, so an idle cluster writes nothing.
 
 use crate::Controller;
 use headwater_metadata::{Command, Load, NodeId, Reported};
@@ -10,44 +10,44 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const EVERY: Duration = Duration::from_secs(2);
-const PAGE: u64 = 4096;
+const INTERVAL: Duration = Duration::from_secs(2);
+const PAGE_SIZE: u64 = 4096;
 
-/// Says that this node serves. Without an answer in time `run` says it again.
+/// Sends a session's first report. On timeout, the periodic report takes over.
 pub async fn first(controller: &Controller) {
     let load = Load { memory: memory(&controller.env), ..Load::default() };
-    controller.env.timeout(EVERY, tell(controller, load)).await;
+    controller.env.timeout(INTERVAL, propose(controller, load)).await;
 }
 
-async fn tell(controller: &Controller, load: Load) {
+async fn propose(controller: &Controller, load: Load) {
     if let Err(why) = controller.metadata.propose(Command::Report { load }).await {
-        tracing::debug!(%why, "the cluster does not hear what this node carries");
+        tracing::debug!(%why, "failed to report node load");
     }
 }
 
-/// Reports for ever.
+/// Reports load until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
     streams.measure();
     loop {
-        controller.env.clock.sleep(EVERY).await;
+        controller.env.clock.sleep(INTERVAL).await;
         let load = Load { memory: memory(&controller.env), ..streams.measure() };
-        if controller.metadata.view().reported(me).is_some_and(|said| !is_news(said, &load)) {
+        if controller.metadata.view().reported(me).is_some_and(|reported| !has_changed(reported, &load)) {
             continue;
         }
-        tell(&controller, load).await;
+        propose(&controller, load).await;
     }
 }
 
-/// Memory of this process; 0 where the system does not say it.
+/// Resident memory of this process in bytes, or 0 if unknown.
 pub fn memory(env: &headwater_env::Env) -> u64 {
     let statm = env.disk.read(Path::new("/proc/self/statm")).unwrap_or_default();
     let resident = String::from_utf8_lossy(&statm).split(' ').nth(1).and_then(|pages| pages.parse().ok());
-    resident.unwrap_or(0u64).saturating_mul(PAGE)
+    resident.unwrap_or(0u64).saturating_mul(PAGE_SIZE)
 }
 
-/// More than an eighth off, or streams were placed here since.
-fn is_news(said: &Reported, now: &Load) -> bool {
-    let Reported { load: old, placed_since } = said;
+/// Whether a value changed by more than an eighth, or streams were placed here since the last report.
+fn has_changed(reported: &Reported, now: &Load) -> bool {
+    let Reported { load: old, placed_since } = reported;
     let pairs =
         [(old.appends, now.appends), (old.bytes, now.bytes), (old.open, now.open), (old.memory, now.memory)];
     *placed_since > 0 || pairs.iter().any(|(old, new)| old.abs_diff(*new) > old.max(new) / 8)
@@ -60,11 +60,11 @@ mod tests {
     #[test]
     fn small_changes_are_no_news() {
         let load = Load { appends: 800, bytes: 0, open: 9, memory: 1 << 27 };
-        let said = Reported { load, placed_since: 0 };
-        assert!(!is_news(&said, &load));
-        assert!(!is_news(&said, &Load { appends: 890, memory: 1 << 27 | 1 << 20, ..load }));
-        assert!(is_news(&said, &Load { appends: 1000, ..load }));
-        assert!(is_news(&said, &Load { bytes: 1, ..load }));
-        assert!(is_news(&Reported { placed_since: 1, ..said }, &load));
+        let reported = Reported { load, placed_since: 0 };
+        assert!(!has_changed(&reported, &load));
+        assert!(!has_changed(&reported, &Load { appends: 890, memory: 1 << 27 | 1 << 20, ..load }));
+        assert!(has_changed(&reported, &Load { appends: 1000, ..load }));
+        assert!(has_changed(&reported, &Load { bytes: 1, ..load }));
+        assert!(has_changed(&Reported { placed_since: 1, ..reported }, &load));
     }
 }

@@ -1,35 +1,36 @@
-//! Has the shadow policy judge what was decided, beside everything else.
+//! Evaluates past placements with the shadow policy in the background.
 //!
-//! It gets a fifth of one core at most, some milliseconds at a time: a candidate that is slow judges less, and slows
-//! nobody.
+//! It uses at most a fifth of a core, in short slices, so a slow policy evaluates fewer placements and delays
+//! nothing else.
 
 use crate::Controller;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_millis(50);
-/// After that long it is asked nothing more before the next pause.
-const TURN: Duration = Duration::from_millis(12);
+const MIN_DELAY: Duration = Duration::from_millis(50);
+/// No new evaluation starts after this much of a round.
+const TIME_SLICE: Duration = Duration::from_millis(12);
 
-/// Judges for ever.
+/// Evaluates until cancelled.
 pub async fn run(controller: Arc<Controller>) {
     let clock = &controller.env.clock;
-    let mut pause = PAUSE;
+    let mut delay = MIN_DELAY;
     loop {
-        clock.sleep(pause).await;
+        clock.sleep(delay).await;
         if controller.policies.findings().is_none() {
-            pause = PAUSE * 10;
+            delay = MIN_DELAY * 10;
             continue;
         }
         let (policies, view, began) =
             (controller.policies.clone(), controller.metadata.view(), clock.monotonic());
         let ticking = clock.clone();
-        let time = move || ticking.monotonic().saturating_sub(began) < TURN;
-        let judged =
-            tokio::task::spawn_blocking(move || policies.judge(|node| view.session_of(node).is_some(), time));
-        if let Err(error) = judged.await {
-            tracing::error!(%error, "the shadow policy could not be asked");
+        let time = move || ticking.monotonic().saturating_sub(began) < TIME_SLICE;
+        let evaluation = controller
+            .env
+            .spawn_blocking(move || policies.judge(|node| view.session_of(node).is_some(), time));
+        if let Err(error) = evaluation.await {
+            tracing::error!(%error, "shadow policy evaluation failed");
         }
-        pause = PAUSE.max(clock.monotonic().saturating_sub(began) * 4);
+        delay = MIN_DELAY.max(clock.monotonic().saturating_sub(began) * 4);
     }
 }

@@ -1,28 +1,27 @@
-//! Deletes from the store what nothing refers to: objects that the log unlinked, leftovers of recovered
-//! sessions, and of probes. What a live session leaves is its own affair (`stream/leftovers.rs`).
+//! Garbage collection of unlinked objects, orphans of recovered sessions and stale probes. Live sessions
+//! collect their own orphans.
 //!
-//! Two-phase: unlinked by a command, deleted here after a while (a reader that began before may still
-//! need the bytes), then forgotten by a command. One node, the leader, deletes; a second one would do
-//! no harm.
+//! A command unlinks an object, this module deletes it after a grace period for reads in progress, and
+//! another command forgets it. Only the leader collects, but concurrent collectors are safe.
 
 use crate::Controller;
 use headwater_metadata::{Command, ObjectKey, Retired, Session, View};
 use headwater_node_stream::Streams;
-use headwater_node_stream::relocate::Lost;
+use headwater_node_stream::relocate::LostObjects;
 use headwater_store::{collect as store, recover};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// An unlinked object stays for this long: reads that began before end in this time.
-const GRACE: Duration = Duration::from_secs(60);
-/// Objects in one command.
-const PART: usize = 500;
-/// A probe that takes so long has died.
-const PROBE: Duration = Duration::from_secs(600);
+/// How long an unlinked object is kept, so that earlier reads can finish.
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// Maximum objects per command.
+const BATCH_SIZE: usize = 500;
+/// A probe object older than this is abandoned.
+const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
 
-/// Collects for ever.
+/// Collects garbage until cancelled.
 pub async fn run(controller: Arc<Controller>) {
     let mut seen: BTreeMap<ObjectKey, Duration> = BTreeMap::new();
     let mut sessions = Sessions::default();
@@ -34,46 +33,46 @@ pub async fn run(controller: Arc<Controller>) {
             seen.clear();
             continue;
         }
-        // One at a time: what was left when a recovery was cut short, or came late, is in no hurry.
+        // One session per round: the remains of interrupted recoveries and late uploads are not urgent.
         let view = controller.metadata.view();
         let ended = view.all_retired().filter(|ended| ended.recovered).map(|ended| ended.session);
         if let Some(session) = sessions.next(ended)
-            && leftovers(&controller, session).await
+            && delete_orphans(&controller, session).await
         {
             sessions.clean.insert(session);
         }
-        if now >= probed + PROBE {
+        if now >= probed + PROBE_MAX_AGE {
             probed = now;
             store::delete_probes(&controller.store, &mut probes).await;
         }
-        // Without a pause: a busy cluster deletes more streams than one command has room for.
+        // No delay between batches, because a busy cluster produces more than one batch per interval.
         while collect(&controller, &mut seen).await {}
     }
 }
 
-/// Copies out of objects that few streams still need, for ever. Beside the deleting, which makes the room that this may
-/// wait for.
+/// Relocates sparse objects until cancelled. Runs separately from deletion, because it may wait for space
+/// that deletion frees.
 pub async fn relocate(controller: Arc<Controller>, streams: Streams) {
-    let mut lost = Lost::default();
+    let mut lost = LostObjects::default();
     loop {
-        controller.env.clock.sleep(GRACE).await;
+        controller.env.clock.sleep(GRACE_PERIOD).await;
         if controller.metadata.status().is_leader {
             streams.relocate(&mut lost).await;
         }
     }
 }
 
-/// Deletes unlinked objects whose time has come, as many as fit into one command. True when there may be more.
+/// Deletes one batch of unlinked objects past their grace period. Returns true if there may be more.
 async fn collect(controller: &Controller, seen: &mut BTreeMap<ObjectKey, Duration>) -> bool {
     let (view, now) = (controller.metadata.view(), controller.env.clock.monotonic());
     seen.retain(|object, _| !view.refers_to(*object));
     for object in view.unlinked() {
         seen.entry(object).or_insert(now);
     }
-    let ripe = |since: &Duration| now.saturating_sub(*since) >= GRACE;
+    let is_due = |since: &Duration| now.saturating_sub(*since) >= GRACE_PERIOD;
     let due: Vec<ObjectKey> =
-        seen.iter().filter(|(_, since)| ripe(since)).map(|(object, _)| *object).take(PART).collect();
-    // What is deleted is gone: not on the strength of a state that no other node has.
+        seen.iter().filter(|(_, since)| is_due(since)).map(|(object, _)| *object).take(BATCH_SIZE).collect();
+    // Deletion is irreversible, so do not act on state that no other node has.
     if due.is_empty() || controller.metadata.barrier().await.is_err() || !note_reached(controller).await {
         return false;
     }
@@ -82,24 +81,24 @@ async fn collect(controller: &Controller, seen: &mut BTreeMap<ObjectKey, Duratio
         seen.remove(object);
     }
     let deleted = objects.len();
-    tracing::debug!(deleted, "deleted objects that nothing refers to");
+    tracing::debug!(deleted, "deleted unreferenced objects");
     if let Err(why) = controller.metadata.propose(Command::Forget { objects }).await {
-        tracing::debug!(%why, "deleted objects are not forgotten yet");
+        tracing::debug!(%why, "failed to remove deleted objects from the metadata");
         return false;
     }
-    deleted == PART
+    deleted == BATCH_SIZE
 }
 
-/// Waits until an ended session of this very process is recovered, and deletes what it left: what it had in
-/// hand when it ended, a put that a pause held up, may have come after others had found nothing more.
+/// Waits until an earlier session of this process is recovered, then deletes its orphans. An upload delayed
+/// by a process pause may land after other nodes found the session clean.
 pub async fn after(controller: Arc<Controller>, session: Session) {
     let recovered = |ended: &Retired| ended.recovered;
     controller.metadata.wait_for(|view| view.retired(session).is_some_and(recovered)).await;
     controller.env.clock.sleep(INTERVAL).await;
-    leftovers(&controller, session).await;
+    delete_orphans(&controller, session).await;
 }
 
-/// Ended sessions in turn, until each has left nothing.
+/// Visits retired sessions round-robin until each is clean.
 #[derive(Default)]
 struct Sessions {
     clean: BTreeSet<Session>,
@@ -107,7 +106,7 @@ struct Sessions {
 }
 
 impl Sessions {
-    /// The next one to look after, beginning behind the last: one that cannot be cleaned holds up no other.
+    /// Returns the next session after the last one visited, so that a stuck session does not block others.
     fn next(&mut self, ended: impl Iterator<Item = Session>) -> Option<Session> {
         let dirty: Vec<Session> = ended.filter(|session| !self.clean.contains(session)).collect();
         let behind = dirty.iter().find(|session| Some(**session) > self.last);
@@ -116,9 +115,9 @@ impl Sessions {
     }
 }
 
-/// Deletes what a recovered session left in the store without any reference; true when there was nothing.
-/// Its entries can no longer apply, so references only become fewer.
-pub async fn leftovers(controller: &Controller, session: Session) -> bool {
+/// Deletes the unreferenced objects of a recovered session. Returns true if there were none. Its commands can
+/// no longer apply, so no new references can appear.
+pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     if controller.metadata.barrier().await.is_err() {
         return false;
     }
@@ -133,11 +132,11 @@ pub async fn leftovers(controller: &Controller, session: Session) -> bool {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
             let deleted = store::delete(&controller.store, &orphans).await.len();
-            tracing::info!(%session, deleted, found = orphans.len(), "deleted leftovers of an ended session");
+            tracing::info!(%session, deleted, found = orphans.len(), "deleted orphan objects of a retired session");
             false
         }
         Err(why) => {
-            tracing::warn!(%session, %why, "leftovers of an ended session could not be listed");
+            tracing::warn!(%session, %why, "failed to list orphan objects of a retired session");
             false
         }
     }
@@ -147,8 +146,8 @@ async fn note_reached(controller: &Controller) -> bool {
     headwater_node_stream::note_reached(&controller.metadata, &controller.store).await
 }
 
-/// Deletes what is left of the log of a recovered session, unless it has the only copy of something; true when there
-/// is nothing left to do.
+/// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
+/// work remains.
 async fn delete_log(controller: &Controller, view: &View, ended: &Retired) -> bool {
     match view.keeps_log(ended) {
         true => ended.unexplained,
