@@ -1,4 +1,4 @@
-//! Counters: every mechanism counts what it does. Tests assert that the counts move, metrics show them.
+//! Atomic counters, exported as metrics and asserted on by tests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

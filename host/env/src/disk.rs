@@ -1,5 +1,4 @@
-//! The local disk, as far as a node needs it: a data directory with a few files that are written
-//! whole, one file that a database writes at random, and a lock.
+//! The local disk interface: atomically replaced files, random-access files, directory handles and locks.
 
 use bytes::Bytes;
 use std::fmt::Debug;
@@ -13,8 +12,8 @@ pub trait Disk: Send + Sync {
     fn instant(&self) -> bool {
         false
     }
-    /// How long the calls since the last question would have taken: an [`instant`](Disk::instant) disk
-    /// leaves the waiting to [`Env::blocking`](crate::Env::blocking).
+    /// Returns and resets the simulated latency of recent calls. An [`instant`](Disk::instant) disk leaves
+    /// the waiting to [`Env::blocking`](crate::Env::blocking).
     fn owed(&self) -> Duration {
         Duration::ZERO
     }
@@ -24,8 +23,8 @@ pub trait Disk: Send + Sync {
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// Puts a whole file in place of what is there, in one step that survives a power cut: written
-    /// aside, flushed, renamed, the directory flushed.
+    /// Replaces a file atomically and durably: writes and syncs a temporary file, renames it, and syncs
+    /// the directory.
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
     /// [`Disk::write_atomic`] for a secret: nobody but the owner can read the file, at any moment.
     fn write_secret(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
@@ -63,8 +62,7 @@ pub trait Disk: Send + Sync {
         let _ = (from, to);
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Whether the path is on a file system of this machine alone, which tells at once what a name
-    /// leads to.
+    /// Whether the path is on a local file system, where a rename is immediately visible to all processes.
     fn is_local(&self, path: &Path) -> io::Result<bool> {
         let _ = path;
         Ok(false)
@@ -108,9 +106,9 @@ pub trait Folder: Send + Sync + Debug {
     }
     /// Names in the folder, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Whether this name leads to this very folder now.
+    /// Whether `path` currently resolves to this directory.
     fn is_at(&self, path: &Path) -> io::Result<bool>;
-    /// Bytes of the file system that are free, and all that it has.
+    /// The free and total bytes of the file system.
     fn room(&self) -> io::Result<(u64, u64)> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,14 +1,17 @@
-//! Fail points and clock offsets, for tests alone: compiled only with the feature `faults`.
+//! Fail points and clock skew for tests. Compiled only with the `faults` feature.
 //!
-//! A fail point is a name in the code. The environment variable `HEADWATER_FAULTS` gives each one an
-//! action when the process starts (`name=action;name=action`), and [`set`] does it at run time (the
-//! admin listener offers that to the harness).
-//! Actions: `pause` (wait until the action is changed), `exit` (end the process as a kill does),
-//! `error` (the code there fails as it says), `sleep:MS`. A suffix `*N` lets it act N times only.
+//! A fail point is a named place in the code. `HEADWATER_FAULTS` (`name=action;name=action`) arms fail
+//! points at startup, and [`set`], which the admin API exposes, arms them at run time.
+//!
+//! The actions are `pause` (wait until the action changes), `exit` (abort the process), `error` (take the
+//! fail point's error path) and `sleep:MS`. The suffix `*N` limits an action to N hits.
+//!
+//! Fail points are global to the process, except inside a [`Scope`].
 
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// What a fail point does.
@@ -26,7 +29,7 @@ pub enum Action {
 
 struct Armed {
     action: Action,
-    left: Option<u64>,
+    remaining: Option<u64>,
 }
 
 #[derive(Default)]
@@ -35,7 +38,45 @@ struct Points {
     hits: BTreeMap<String, u64>,
 }
 
-fn points() -> &'static Mutex<Points> {
+/// The fail points of one simulated process.
+#[derive(Clone)]
+pub struct Scope {
+    points: Arc<Mutex<Points>>,
+    on_exit: Arc<dyn Fn() + Send + Sync>,
+}
+
+thread_local! {
+    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+}
+
+impl Scope {
+    /// Creates a scope with nothing armed. The `exit` action calls `on_exit` instead of aborting. Blocking
+    /// code continues afterwards, so `on_exit` must revoke the process's access to all I/O.
+    pub fn new(on_exit: impl Fn() + Send + Sync + 'static) -> Scope {
+        Scope { points: Arc::default(), on_exit: Arc::new(on_exit) }
+    }
+
+    /// Runs `f` with this scope's fail points in place of the global ones.
+    pub fn enter<T>(&self, f: impl FnOnce() -> T) -> T {
+        struct Guard(Option<Scope>);
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                SCOPE.set(self.0.take());
+            }
+        }
+        let _guard = Guard(SCOPE.replace(Some(self.clone())));
+        f()
+    }
+}
+
+fn with_points<T>(f: impl FnOnce(&mut Points) -> T) -> T {
+    SCOPE.with_borrow(|scope| match scope {
+        Some(scope) => f(&mut scope.points.lock()),
+        None => f(&mut global_points().lock()),
+    })
+}
+
+fn global_points() -> &'static Mutex<Points> {
     static POINTS: OnceLock<Mutex<Points>> = OnceLock::new();
     POINTS.get_or_init(|| {
         let mut points = Points::default();
@@ -50,7 +91,7 @@ fn points() -> &'static Mutex<Points> {
 }
 
 fn parse(text: &str) -> Option<Armed> {
-    let (text, left) = match text.split_once('*') {
+    let (text, remaining) = match text.split_once('*') {
         Some((text, count)) => (text, Some(count.parse().ok()?)),
         None => (text, None),
     };
@@ -60,58 +101,63 @@ fn parse(text: &str) -> Option<Armed> {
         "error" => Action::Error,
         _ => Action::Sleep(Duration::from_millis(text.strip_prefix("sleep:")?.parse().ok()?)),
     };
-    Some(Armed { action, left })
+    Some(Armed { action, remaining })
 }
 
-/// Gives the fail point an action, or none (`off`). False when the text is not an action.
+/// Arms a fail point, or disarms it with `off`. Returns false if `action` is invalid.
 pub fn set(name: &str, action: &str) -> bool {
-    let mut points = points().lock();
     if action == "off" {
-        points.armed.remove(name);
+        with_points(|points| points.armed.remove(name));
         return true;
     }
     match parse(action) {
         Some(armed) => {
-            points.armed.insert(name.to_owned(), armed);
+            with_points(|points| points.armed.insert(name.to_owned(), armed));
             true
         }
         None => false,
     }
 }
 
-/// How often each fail point was passed, armed or not.
+/// The hit count of each fail point, armed or not.
 pub fn hits() -> BTreeMap<String, u64> {
-    points().lock().hits.clone()
+    with_points(|points| points.hits.clone())
 }
 
-fn pass(name: &str) -> Option<Action> {
-    let mut points = points().lock();
+fn is_paused(name: &str) -> bool {
+    with_points(|points| points.armed.get(name).is_some_and(|armed| armed.action == Action::Pause))
+}
+
+fn hit(points: &mut Points, name: &str) -> Option<Action> {
     *points.hits.entry(name.to_owned()).or_default() += 1;
     let armed = points.armed.get_mut(name)?;
     let action = armed.action.clone();
     if action == Action::Pause {
         return Some(action);
     }
-    match &mut armed.left {
+    match &mut armed.remaining {
         Some(0) => return None,
-        Some(left) => *left -= 1,
+        Some(remaining) => *remaining -= 1,
         None => {}
     }
     Some(action)
 }
 
-/// Passes a fail point in async code. True when the code there shall fail.
+/// Evaluates a fail point in async code. Returns true if the caller must fail.
 pub async fn point(name: &str) -> bool {
-    match pass(name) {
+    match with_points(|points| hit(points, name)) {
         None => false,
         Some(Action::Error) => true,
-        Some(Action::Exit) => exit(name),
+        Some(Action::Exit) => {
+            exit(name);
+            std::future::pending().await
+        }
         Some(Action::Sleep(duration)) => {
             tokio::time::sleep(duration).await;
             false
         }
         Some(Action::Pause) => {
-            while matches!(points().lock().armed.get(name), Some(Armed { action: Action::Pause, .. })) {
+            while is_paused(name) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             false
@@ -119,18 +165,24 @@ pub async fn point(name: &str) -> bool {
     }
 }
 
-/// Passes a fail point in code that blocks. True when the code there shall fail.
+/// Evaluates a fail point in blocking code. Returns true if the caller must fail.
 pub fn point_blocking(name: &str) -> bool {
-    match pass(name) {
+    match with_points(|points| hit(points, name)) {
         None => false,
         Some(Action::Error) => true,
-        Some(Action::Exit) => exit(name),
+        Some(Action::Exit) => {
+            exit(name);
+            true
+        }
+        Some(_) if SCOPE.with_borrow(Option::is_some) => {
+            panic!("fail point {name} would block the simulation")
+        }
         Some(Action::Sleep(duration)) => {
             std::thread::sleep(duration);
             false
         }
         Some(Action::Pause) => {
-            while matches!(points().lock().armed.get(name), Some(Armed { action: Action::Pause, .. })) {
+            while is_paused(name) {
                 std::thread::sleep(Duration::from_millis(5));
             }
             false
@@ -138,9 +190,12 @@ pub fn point_blocking(name: &str) -> bool {
     }
 }
 
-fn exit(name: &str) -> ! {
-    tracing::warn!(point = name, "fail point ends the process");
-    std::process::abort()
+fn exit(name: &str) {
+    tracing::warn!(point = name, "fail point aborts the process");
+    match SCOPE.with_borrow(Clone::clone) {
+        Some(scope) => (scope.on_exit)(),
+        None => std::process::abort(),
+    }
 }
 
 /// Milliseconds that the wall clock of this process is off.
@@ -162,9 +217,9 @@ impl Drift {
         Drift { start: now, per_mille: given.unwrap_or(1_000) }
     }
 
-    /// What a clock shows that should show `time`, at `now`, monotonic.
-    pub(crate) fn shown(&self, time: Duration, now: Duration) -> Duration {
-        let passed = now.saturating_sub(self.start);
-        (time + passed * self.per_mille / 1_000).saturating_sub(passed)
+    /// Adds the drift accumulated by monotonic time `now` to a clock reading.
+    pub(crate) fn apply(&self, time: Duration, now: Duration) -> Duration {
+        let elapsed = now.saturating_sub(self.start);
+        (time + elapsed * self.per_mille / 1_000).saturating_sub(elapsed)
     }
 }

@@ -1,21 +1,22 @@
-//! The seams: wall clock, monotonic and boot-time clocks, sleeping, randomness, listening and
-//! connecting, and the local disk reach the rest of the host through [`Env`] alone, so that a whole
-//! cluster can run in one process on a clock and a network that a test owns.
+//! The interface between a node and the operating system.
 //!
-//! `real.rs` is the operating system, `sim.rs` the fakes. The object store is a seam of its own
-//! (`object_store::ObjectStore`). Nothing else in the workspace calls `SystemTime::now`,
-//! `Instant::now`, `TcpListener::bind`, a random generator or the file system.
+//! Clocks, timers, randomness, the network, the local disk and blocking work are all reached through
+//! [`Env`], so that a whole cluster can run deterministically in one process. [`Env::real`] uses the
+//! operating system and [`sim`] simulates it. Object storage has its own interface,
+//! `object_store::ObjectStore`. `.clippy.toml` bans the direct calls elsewhere in the workspace.
 
+mod backoff;
 mod counters;
 mod disk;
 #[cfg(feature = "faults")]
-#[allow(clippy::disallowed_methods, reason = "a fail point waits in real time")]
+#[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
-#[allow(clippy::disallowed_methods, reason = "the operating system behind the seams")]
+#[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
 mod real;
-#[allow(clippy::disallowed_methods, reason = "the fakes behind the seams, on the paused clock of tokio")]
+#[allow(clippy::disallowed_methods, reason = "implements `Env` on tokio's paused clock")]
 pub mod sim;
 
+pub use backoff::Backoff;
 pub use counters::{add, count, raise};
 pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
 pub use real::{RealDisk, open_files};
@@ -27,11 +28,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinHandle;
 
 /// A boxed future, for object-safe async methods.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Everything a node asks of its surroundings. Cheap to clone.
+/// A node's environment. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     /// Clocks and sleeping.
@@ -60,8 +62,9 @@ impl Env {
         self.clock.wall_ms()
     }
 
-    /// Runs code that uses the disk, or may wait for other reasons, away from the async workers. On a
-    /// disk in memory it runs where it is, so that a simulation stays in order.
+    /// Runs blocking work off the async worker threads. With an in-memory disk it runs inline, which
+    /// keeps a simulation deterministic.
+    #[allow(clippy::disallowed_methods, reason = "this is the wrapper")]
     pub async fn blocking<T, F>(&self, work: F) -> T
     where
         T: Send + 'static,
@@ -69,29 +72,42 @@ impl Env {
     {
         if self.disk.instant() {
             let done = work();
-            let owed = self.disk.owed();
-            if !owed.is_zero() {
-                self.clock.sleep(owed).await;
+            let latency = self.disk.owed();
+            if !latency.is_zero() {
+                self.clock.sleep(latency).await;
             }
             return done;
         }
         match tokio::task::spawn_blocking(work).await {
             Ok(value) => value,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // Only a runtime that is being torn down cancels: nobody is left to see a value.
+            // The task is only cancelled at runtime shutdown, which also drops the caller.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// Runs `future` for at most `limit`; `None` when the time is over first.
+    /// Like [`Env::blocking`], but starts `work` without being awaited and reports a panic as an error.
+    #[allow(clippy::disallowed_methods, reason = "this is the wrapper")]
+    pub fn spawn_blocking<T, F>(&self, work: F) -> JoinHandle<T>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        if !self.disk.instant() {
+            return tokio::task::spawn_blocking(work);
+        }
+        let env = self.clone();
+        tokio::spawn(async move { env.blocking(work).await })
+    }
+
+    /// Runs `future` for at most `limit`. Returns `None` on timeout.
     pub async fn timeout<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
-        // A future that always has something to do uses up what tokio lets a task do in one go. The clock would
-        // get none of it, and the time would never be over.
-        let over = tokio::task::coop::unconstrained(self.clock.sleep(limit));
+        // A busy future exhausts the task's cooperative budget, which would starve the timer.
+        let expired = tokio::task::coop::unconstrained(self.clock.sleep(limit));
         tokio::select! {
             biased;
             output = future => Some(output),
-            () = over => None,
+            () = expired => None,
         }
     }
 }
@@ -100,9 +116,9 @@ impl Env {
 pub trait Clock: Send + Sync {
     /// Wall clock in milliseconds since 1970. May jump.
     fn wall_ms(&self) -> u64;
-    /// Time that passes evenly and stops while the machine sleeps; from an arbitrary start.
+    /// Monotonic time since an arbitrary start. Stops while the machine is suspended.
     fn monotonic(&self) -> Duration;
-    /// Like `monotonic`, and goes on while the machine sleeps.
+    /// Like `monotonic`, but includes time spent suspended.
     fn boot(&self) -> Duration;
     /// Resolves after `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
@@ -138,21 +154,21 @@ pub trait Net: Send + Sync {
     fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
     /// Connects to `host:port`; a name is resolved at every call.
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
-    /// The addresses that a name has now, for whoever must see where a connection would go.
+    /// Resolves a host name, for callers that must check an address before connecting.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
 }
 
 /// A listening socket.
 pub trait Listener: Send + Sync {
-    /// The address that it really has.
+    /// The bound address.
     fn local(&self) -> SocketAddr;
     /// The next connection and where it comes from.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>>;
 }
 
-/// Passes a fail point: `fail_point!("name")` waits or ends the process as a test says;
-/// `fail_point!("name", { … })` runs the block when the point is set to `error`. Nothing without the
-/// feature `faults` of the crate that uses it.
+/// Declares a fail point. `fail_point!("name")` waits or aborts the process when armed;
+/// `fail_point!("name", { … })` also runs the block when the action is `error`. Expands to nothing unless
+/// the calling crate has its `faults` feature enabled.
 #[macro_export]
 macro_rules! fail_point {
     ($name:expr) => {
@@ -191,7 +207,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_time_is_over_also_for_who_always_has_something_to_do() {
+    async fn timeout_expires_for_a_busy_future() {
         let env = Env::real();
         let end = env.clock.monotonic() + Duration::from_secs(5);
         let busy = async {

@@ -1,4 +1,4 @@
-//! The seams over the operating system.
+//! The environment implemented on the operating system.
 
 mod folder;
 
@@ -40,7 +40,7 @@ impl RealClock {
     fn read(&self, id: ClockId) -> Duration {
         let time = read_clock(id);
         #[cfg(feature = "faults")]
-        let time = self.drift.shown(time, read_clock(ClockId::Monotonic));
+        let time = self.drift.apply(time, read_clock(ClockId::Monotonic));
         time
     }
 }
@@ -73,8 +73,8 @@ pub(crate) struct RealEntropy;
 
 impl Entropy for RealEntropy {
     fn fill(&self, buffer: &mut [u8]) {
-        // Without the kernel's randomness no identity is safe: there is nothing to go on with.
-        getrandom::fill(buffer).expect("the operating system gives no randomness");
+        // Identifiers and keys are unsafe without it, so there is no fallback.
+        getrandom::fill(buffer).expect("cannot read random bytes from the operating system");
     }
 }
 
@@ -141,36 +141,36 @@ impl RealDisk {
 
     /// A new file beside `path`: its name ends in `#` and digits, which object stores over a folder
     /// take for an unfinished upload.
-    fn aside(path: &Path) -> io::Result<(PathBuf, File)> {
+    fn create_temp(path: &Path) -> io::Result<(PathBuf, File)> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         loop {
-            let mut aside = path.as_os_str().to_owned();
+            let mut temp = path.as_os_str().to_owned();
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
-            aside.push(format!("#{}{number:06}", std::process::id()));
-            let aside = PathBuf::from(aside);
-            match OpenOptions::new().write(true).create_new(true).open(&aside) {
+            temp.push(format!("#{}{number:06}", std::process::id()));
+            let temp = PathBuf::from(temp);
+            match OpenOptions::new().write(true).create_new(true).open(&temp) {
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => continue,
-                other => return other.map(|file| (aside, file)),
+                other => return other.map(|file| (temp, file)),
             }
         }
     }
 
     /// Where a file is written before it takes the place of `path`.
-    fn unfinished(path: &Path) -> PathBuf {
-        let mut aside = path.as_os_str().to_owned();
-        aside.push(".tmp");
-        PathBuf::from(aside)
+    fn temp_path(path: &Path) -> PathBuf {
+        let mut temp = path.as_os_str().to_owned();
+        temp.push(".tmp");
+        PathBuf::from(temp)
     }
 
     /// Gives the file its name, unless the name is taken.
-    fn publish(aside: &Path, path: &Path) -> io::Result<()> {
+    fn publish(temp: &Path, path: &Path) -> io::Result<()> {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
         use rustix::io::Errno;
-        match renameat_with(CWD, aside, CWD, path, RenameFlags::NOREPLACE) {
+        match renameat_with(CWD, temp, CWD, path, RenameFlags::NOREPLACE) {
             // The file system does not know the flag: a hard link does the same in two steps.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                fs::hard_link(aside, path)?;
-                fs::remove_file(aside)
+                fs::hard_link(temp, path)?;
+                fs::remove_file(temp)
             }
             other => Ok(other?),
         }
@@ -212,28 +212,28 @@ impl Disk for RealDisk {
     }
 
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        let aside = Self::unfinished(path);
-        let mut file = File::create(&aside)?;
+        let temp = Self::temp_path(path);
+        let mut file = File::create(&temp)?;
         file.write_all(contents)?;
         file.sync_all()?;
-        self.rename(&aside, path)
+        self.rename(&temp, path)
     }
 
     fn write_secret(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        let aside = Self::unfinished(path);
-        // What an earlier attempt left may be readable, or open somewhere.
-        self.remove(&aside)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&aside)?;
+        let temp = Self::temp_path(path);
+        // A leftover file may have wider permissions or be open elsewhere.
+        self.remove(&temp)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp)?;
         file.write_all(contents)?;
         file.sync_all()?;
-        self.rename(&aside, path)
+        self.rename(&temp, path)
     }
 
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn DiskFile>> {
         let existed = path.exists();
         let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
         match existed {
-            true => forget_unwritten(&file),
+            true => drop_page_cache(&file),
             false => Self::sync_dir(Self::parent(path))?,
         }
         Ok(Box::new(RealFile(file)))
@@ -257,15 +257,15 @@ impl Disk for RealDisk {
             return Err(taken());
         }
         let parent = Self::parent(path);
-        let (aside, mut file) = Self::aside(path)?;
+        let (temp, mut file) = Self::create_temp(path)?;
         let published = contents
             .iter()
             .try_for_each(|part| file.write_all(part))
             .and_then(|()| file.sync_data().map_err(FlushFailed::wrap))
-            .and_then(|()| Self::publish(&aside, path));
+            .and_then(|()| Self::publish(&temp, path));
         if let Err(error) = published {
-            // What is left is ignored by its name; nobody waits for this.
-            let _ = fs::remove_file(&aside);
+            // Best effort: readers ignore temporary files.
+            let _ = fs::remove_file(&temp);
             return Err(if error.kind() == io::ErrorKind::AlreadyExists { taken() } else { error });
         }
         Self::sync_dir(parent).map_err(FlushFailed::wrap)
@@ -307,11 +307,10 @@ impl Disk for RealDisk {
     }
 }
 
-/// Has a file read from the medium again. After a flush that failed, the kernel may go on showing what it could not
-/// write, until the next start of the machine: who opens the file must not build on that. What is still to be
-/// written stays.
-fn forget_unwritten(file: &File) {
-    // Only advice: where it is not taken, everything is as it was.
+/// Evicts a file's clean pages. After a failed sync the page cache can hold data that never reached the
+/// disk, and a reader must not rely on it. Dirty pages are kept.
+fn drop_page_cache(file: &File) {
+    // Advisory, so a failure is ignored.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     #[cfg(not(target_os = "linux"))]
@@ -354,15 +353,15 @@ impl Lock for RealLock {
     }
 }
 
-/// Has the process open as many files as it may be given, and says how many that is.
+/// Raises the soft limit on open files as far as allowed and returns it.
 pub fn open_files() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     // More than any kernel gives to one process unless it is told to.
-    const MANY: u64 = 1 << 20;
+    const MAX_OPEN_FILES: u64 = 1 << 20;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let most = maximum.unwrap_or(MANY).min(MANY);
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(most), maximum }) {
-        Ok(()) => most,
-        Err(_) => current.unwrap_or(MANY),
+    let limit = maximum.unwrap_or(MAX_OPEN_FILES).min(MAX_OPEN_FILES);
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }) {
+        Ok(()) => limit,
+        Err(_) => current.unwrap_or(MAX_OPEN_FILES),
     }
 }

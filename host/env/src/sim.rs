@@ -1,20 +1,27 @@
-//! Fakes: machines in one process, on a clock, a network and disks that a test owns.
+//! A simulated environment: several machines in one process, with a clock, a network and disks that a
+//! test controls.
 //!
-//! A [`World`] holds machines by name. [`World::env`] gives a process on a machine its surroundings;
-//! [`World::crash`] ends that process as a power cut does: unflushed writes are lost at random, every
-//! connection breaks, and what still runs of the old process can touch nothing any more. Run it on a
-//! `current_thread` runtime with tokio's clock paused; then the same seed gives the same run.
-//! `sim/net.rs` has the network, `sim/disk.rs` the disks.
+//! A [`World`] holds machines by name. [`World::env`] returns the environment of a new process on a
+//! machine. [`World::crash`] simulates a power cut: unsynced writes are lost at random, connections
+//! break, and the old process loses access to the disk and the network.
+//!
+//! Create the world on a `current_thread` runtime with a paused clock. Its timers and network run on that
+//! runtime, so a test can give each process a runtime of its own in order to pause or drop its tasks.
 
 mod disk;
 mod net;
+mod timeline;
 
 use crate::{BoxFuture, Clock, Disk, Entropy, Env, Net};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use timeline::Timeline;
+
+/// The directory where every machine mounts [`World::shared_disk`].
+pub const SHARED_MOUNT: &str = "/sim-shared";
 
 /// Machines, the links between them, and one clock.
 #[derive(Clone)]
@@ -24,8 +31,9 @@ pub struct World {
 
 struct Inner {
     seed: u64,
-    start: Instant,
+    timeline: Arc<Timeline>,
     net: net::SimNet,
+    shared_disk: SimDisk,
     machines: Mutex<BTreeMap<String, Machine>>,
 }
 
@@ -36,7 +44,7 @@ struct Machine {
     entropy: Arc<SimEntropy>,
 }
 
-/// How far the clocks of a machine are off.
+/// The clock offsets of a machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offsets {
     /// Added to the wall clock, milliseconds.
@@ -51,8 +59,14 @@ const WALL_START_MS: u64 = 1_767_225_600_000;
 impl World {
     /// A world without machines. The seed decides everything that is random in it.
     pub fn new(seed: u64) -> World {
-        let inner =
-            Inner { seed, start: Instant::now(), net: net::SimNet::new(), machines: Mutex::default() };
+        let timeline = Arc::new(Timeline::new());
+        let inner = Inner {
+            seed,
+            net: net::SimNet::new(timeline.clone()),
+            shared_disk: SimDisk::shared(mix(seed), timeline.clone()),
+            timeline,
+            machines: Mutex::default(),
+        };
         World { inner: Arc::new(inner) }
     }
 
@@ -61,7 +75,7 @@ impl World {
         let entry = machines.entry(name.to_owned()).or_insert_with(|| {
             let seed = name.bytes().fold(self.inner.seed, |h, b| mix(h ^ u64::from(b)));
             Machine {
-                disk: disk::SimDisk::new(mix(seed)),
+                disk: disk::SimDisk::new(name, mix(seed), &self.inner.shared_disk),
                 offsets: Arc::default(),
                 entropy: Arc::new(SimEntropy::new(seed)),
             }
@@ -69,12 +83,15 @@ impl World {
         entry.clone()
     }
 
-    /// The surroundings of a new process on a machine, made when it does not exist yet. The machine's
-    /// name is its host name. A machine has one process: an earlier one can use the disk no more.
+    /// Returns the environment of a new process, creating the machine if needed. `name` is its host name.
+    /// A machine runs one process: the previous one loses access to the disk.
     pub fn env(&self, name: &str) -> Env {
         let machine = self.machine(name);
         Env {
-            clock: Arc::new(SimClock { start: self.inner.start, offsets: machine.offsets.clone() }),
+            clock: Arc::new(SimClock {
+                timeline: self.inner.timeline.clone(),
+                offsets: machine.offsets.clone(),
+            }),
             entropy: machine.entropy.clone(),
             net: Arc::new(self.inner.net.host(name)) as Arc<dyn Net>,
             disk: Arc::new(machine.disk.process()) as Arc<dyn Disk>,
@@ -93,12 +110,12 @@ impl World {
         self.machine(name).disk.crash(false);
     }
 
-    /// Sets how far a machine's clocks are off.
+    /// Sets a machine's clock offsets.
     pub fn set_offsets(&self, name: &str, offsets: Offsets) {
         *self.machine(name).offsets.lock() = offsets;
     }
 
-    /// Nothing goes from one machine to the other any more; what is sent waits.
+    /// Partitions one direction. Bytes are held until the link heals.
     pub fn cut_one_way(&self, from: &str, to: &str) {
         self.inner.net.set_cut(from, to, true);
     }
@@ -109,13 +126,13 @@ impl World {
         self.cut_one_way(b, a);
     }
 
-    /// Mends both directions.
+    /// Heals both directions.
     pub fn heal(&self, a: &str, b: &str) {
         self.inner.net.set_cut(a, b, false);
         self.inner.net.set_cut(b, a, false);
     }
 
-    /// Everything from one machine to the other takes so long.
+    /// Sets the latency of one direction.
     pub fn delay(&self, from: &str, to: &str, delay: Duration) {
         self.inner.net.set_delay(from, to, delay);
     }
@@ -129,31 +146,56 @@ impl World {
     pub fn disk(&self, name: &str) -> disk::SimDisk {
         self.machine(name).disk
     }
+
+    /// The disk at [`SHARED_MOUNT`]. A crash of one machine does not affect it.
+    pub fn shared_disk(&self) -> SimDisk {
+        self.inner.shared_disk.clone()
+    }
+
+    /// Cuts power to the shared disk: unsynced writes are lost at random.
+    pub fn crash_shared_disk(&self) {
+        self.inner.shared_disk.crash(true);
+    }
+
+    /// Starts recording network deliveries and disk operations.
+    pub fn start_trace(&self) {
+        self.inner.timeline.replace_trace(Some(Vec::new()));
+    }
+
+    /// Adds an event to the trace, if one is being recorded, with the length and hash of `payload`.
+    pub fn record(&self, event: fmt::Arguments<'_>, payload: &[u8]) {
+        self.inner.timeline.record(event, payload);
+    }
+
+    /// Stops recording and returns one line per event, starting with the simulated time in milliseconds.
+    pub fn take_trace(&self) -> Vec<String> {
+        self.inner.timeline.replace_trace(None).unwrap_or_default()
+    }
 }
 
 pub use disk::SimDisk;
 
 struct SimClock {
-    start: Instant,
+    timeline: Arc<Timeline>,
     offsets: Arc<Mutex<Offsets>>,
 }
 
 impl Clock for SimClock {
     fn wall_ms(&self) -> u64 {
-        let elapsed = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed = u64::try_from(self.timeline.elapsed().as_millis()).unwrap_or(u64::MAX);
         (WALL_START_MS + elapsed).saturating_add_signed(self.offsets.lock().wall_ms)
     }
 
     fn monotonic(&self) -> Duration {
-        self.start.elapsed()
+        self.timeline.elapsed()
     }
 
     fn boot(&self) -> Duration {
-        self.start.elapsed() + self.offsets.lock().slept
+        self.timeline.elapsed() + self.offsets.lock().slept
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(duration))
+        Box::pin(self.timeline.sleep(duration))
     }
 }
 

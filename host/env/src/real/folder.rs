@@ -1,7 +1,6 @@
-//! A folder held by a handle: what is done in it reaches that very folder, whatever its name leads to
-//! by then.
+//! A directory handle. Operations reach the same directory even after it is renamed.
 
-use super::{RealFile, forget_unwritten};
+use super::{RealFile, drop_page_cache};
 use crate::{DiskFile, FlushFailed, Folder};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
@@ -44,21 +43,21 @@ pub(super) fn is_local(path: &Path) -> io::Result<bool> {
 
 /// Renames to a name that must be free; the folder of the new name is flushed.
 pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    rename_free(CWD, from, to)?;
+    rename_noreplace(CWD, from, to)?;
     RealFolder::open(super::RealDisk::parent(to))?.sync()
 }
 
-fn rename_free(folder: BorrowedFd<'_>, from: &Path, to: &Path) -> io::Result<()> {
+fn rename_noreplace(folder: BorrowedFd<'_>, from: &Path, to: &Path) -> io::Result<()> {
     match rustix::fs::renameat_with(folder, from, folder, to, RenameFlags::NOREPLACE) {
         // The file system does not know the flag, as OpenZFS before 2.2.
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => look_and_rename(folder, from, to),
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => check_then_rename(folder, from, to),
         renamed => Ok(renamed?),
     }
 }
 
-/// [`rename_free`] in two steps. Between them nobody but who renames the same thing may take the new name: one of
-/// them finds it, the others find it gone.
-fn look_and_rename(folder: BorrowedFd<'_>, from: &Path, to: &Path) -> io::Result<()> {
+/// Non-atomic fallback for [`rename_noreplace`]. Safe only if all contenders for the new name rename the
+/// same source: one succeeds and the others get `NotFound`.
+fn check_then_rename(folder: BorrowedFd<'_>, from: &Path, to: &Path) -> io::Result<()> {
     match rustix::fs::statat(folder, to, AtFlags::SYMLINK_NOFOLLOW) {
         Err(Errno::NOENT) => Ok(rustix::fs::renameat(folder, from, folder, to)?),
         Err(error) => Err(error.into()),
@@ -87,12 +86,12 @@ impl Folder for RealFolder {
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let file = self.file(name, OFlags::RDWR)?;
-        forget_unwritten(&file);
+        drop_page_cache(&file);
         Ok(Box::new(RealFile(file)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        rename_free(self.0.as_fd(), from.as_ref(), to.as_ref())?;
+        rename_noreplace(self.0.as_fd(), from.as_ref(), to.as_ref())?;
         self.sync()
     }
 
@@ -150,11 +149,11 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_name_that_is_taken_stays_also_where_the_file_system_does_not_see_to_it() {
+    fn rename_never_replaces_with_or_without_file_system_support() {
         let path = std::env::temp_dir().join(format!("headwater-rename-{}", std::process::id()));
         fs::create_dir_all(path.join("open")).expect("made");
         let folder = RealFolder::open(&path).expect("a folder");
-        for rename in [rename_free, look_and_rename] {
+        for rename in [rename_noreplace, check_then_rename] {
             let seal = || rename(folder.0.as_fd(), "open".as_ref(), "sealed".as_ref());
             seal().expect("renamed");
             assert_eq!(seal().expect_err("another one was first").kind(), io::ErrorKind::NotFound);

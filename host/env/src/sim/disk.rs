@@ -1,63 +1,50 @@
-//! Disks in memory. A write is kept aside until it is flushed; a power cut keeps or loses each write
-//! that was not, one by one and perhaps in part, as a real disk may.
+//! In-memory disks. Writes are buffered until they are synced; a power cut keeps, tears or drops each
+//! buffered write independently. Directory operations are atomic and durable.
 
-use super::mix;
-use crate::{Disk, DiskFile, Lock};
+mod file;
+mod folder;
+
+use super::SHARED_MOUNT;
+use super::timeline::Timeline;
+use crate::{Disk, DiskFile, FlushFailed, Folder, Lock};
+use bytes::Bytes;
+use file::{File, SimFile};
+use folder::SimFolder;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A disk in memory.
 #[derive(Clone)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    name: Arc<str>,
+    volume: Arc<Mutex<Volume>>,
+    /// The volume mounted at [`SHARED_MOUNT`].
+    shared: Arc<Mutex<Volume>>,
+    timeline: Arc<Timeline>,
     process: u64,
 }
 
 #[derive(Default)]
-struct State {
+struct Volume {
     seed: u64,
     process: u64,
     dirs: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, Arc<Mutex<File>>>,
+    /// The current path of each open directory handle.
+    handles: Vec<Weak<Mutex<PathBuf>>>,
     locks: BTreeMap<PathBuf, u64>,
     /// Flushes to let pass before one fails; only files whose path contains the text count.
     failing_sync: Option<(String, u64)>,
     full: bool,
     syncs: u64,
-    /// How long a flush takes, and what of it nobody has waited for yet.
-    slow: Duration,
-    owed: Duration,
-}
-
-#[derive(Default, Debug)]
-struct File {
-    flushed: Vec<u8>,
-    now: Vec<u8>,
-    pending: Vec<Op>,
-}
-
-#[derive(Debug)]
-enum Op {
-    Write(u64, Vec<u8>),
-    SetLen(u64),
-}
-
-fn apply(bytes: &mut Vec<u8>, op: &Op) {
-    match op {
-        Op::SetLen(len) => bytes.resize(usize::try_from(*len).unwrap_or(usize::MAX), 0),
-        Op::Write(offset, data) => {
-            let start = usize::try_from(*offset).unwrap_or(usize::MAX);
-            let end = start + data.len();
-            if bytes.len() < end {
-                bytes.resize(end, 0);
-            }
-            bytes[start..end].copy_from_slice(data);
-        }
-    }
+    sync_latency: Duration,
+    /// Latency that no caller has waited for yet.
+    accrued_latency: Duration,
 }
 
 fn not_found(path: &Path) -> io::Error {
@@ -65,123 +52,121 @@ fn not_found(path: &Path) -> io::Error {
 }
 
 impl SimDisk {
-    pub(super) fn new(seed: u64) -> SimDisk {
-        SimDisk { state: Arc::new(Mutex::new(State { seed, ..State::default() })), process: 0 }
+    /// Creates the disk that all machines mount.
+    pub(super) fn shared(seed: u64, timeline: Arc<Timeline>) -> SimDisk {
+        let dirs = BTreeSet::from([SHARED_MOUNT.into()]);
+        let volume = Arc::new(Mutex::new(Volume { seed, dirs, ..Volume::default() }));
+        SimDisk { name: "shared".into(), shared: volume.clone(), volume, timeline, process: 0 }
+    }
+
+    /// Creates an empty disk for a machine, with `shared` mounted.
+    pub(super) fn new(name: &str, seed: u64, shared: &SimDisk) -> SimDisk {
+        let volume = Arc::new(Mutex::new(Volume { seed, ..Volume::default() }));
+        SimDisk { name: name.into(), volume, ..shared.clone() }
     }
 
     /// The disk as a new process sees it.
     pub(super) fn process(&self) -> SimDisk {
-        let mut state = self.state.lock();
-        state.process += 1;
-        SimDisk { state: self.state.clone(), process: state.process }
+        let mut volume = self.volume.lock();
+        volume.process += 1;
+        SimDisk { process: volume.process, ..self.clone() }
     }
 
     pub(super) fn crash(&self, power_cut: bool) {
-        let mut state = self.state.lock();
-        state.process += 1;
-        state.locks.clear();
-        state.failing_sync = None;
-        state.full = false;
-        let mut seed = state.seed;
-        for file in state.files.values() {
-            let mut file = file.lock();
-            for op in std::mem::take(&mut file.pending) {
-                seed = mix(seed);
-                let op = match (power_cut, seed % 3, op) {
-                    (true, 0, _) => continue,
-                    (true, 1, Op::Write(offset, mut data)) => {
-                        data.truncate(data.len() / 2);
-                        Op::Write(offset, data)
-                    }
-                    (_, _, op) => op,
-                };
-                apply(&mut file.flushed, &op);
-            }
-            file.now = file.flushed.clone();
+        let mut volume = self.volume.lock();
+        volume.process += 1;
+        volume.locks.clear();
+        volume.failing_sync = None;
+        volume.full = false;
+        let mut seed = volume.seed;
+        for file in volume.files.values() {
+            file.lock().crash(power_cut, &mut seed);
         }
-        state.seed = seed;
+        volume.seed = seed;
     }
 
-    /// Lets so many flushes of files whose path contains `name` pass; the next one fails.
+    /// Fails one sync of a file whose path contains `name`, after `after` successful ones.
     pub fn fail_sync(&self, name: &str, after: u64) {
-        self.state.lock().failing_sync = Some((name.to_owned(), after));
+        self.volume.lock().failing_sync = Some((name.to_owned(), after));
     }
 
-    /// Makes every write fail for want of space, or not any more.
+    /// Sets whether writes fail with `StorageFull`.
     pub fn set_full(&self, full: bool) {
-        self.state.lock().full = full;
+        self.volume.lock().full = full;
     }
 
-    /// Makes every flush from now on take so long.
+    /// Sets the latency of each sync.
     pub fn set_slow(&self, flush: Duration) {
-        self.state.lock().slow = flush;
+        self.volume.lock().sync_latency = flush;
     }
 
     /// Flushes so far.
     pub fn syncs(&self) -> u64 {
-        self.state.lock().syncs
+        self.volume.lock().syncs
     }
 
     /// Every file, sorted.
     pub fn files(&self) -> Vec<PathBuf> {
-        self.state.lock().files.keys().cloned().collect()
+        self.volume.lock().files.keys().cloned().collect()
     }
 
-    /// Changes the bytes of a file behind the back of whoever has it.
+    /// Modifies a file's contents, even if it is open.
     pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
-        let state = self.state.lock();
-        if let Some(file) = state.files.get(path) {
+        let volume = self.volume.lock();
+        if let Some(file) = volume.files.get(path) {
             let mut file = file.lock();
-            file.pending.clear();
-            change(&mut file.now);
-            file.flushed = file.now.clone();
+            let mut bytes = file.to_vec();
+            change(&mut bytes);
+            *file = File::new(bytes);
         }
     }
 
-    /// Everything on the disk, to put back later (a backup).
+    /// Returns a backup of all files.
     pub fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        self.state.lock().files.iter().map(|(path, file)| (path.clone(), file.lock().now.clone())).collect()
+        self.volume.lock().files.iter().map(|(path, file)| (path.clone(), file.lock().to_vec())).collect()
     }
 
-    /// Puts an image in place of everything on the disk.
+    /// Replaces all files with a backup.
     pub fn restore(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
-        let files = image.into_iter().map(|(path, bytes)| {
-            let file = File { flushed: bytes.clone(), now: bytes, pending: Vec::new() };
-            (path, Arc::new(Mutex::new(file)))
-        });
-        self.state.lock().files = files.collect();
+        let files = image.into_iter().map(|(path, bytes)| (path, Arc::new(Mutex::new(File::new(bytes)))));
+        self.volume.lock().files = files.collect();
     }
 
     /// Removes everything: a new disk.
     pub fn wipe(&self) {
-        let mut state = self.state.lock();
-        state.files.clear();
-        state.dirs.clear();
+        let mut volume = self.volume.lock();
+        volume.files.clear();
+        volume.dirs.clear();
     }
 
-    /// Deletes a file behind the back of whoever has it.
+    /// Deletes a file, even if it is open.
     pub fn delete(&self, path: &Path) {
-        self.state.lock().files.remove(path);
+        self.volume.lock().files.remove(path);
     }
 
     /// Removes a directory that [`SimDisk::make_dir`] made.
     pub fn remove_dir(&self, path: &Path) {
-        self.state.lock().dirs.remove(path);
+        self.volume.lock().dirs.remove(path);
     }
 
     /// Puts a directory in the place of a file.
     pub fn make_dir(&self, path: &Path) {
-        let mut state = self.state.lock();
-        state.files.remove(path);
-        state.dirs.insert(path.to_owned());
+        let mut volume = self.volume.lock();
+        volume.files.remove(path);
+        volume.dirs.insert(path.to_owned());
     }
 
-    fn alive<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        let mut state = self.state.lock();
-        if state.process != self.process {
-            return Err(io::Error::other("this process has ended"));
+    /// Runs an operation on the volume that holds `path`, unless this process has exited.
+    fn access<T>(&self, path: &Path, f: impl FnOnce(&mut Volume) -> io::Result<T>) -> io::Result<T> {
+        if self.volume.lock().process != self.process {
+            return Err(io::Error::other("the process has exited"));
         }
-        f(&mut state)
+        let volume = if path.starts_with(SHARED_MOUNT) { &self.shared } else { &self.volume };
+        f(&mut volume.lock())
+    }
+
+    fn record(&self, operation: impl Display, path: &Path, payload: &[u8]) {
+        self.timeline.record(format_args!("disk {} {operation} {}", self.name, path.display()), payload);
     }
 }
 
@@ -191,33 +176,37 @@ impl Disk for SimDisk {
     }
 
     fn owed(&self) -> Duration {
-        std::mem::take(&mut self.state.lock().owed)
+        [&self.volume, &self.shared]
+            .iter()
+            .map(|volume| std::mem::take(&mut volume.lock().accrued_latency))
+            .sum()
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.alive(|state| {
-            state.dirs.extend(path.ancestors().map(Path::to_owned));
+        self.access(path, |volume| {
+            volume.dirs.extend(path.ancestors().map(Path::to_owned));
             Ok(())
         })
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        self.alive(|state| {
-            if !state.dirs.contains(path) {
+        self.access(path, |volume| {
+            if !volume.dirs.contains(path) {
                 return Err(not_found(path));
             }
-            let names = state.files.keys().chain(&state.dirs).filter(|p| p.parent() == Some(path));
+            let names = volume.files.keys().chain(&volume.dirs).filter(|p| p.parent() == Some(path));
             Ok(names.cloned().collect::<BTreeSet<_>>().into_iter().collect())
         })
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.alive(|state| {
-            if state.dirs.contains(path) {
+        self.access(path, |volume| {
+            if volume.dirs.contains(path) {
                 return Err(io::Error::new(io::ErrorKind::IsADirectory, "is a directory"));
             }
-            let file = state.files.get(path).ok_or_else(|| not_found(path))?;
-            Ok(file.lock().now.clone())
+            let file = volume.files.get(path).ok_or_else(|| not_found(path))?;
+            self.record("read", path, &[]);
+            Ok(file.lock().to_vec())
         })
     }
 
@@ -226,62 +215,138 @@ impl Disk for SimDisk {
     }
 
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        self.alive(|state| {
-            if state.full {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left"));
-            }
-            state.flush(path)?;
-            let bytes = contents.to_vec();
-            let file = File { flushed: bytes.clone(), now: bytes, pending: Vec::new() };
-            state.files.insert(path.to_owned(), Arc::new(Mutex::new(file)));
+        self.access(path, |volume| {
+            self.record("replace", path, contents);
+            volume.check_space()?;
+            volume.flush(path)?;
+            volume.files.insert(path.to_owned(), Arc::new(Mutex::new(File::new(contents.to_vec()))));
             Ok(())
         })
     }
 
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn DiskFile>> {
-        self.alive(|state| {
-            if state.dirs.contains(path) {
+        self.access(path, |volume| {
+            if volume.dirs.contains(path) {
                 return Err(io::Error::new(io::ErrorKind::IsADirectory, "is a directory"));
             }
-            if !create && !state.files.contains_key(path) {
+            if !create && !volume.files.contains_key(path) {
                 return Err(not_found(path));
             }
-            let file = state.files.entry(path.to_owned()).or_default().clone();
+            let file = volume.files.entry(path.to_owned()).or_default().clone();
             Ok(Box::new(SimFile { disk: self.clone(), path: path.to_owned(), file }) as Box<dyn DiskFile>)
         })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.alive(|state| {
-            let file = state.files.remove(from).ok_or_else(|| not_found(from))?;
-            state.files.insert(to.to_owned(), file);
-            // Of the folder: the new name is there, and nobody may rely on it.
-            state.flush(to)
+        self.access(from, |volume| {
+            self.record(format_args!("rename {}", from.display()), to, &[]);
+            let file = volume.files.remove(from).ok_or_else(|| not_found(from))?;
+            volume.files.insert(to.to_owned(), file);
+            // If the directory sync fails, the new name is visible all the same.
+            volume.flush(to)
         })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.alive(|state| {
-            state.files.remove(path);
+        self.access(path, |volume| {
+            self.record("remove", path, &[]);
+            volume.files.remove(path);
             Ok(())
         })
     }
 
+    fn create_new(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
+        self.access(path, |volume| {
+            let contents = contents.concat();
+            self.record("create", path, &contents);
+            volume.check_vacant(path)?;
+            volume.check_space()?;
+            volume.files.insert(path.to_owned(), Arc::new(Mutex::new(File::new(contents))));
+            volume.flush(path).map_err(FlushFailed::wrap)
+        })
+    }
+
+    fn make_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.access(path, |volume| {
+            self.record("mkdir", path, &[]);
+            volume.check_vacant(path)?;
+            volume.dirs.insert(path.to_owned());
+            volume.flush(path).map_err(FlushFailed::wrap)
+        })?;
+        self.open_folder(path)
+    }
+
+    fn open_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
+        self.access(path, |volume| {
+            let path = Arc::new(Mutex::new(volume.dirs.get(path).ok_or_else(|| not_found(path))?.clone()));
+            volume.handles.retain(|handle| handle.strong_count() > 0);
+            volume.handles.push(Arc::downgrade(&path));
+            Ok(Box::new(SimFolder { disk: self.clone(), path }) as Box<dyn Folder>)
+        })
+    }
+
+    fn rename_new(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.access(from, |volume| {
+            self.record(format_args!("rename {}", from.display()), to, &[]);
+            if !volume.exists(from) {
+                return Err(not_found(from));
+            }
+            volume.check_vacant(to)?;
+            let renamed = |path: &PathBuf| match path.strip_prefix(from) {
+                Ok(rest) => to.iter().chain(rest).collect(),
+                Err(_) => path.clone(),
+            };
+            volume.dirs = volume.dirs.iter().map(renamed).collect();
+            volume.files = volume.files.iter().map(|(path, file)| (renamed(path), file.clone())).collect();
+            for handle in volume.handles.iter().filter_map(Weak::upgrade) {
+                let mut path = handle.lock();
+                *path = renamed(&path);
+            }
+            volume.flush(to).map_err(FlushFailed::wrap)
+        })
+    }
+
+    fn is_local(&self, _: &Path) -> io::Result<bool> {
+        Ok(true)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        self.alive(|state| {
-            if state.locks.contains_key(path) {
+        self.access(path, |volume| {
+            if volume.locks.contains_key(path) {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, "locked"));
             }
-            state.locks.insert(path.to_owned(), self.process);
+            volume.locks.insert(path.to_owned(), self.process);
             Ok(Box::new(SimLock { disk: self.clone(), path: path.to_owned() }) as Box<dyn Lock>)
         })
     }
 }
 
-impl State {
+impl Volume {
+    fn exists(&self, path: &Path) -> bool {
+        self.files.contains_key(path) || self.dirs.contains(path)
+    }
+
+    /// Checks that `path` is an unused name in an existing directory.
+    fn check_vacant(&self, path: &Path) -> io::Result<()> {
+        if self.exists(path) {
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", path.display())));
+        }
+        match path.parent() {
+            Some(parent) if !self.dirs.contains(parent) => Err(not_found(parent)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_space(&self) -> io::Result<()> {
+        if self.full {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left"));
+        }
+        Ok(())
+    }
+
     fn flush(&mut self, path: &Path) -> io::Result<()> {
         self.syncs += 1;
-        self.owed += self.slow;
+        self.accrued_latency += self.sync_latency;
         if let Some((name, left)) = &mut self.failing_sync
             && path.to_string_lossy().contains(name.as_str())
         {
@@ -292,72 +357,6 @@ impl State {
             *left -= 1;
         }
         Ok(())
-    }
-}
-
-struct SimFile {
-    disk: SimDisk,
-    path: PathBuf,
-    file: Arc<Mutex<File>>,
-}
-
-impl std::fmt::Debug for SimFile {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("SimFile").field(&self.path).finish()
-    }
-}
-
-impl SimFile {
-    fn change(&self, op: Op) -> io::Result<()> {
-        self.disk.alive(|state| {
-            if state.full {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left"));
-            }
-            let mut file = self.file.lock();
-            apply(&mut file.now, &op);
-            file.pending.push(op);
-            Ok(())
-        })
-    }
-}
-
-impl DiskFile for SimFile {
-    fn len(&self) -> io::Result<u64> {
-        self.disk.alive(|_| Ok(self.file.lock().now.len() as u64))
-    }
-
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.disk.alive(|_| {
-            let file = self.file.lock();
-            let start = usize::try_from(offset).unwrap_or(usize::MAX);
-            let bytes = start.checked_add(buffer.len()).and_then(|end| file.now.get(start..end));
-            let bytes = bytes.ok_or(io::ErrorKind::UnexpectedEof)?;
-            buffer.copy_from_slice(bytes);
-            Ok(())
-        })
-    }
-
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(Op::Write(offset, bytes.to_vec()))
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.change(Op::SetLen(len))
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.disk.alive(|state| {
-            // As on a real disk: after a failed flush the pages count as clean, and what was not
-            // written is lost with the next power cut although later flushes succeed.
-            let result = state.flush(&self.path);
-            let file = &mut *self.file.lock();
-            for op in std::mem::take(&mut file.pending) {
-                if result.is_ok() {
-                    apply(&mut file.flushed, &op);
-                }
-            }
-            result
-        })
     }
 }
 
@@ -374,9 +373,9 @@ impl Lock for SimLock {
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        let mut state = self.disk.state.lock();
-        if state.locks.get(&self.path) == Some(&self.disk.process) {
-            state.locks.remove(&self.path);
+        let mut volume = self.disk.volume.lock();
+        if volume.locks.get(&self.path) == Some(&self.disk.process) {
+            volume.locks.remove(&self.path);
         }
     }
 }

@@ -1,6 +1,7 @@
-//! A network in memory. Bytes between two machines pass a pump that waits while the link is cut and
-//! takes its time when the link is slow; a crash breaks what the machine had open.
+//! An in-memory network. Each direction of a connection has a task that delivers its bytes: it stalls
+//! during a partition and applies the link's latency. A crash breaks the machine's connections.
 
+use super::timeline::Timeline;
 use crate::{BoxFuture, Connection, Listener, Net};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -18,14 +19,14 @@ struct Link {
     delay: Duration,
 }
 
-type Arrival = (Box<dyn Connection>, SocketAddr);
+type Incoming = (Box<dyn Connection>, SocketAddr);
 
 #[derive(Default)]
 struct State {
     /// Machines in the order they were seen: number i has the address 10.0.0.i.
     hosts: Vec<String>,
     links: BTreeMap<(String, String), watch::Sender<Link>>,
-    listeners: BTreeMap<(String, u16), mpsc::UnboundedSender<Arrival>>,
+    listeners: BTreeMap<(String, u16), mpsc::UnboundedSender<Incoming>>,
     pumps: Vec<(String, String, AbortHandle)>,
     ports: u16,
     /// The process of each machine that may use the network: a crash ends the ones before.
@@ -35,11 +36,12 @@ struct State {
 #[derive(Clone)]
 pub(super) struct SimNet {
     state: Arc<Mutex<State>>,
+    timeline: Arc<Timeline>,
 }
 
 impl SimNet {
-    pub(super) fn new() -> SimNet {
-        SimNet { state: Arc::default() }
+    pub(super) fn new(timeline: Arc<Timeline>) -> SimNet {
+        SimNet { state: Arc::default(), timeline }
     }
 
     pub(super) fn host(&self, name: &str) -> SimHost {
@@ -114,31 +116,32 @@ impl SimHost {
     fn check_alive(&self, state: &State) -> io::Result<()> {
         match state.processes.get(&self.name).copied().unwrap_or_default() == self.process {
             true => Ok(()),
-            false => Err(io::Error::other("this process has ended")),
+            false => Err(io::Error::other("the process has exited")),
         }
     }
 }
 
 async fn pump(
+    timeline: Arc<Timeline>,
+    route: String,
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     mut link: watch::Receiver<Link>,
 ) {
-    let mut buffer = vec![0; 64 << 10];
+    let mut buffer = Vec::with_capacity(64 << 10);
     loop {
-        let n = match from.read(&mut buffer).await {
-            Ok(n) => n,
-            Err(_) => return,
-        };
+        buffer.clear();
+        let Ok(n) = from.read_buf(&mut buffer).await else { return };
         let Ok(state) = link.wait_for(|link| !link.cut).await.map(|link| *link) else { return };
         if !state.delay.is_zero() {
-            tokio::time::sleep(state.delay).await;
+            timeline.sleep(state.delay).await;
         }
+        timeline.record(format_args!("net {route}"), &buffer);
         if n == 0 {
             let _ = to.shutdown().await;
             return;
         }
-        if to.write_all(&buffer[..n]).await.is_err() {
+        if to.write_all(&buffer).await.is_err() {
             return;
         }
     }
@@ -164,30 +167,31 @@ impl Net for SimHost {
             let (sender, receiver) = mpsc::unbounded_channel();
             state.listeners.insert(key, sender);
             let local = SocketAddr::new(state.ip(&self.name), port);
-            Ok(Box::new(SimListener { local, arrivals: tokio::sync::Mutex::new(receiver) })
+            Ok(Box::new(SimListener { local, backlog: tokio::sync::Mutex::new(receiver) })
                 as Box<dyn Listener>)
         })
     }
 
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let refused =
-                |why: &str| io::Error::new(io::ErrorKind::ConnectionRefused, format!("{authority}: {why}"));
-            let (host, port) = authority.rsplit_once(':').ok_or_else(|| refused("no port"))?;
-            let port: u16 = port.parse().map_err(|_| refused("not a port"))?;
-            let (there, mut out, mut back) = {
+            let refused = |reason: &str| {
+                io::Error::new(io::ErrorKind::ConnectionRefused, format!("{authority}: {reason}"))
+            };
+            let (host, port) = authority.rsplit_once(':').ok_or_else(|| refused("missing port"))?;
+            let port: u16 = port.parse().map_err(|_| refused("invalid port"))?;
+            let (remote, mut out, mut back) = {
                 let mut state = self.net.state.lock();
-                let there = state.resolve(host).ok_or_else(|| refused("unknown host"))?;
-                let out = state.link(&self.name, &there).subscribe();
-                let back = state.link(&there, &self.name).subscribe();
-                (there, out, back)
+                let remote = state.resolve(host).ok_or_else(|| refused("unknown host"))?;
+                let out = state.link(&self.name, &remote).subscribe();
+                let back = state.link(&remote, &self.name).subscribe();
+                (remote, out, back)
             };
             // A cut link swallows the handshake: the caller waits, as with a real partition.
             for link in [&mut out, &mut back] {
                 let state = link.wait_for(|link| !link.cut).await.map(|link| *link);
-                let delay = state.map_err(|_| refused("gone"))?.delay;
+                let delay = state.map_err(|_| refused("network is down"))?.delay;
                 if !delay.is_zero() {
-                    tokio::time::sleep(delay).await;
+                    self.net.timeline.sleep(delay).await;
                 }
             }
             let mut state = self.net.state.lock();
@@ -196,12 +200,15 @@ impl Net for SimHost {
             let (theirs, their_end) = duplex(64 << 10);
             let from = SocketAddr::new(state.ip(&self.name), 1);
             let listener =
-                state.listeners.get(&(there.clone(), port)).ok_or_else(|| refused("nobody listens"))?;
-            listener.send((Box::new(theirs), from)).map_err(|_| refused("nobody listens"))?;
+                state.listeners.get(&(remote.clone(), port)).ok_or_else(|| refused("connection refused"))?;
+            listener.send((Box::new(theirs), from)).map_err(|_| refused("connection refused"))?;
             let ((my_read, my_write), (their_read, their_write)) = (split(my_end), split(their_end));
-            for pump in [pump(my_read, their_write, out), pump(their_read, my_write, back)] {
-                let task = tokio::spawn(pump);
-                state.pumps.push((self.name.clone(), there.clone(), task.abort_handle()));
+            let (timeline, local) = (&self.net.timeline, &self.name);
+            for pump in [
+                pump(timeline.clone(), format!("{local} > {remote}:{port}"), my_read, their_write, out),
+                pump(timeline.clone(), format!("{remote}:{port} > {local}"), their_read, my_write, back),
+            ] {
+                state.pumps.push((local.clone(), remote.clone(), timeline.spawn(pump)));
             }
             Ok(Box::new(mine) as Box<dyn Connection>)
         })
@@ -220,7 +227,7 @@ impl Net for SimHost {
 
 struct SimListener {
     local: SocketAddr,
-    arrivals: tokio::sync::Mutex<mpsc::UnboundedReceiver<Arrival>>,
+    backlog: tokio::sync::Mutex<mpsc::UnboundedReceiver<Incoming>>,
 }
 
 impl Listener for SimListener {
@@ -228,10 +235,10 @@ impl Listener for SimListener {
         self.local
     }
 
-    fn accept(&self) -> BoxFuture<'_, io::Result<Arrival>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Incoming>> {
         Box::pin(async move {
-            match self.arrivals.lock().await.recv().await {
-                Some(arrival) => Ok(arrival),
+            match self.backlog.lock().await.recv().await {
+                Some(incoming) => Ok(incoming),
                 None => std::future::pending().await,
             }
         })
