@@ -1,11 +1,11 @@
-//! The verbs of the metadata: what is put in the replicated log, and what applying it answers.
+//! Log entries, commands and their outcomes.
 //!
-//! Commands name streams by id and stream epoch, never by name (`CreateStream` excepted), so that a
-//! late copy cannot hit a successor. A time that matters is carried in the command.
+//! Commands other than `CreateStream` identify a stream by id and epoch, never by name, so that a delayed
+//! duplicate cannot affect a successor. Timestamps are carried in the command.
 
 use crate::model::*;
 use crate::records::Needs;
-use crate::subscribe::{NotSubscribed, Subscribe, Subscribed};
+use crate::subscribe::{Subscribe, Subscribed, SubscriptionError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,19 +18,19 @@ pub enum Entry {
     Register(Register),
     /// Commands of one session.
     Batch(Batch),
-    /// Ends a session that the leader has not answered for so long that its lease is over. That is so only
-    /// under the leader who judged it: no other one puts this into the log.
+    /// Evicts a session whose lease expired after missed heartbeats. Valid only under the leader that decided
+    /// it; no other leader appends it.
     Silent(Session),
 }
 
-/// Commands of one session, numbered so that a repeat is answered from memory.
+/// Commands of one session, numbered so that a retry gets the cached outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// Who proposes. Everything is rejected unless it is the registered session of its node.
     pub session: Session,
     /// From 1, one in flight at a time.
     pub number: u64,
-    /// When it was proposed, wall clock of the proposer. For people who ask later: nothing is decided by it.
+    /// The proposer's wall clock. Used only for the audit trail.
     pub at_ms: u64,
     /// At most 256.
     pub commands: Vec<Command>,
@@ -46,7 +46,7 @@ pub struct Register {
     /// The session that this one continues after it was evicted or sealed; it must be the highest
     /// epoch ever recorded for the node. `None` at a process start.
     pub continues: Option<Epoch>,
-    /// What the node says of itself.
+    /// The node's registration details.
     pub info: NodeInfo,
 }
 
@@ -64,11 +64,11 @@ pub enum Command {
         /// Whether it takes nothing new.
         draining: Option<bool>,
     },
-    /// Ends a session that is not the proposer's business to keep.
+    /// Evicts a session.
     Evict {
         /// The session that is meant; another epoch of the node is not touched.
         session: Session,
-        /// For silence. Only in logs that earlier versions wrote: see [`Entry::Silent`].
+        /// Evicted for missed heartbeats. Only in logs written by earlier versions: see [`Entry::Silent`].
         silent: bool,
     },
     /// A replaced session that its node does not recover: its streams no longer count as placed on that
@@ -98,7 +98,7 @@ pub enum Command {
         /// The epoch that the proposer expects; opening adds one.
         epoch: StreamEpoch,
     },
-    /// Lets go of an open stream that is flushed.
+    /// Releases an open stream that is fully flushed.
     Close {
         /// The stream.
         stream: StreamId,
@@ -120,7 +120,7 @@ pub enum Command {
         /// Everything below this number of the log is covered, if every run is applied.
         trim: WalSeq,
     },
-    /// Asks that a stream moves.
+    /// Requests a stream transfer.
     Transfer {
         /// The stream.
         stream: StreamId,
@@ -143,13 +143,13 @@ pub enum Command {
         /// Its epoch as the proposer knows it.
         epoch: StreamEpoch,
     },
-    /// Lets go of streams of a retired session whose log was sealed and replayed. Comes in parts, each
-    /// with objects of its own; the last one is rejected while a stream is open in the session.
+    /// Releases the streams of a retired session whose WAL was sealed and replayed. Sent in parts, each with
+    /// its own objects; the last is rejected while a stream is still open in the session.
     RecoverSession {
         /// The retired session.
         session: Session,
-        /// What was found, per stream. Streams without anything new are listed with `run: None`. One that has
-        /// several runs is there with each, in order, and is let go of with the last, which says if it is damaged.
+        /// Recovered data per stream, with `run: None` if there is none. A stream with several runs has one
+        /// item per run, in order; the last releases it and says whether it is damaged.
         streams: Vec<Recovered>,
         /// No more parts follow: marks the session recovered.
         last: bool,
@@ -189,7 +189,7 @@ pub enum Command {
         /// Their keys.
         objects: Vec<ObjectKey>,
     },
-    /// A person accepts the loss in a damaged stream: it takes appends again from its end.
+    /// An operator accepts the loss in a damaged stream, which then accepts appends at its end.
     AcceptLoss {
         /// The stream.
         stream: StreamId,
@@ -233,7 +233,7 @@ pub enum Command {
         /// How often it failed; 0 when somebody asks.
         faults: u64,
     },
-    /// Has a policy asked beside the active one, without effect.
+    /// Evaluates a policy alongside the active one, without effect.
     ShadowPolicy {
         /// SHA-256 of the component; `None` ends it.
         policy: Option<Digest>,
@@ -243,12 +243,12 @@ pub enum Command {
         /// SHA-256 of the component.
         policy: Digest,
     },
-    /// What the proposing node carries now. Only placement looks at it.
+    /// Reports the proposing node's load. Used only for placement.
     Report {
-        /// What it carries.
+        /// The reported load.
         load: Load,
     },
-    /// Keeps in the audit trail that a component was not taken, and why.
+    /// Records a rejected component in the audit trail.
     RefusePolicy {
         /// The name that it should have had.
         name: Arc<str>,
@@ -264,8 +264,8 @@ pub enum Command {
     Leave,
     /// Something about subscriptions.
     Subscribe(Subscribe),
-    /// Lets go of a stream that the proposer has opened and cannot load, since its checkpoint is lost: it is
-    /// damaged. Nothing was logged for it at this epoch.
+    /// Releases a stream and marks it damaged, because its checkpoint is lost. Nothing was logged for it at
+    /// this epoch.
     GiveUp {
         /// The stream.
         stream: StreamId,
@@ -369,7 +369,7 @@ pub struct StreamRun {
 pub struct Recovered {
     /// What was past the committed end.
     pub run: StreamRun,
-    /// The log has a gap for this stream: it is let go as damaged.
+    /// The WAL has a gap for this stream, so it is released as damaged.
     pub damaged: bool,
     /// Time of the recovery: the start of a new TTL window, milliseconds since 1970.
     pub now_ms: u64,
@@ -386,10 +386,10 @@ pub enum Outcome {
     Rejected(Rejection),
 }
 
-/// What a command answers beside its outcome.
+/// The value returned by a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Nothing more to say.
+    /// No value.
     Done,
     /// `CreateStream`: the stream, new or already there under the name.
     Stream(StreamId),
@@ -406,7 +406,7 @@ pub enum Answer {
     Opened(StreamEpoch),
     /// `PutPolicy`, `ActivatePolicy`: the policy.
     Policy(Digest),
-    /// `Commit`, `RecoverSession`: the streams whose runs were refused, and why.
+    /// `Commit`, `RecoverSession`: the streams whose runs were rejected, and why.
     Refused(Vec<(StreamId, Rejection)>),
     /// `Subscribe`.
     Subscribed(Subscribed),
@@ -424,7 +424,7 @@ pub enum Rejection {
         why: SessionState,
     },
     /// The command names a session that was never registered.
-    #[error("there never was a session {0}")]
+    #[error("unknown session {0}")]
     NoSession(Session),
     /// An epoch below the highest ever recorded for the node.
     #[error("epoch {offered} is below {highest}, the highest recorded for the node")]
@@ -472,7 +472,7 @@ pub enum Rejection {
     #[error("the stream is not open in session {0}")]
     NotOpen(Session),
     /// It waits for the recovery of this session.
-    #[error("the stream waits for the recovery of session {0}")]
+    #[error("the stream is waiting for the recovery of session {0}")]
     WaitsForRecovery(Session),
     /// A transfer to somebody else is pending.
     #[error("a transfer to node {0} is pending")]
@@ -484,10 +484,10 @@ pub enum Rejection {
     #[error("the stream is already on node {0}")]
     SameNode(NodeId),
     /// The target takes nothing: no slots, or draining.
-    #[error("node {0} takes no streams: it has no slots or is draining")]
+    #[error("node {0} cannot accept streams: it has no slots or is draining")]
     NoSlots(NodeId),
     /// Nobody can take the stream.
-    #[error("no node takes streams: every node has no slots, is draining or is not registered")]
+    #[error("no node can accept streams: each has no slots, is draining or is not registered")]
     NoCandidate,
     /// A run does not continue the committed end.
     #[error("the run begins at {start}, the committed end is {end}")]
@@ -526,7 +526,7 @@ pub enum Rejection {
         end: Position,
     },
     /// A position beyond the committed end cannot be trimmed to.
-    #[error("only what is committed can be dropped: up to {0}")]
+    #[error("cannot trim past the committed end {0}")]
     NotCommitted(Position),
     /// A stream with a gap takes no appends until the loss is accepted.
     #[error("the stream is damaged at {0}: accept the loss or delete it")]
@@ -549,14 +549,14 @@ pub enum Rejection {
     /// The policy decides, is asked, or is what a rollback goes back to.
     #[error("policy {0} is in use")]
     PolicyInUse(Digest),
-    /// A limit of the state.
+    /// A limit was exceeded. The text is stored and hashed with the outcome, so it is part of the format.
     #[error("too large: {0}")]
     TooLarge(String),
     /// `Subscribe` has reasons of its own.
     #[error(transparent)]
-    Subscription(NotSubscribed),
+    Subscription(SubscriptionError),
     /// A component has one name.
-    #[error("policy {0} is in the cluster already, as `{1}`: remove that one first to give it another name")]
+    #[error("policy {0} already exists as `{1}`: remove it first to rename it")]
     PolicyNamed(Digest, String),
 }
 
@@ -578,7 +578,7 @@ impl std::fmt::Display for SessionState {
             SessionState::Registered => "registered",
             SessionState::Retired(RetiredBy::Replaced) => "replaced by a later process",
             SessionState::Retired(RetiredBy::Evicted) => "evicted",
-            SessionState::Retired(RetiredBy::Silent) => "evicted for silence",
+            SessionState::Retired(RetiredBy::Silent) => "evicted for missed heartbeats",
         })
     }
 }

@@ -1,8 +1,8 @@
-//! Digests of the state that cost what changed, not what is there.
+//! Incremental state digests.
 //!
-//! A digest is the sum modulo 2^256 of one SHA-256 per entry: an entry that changes has its old hash taken
-//! away and its new one added. There are two, over what fencing rests on and over what depends on
-//! placement. `Table` is a persistent map that keeps both; nothing changes an entry around it.
+//! A digest is the sum modulo 2^256 of one SHA-256 per entry, so an update subtracts the old hash and adds
+//! the new one. One digest covers fencing state and one covers placement state. `Table` is a persistent map
+//! that maintains both; all changes go through it.
 
 use crate::model::Digest;
 use imbl::OrdMap;
@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 pub struct Digests {
     /// Over sessions, epochs, open and closed, ranges, transfers, ids and all else that no policy decides.
     pub fencing: Digest,
-    /// Over where streams are placed, what placing them answered, and which policy is active.
+    /// Covers stream placements, cached placement outcomes and the active policy.
     pub placement: Digest,
 }
 
@@ -77,18 +77,18 @@ impl Sums {
     }
 }
 
-/// SHA-256 of a value's stored form behind a tag that tells kinds of entries apart.
+/// SHA-256 of an encoded value, with a tag for domain separation.
 pub(crate) fn hash(tag: &'static str, value: &impl Serialize) -> Sum {
     let bytes = sha(tag, value);
     let mut words = [0; 4];
     for (word, chunk) in words.iter_mut().zip(bytes.chunks_exact(8)) {
-        *word = u64::from_le_bytes(chunk.try_into().expect("chunks of eight"));
+        *word = u64::from_le_bytes(chunk.try_into().expect("chunks are 8 bytes long"));
     }
     Sum(words)
 }
 
-/// SHA-256 of a value's stored form, to name it.
-pub(crate) fn name_of(tag: &'static str, value: &impl Serialize) -> Digest {
+/// Identifies a value by the SHA-256 of its encoding.
+pub(crate) fn digest_of(tag: &'static str, value: &impl Serialize) -> Digest {
     Digest(sha(tag, value))
 }
 
@@ -103,18 +103,18 @@ fn sha(tag: &'static str, value: &impl Serialize) -> [u8; 32] {
     let mut buffer = [0; 768];
     match postcard::to_slice(value, &mut buffer) {
         Ok(bytes) => sha.update(bytes),
-        Err(_) => sha.update(postcard::to_stdvec(value).expect("plain data has a stored form")),
+        Err(_) => sha.update(postcard::to_stdvec(value).expect("serializing to memory cannot fail")),
     }
     sha.finalize().into()
 }
 
-/// What an entry of a `Table` adds to the digests.
-pub(crate) trait Weigh<K> {
-    /// The entry itself, without its parts.
-    fn weigh(&self, key: &K) -> Sums;
+/// A `Table` entry's contribution to the digests.
+pub(crate) trait EntryHash<K> {
+    /// Hashes the entry without its parts.
+    fn hash_entry(&self, key: &K) -> Sums;
 
-    /// Parts too many to hash again at every change; whoever changes them calls `Table::adjust`.
-    fn weigh_parts(&self, _key: &K) -> Sums {
+    /// Hashes parts that are too numerous to rehash on each change. Changing them requires `Table::adjust`.
+    fn hash_parts(&self, _key: &K) -> Sums {
         Sums::default()
     }
 }
@@ -126,7 +126,7 @@ pub(crate) struct Table<K: Ord, V> {
     sums: Sums,
 }
 
-impl<K: Ord + Clone, V: Clone + Weigh<K>> Table<K, V> {
+impl<K: Ord + Clone, V: Clone + EntryHash<K>> Table<K, V> {
     pub(crate) fn new() -> Self {
         Table { map: OrdMap::new(), sums: Sums::default() }
     }
@@ -146,24 +146,24 @@ impl<K: Ord + Clone, V: Clone + Weigh<K>> Table<K, V> {
     /// Adds an entry, or puts it in the place of another.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         self.remove(&key);
-        self.sums.add(value.weigh(&key));
-        self.sums.add(value.weigh_parts(&key));
+        self.sums.add(value.hash_entry(&key));
+        self.sums.add(value.hash_parts(&key));
         self.map.insert(key, value);
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let value = self.map.remove(key)?;
-        self.sums.sub(value.weigh(key));
-        self.sums.sub(value.weigh_parts(key));
+        self.sums.sub(value.hash_entry(key));
+        self.sums.sub(value.hash_parts(key));
         Some(value)
     }
 
     /// Changes an entry, parts excepted.
     pub(crate) fn modify<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
         let value = self.map.get_mut(key)?;
-        self.sums.sub(value.weigh(key));
+        self.sums.sub(value.hash_entry(key));
         let result = change(value);
-        self.sums.add(value.weigh(key));
+        self.sums.add(value.hash_entry(key));
         Some(result)
     }
 
@@ -178,14 +178,14 @@ impl<K: Ord + Clone, V: Clone + Weigh<K>> Table<K, V> {
     pub(crate) fn recomputed(&self) -> Sums {
         let mut sums = Sums::default();
         for (key, value) in &self.map {
-            sums.add(value.weigh(key));
-            sums.add(value.weigh_parts(key));
+            sums.add(value.hash_entry(key));
+            sums.add(value.hash_parts(key));
         }
         sums
     }
 }
 
-impl<K: Ord + Clone, V: Clone + Weigh<K>> FromIterator<(K, V)> for Table<K, V> {
+impl<K: Ord + Clone, V: Clone + EntryHash<K>> FromIterator<(K, V)> for Table<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut table = Table::new();
         for (key, value) in entries {

@@ -1,15 +1,15 @@
-//! Who follows what, and who has something to read: kept as streams and subscriptions change.
+//! Incremental indexes of which subscriptions follow which streams, and which have unread data.
 //!
-//! A stream's name leads to its followers over anchors (`glob.rs`), so a commit costs nothing while nobody
-//! follows the stream. Nothing here decides; `apply/subscriptions.rs` does.
+//! Followers are found by pattern anchor (`glob.rs`), so a commit to an unfollowed stream costs nothing
+//! extra. The rules are in `apply/subscriptions.rs`.
 
 use crate::model::*;
-use crate::state::{State, take_out};
+use crate::state::{State, remove_from_set};
 use crate::subscription::*;
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-/// What follows from streams and subscriptions.
+/// Indexes derived from streams and subscriptions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Following {
     /// By root and client's id.
@@ -89,14 +89,14 @@ impl State {
 
     /// The subscriptions that follow the stream of this name.
     pub fn followers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Subscription>> + 'a {
-        let ids = self.looking_at(name).into_iter();
+        let ids = self.possible_followers(name).into_iter();
         ids.filter_map(|id| self.subscription(id)).filter(|it| it.interest.follows(name))
     }
 
     /// The subscriptions that may follow the stream of this name.
-    fn looking_at(&self, name: &str) -> Vec<SubscriptionId> {
+    fn possible_followers(&self, name: &str) -> Vec<SubscriptionId> {
         let following = &self.derived.following;
-        let ids = following.looking_at(name).chain(following.named.get(name)).flat_map(OrdSet::iter);
+        let ids = following.possible_followers(name).chain(following.named.get(name)).flat_map(OrdSet::iter);
         let mut ids: Vec<SubscriptionId> = ids.copied().collect();
         // One may look at a stream by name and by pattern.
         ids.sort_unstable();
@@ -104,12 +104,12 @@ impl State {
         ids
     }
 
-    /// How many patterns may look at one and the same stream, at most, among those that begin here or below.
-    pub(crate) fn crowd(&self, anchor: &str) -> usize {
+    /// The largest number of patterns that may match a single stream at or below `anchor`.
+    pub(crate) fn overlapping_patterns(&self, anchor: &str) -> usize {
         let (following, begin) = (&self.derived.following, format!("{anchor}/"));
         let below = following.patterns.range::<_, Arc<str>>(Arc::from(&*begin)..).map(|(place, _)| &**place);
         let places = below.take_while(|place| place.starts_with(&*begin)).chain([anchor]);
-        places.map(|place| following.looking_at(place).map(OrdSet::len).sum()).max().unwrap_or(0)
+        places.map(|place| following.possible_followers(place).map(OrdSet::len).sum()).max().unwrap_or(0)
     }
 
     /// The streams that an interest follows now: those of its names first, then by name.
@@ -118,7 +118,7 @@ impl State {
         let by_name = by_name.filter_map(|path| self.stream_by_name(&format!("{}{path}", interest.root)));
         let anchor = interest.anchor().into_iter();
         let by_pattern = anchor
-            .flat_map(|anchor| self.named_from(anchor))
+            .flat_map(|anchor| self.streams_with_prefix(anchor))
             .filter(|stream| interest.path(&stream.name).is_some_and(|path| interest.matches(path)));
         let never = interest.never.as_deref();
         by_name
@@ -127,7 +127,7 @@ impl State {
     }
 
     /// Streams whose name begins with this, by name.
-    pub(crate) fn named_from(&self, begin: String) -> impl Iterator<Item = &Arc<Stream>> {
+    pub(crate) fn streams_with_prefix(&self, begin: String) -> impl Iterator<Item = &Arc<Stream>> {
         let from: Arc<str> = begin.as_str().into();
         let names = self.derived.names.range::<_, Arc<str>>(from..);
         names.take_while(move |(name, _)| name.starts_with(&*begin)).filter_map(|(_, id)| self.stream(*id))
@@ -180,7 +180,7 @@ impl State {
         following.add_anchors(&new);
         following.bytes += bytes_of(&new);
         following.cursors += new.cursors.len() as u64;
-        self.note_times(&new);
+        self.index_schedule(&new);
         self.subscriptions.insert(id, Arc::new(new));
     }
 
@@ -193,7 +193,7 @@ impl State {
         change: impl FnOnce(&mut Subscription),
     ) {
         let Some(old) = self.subscriptions.get(&id).cloned() else { return };
-        self.forget_times(&old);
+        self.unindex_schedule(&old);
         self.subscriptions.modify(&id, |subscription| change(Arc::make_mut(subscription)));
         let Some(new) = self.subscriptions.get(&id).cloned() else { return };
         self.derived.following.cursors += new.cursors.len() as u64;
@@ -210,13 +210,13 @@ impl State {
             });
             self.derived.following.mark(id, *stream, news);
         }
-        self.note_times(&new);
+        self.index_schedule(&new);
     }
 
     /// Removes a subscription.
     pub(crate) fn remove_subscription(&mut self, id: SubscriptionId) {
         let Some(old) = self.subscriptions.get(&id).cloned() else { return };
-        self.forget_times(&old);
+        self.unindex_schedule(&old);
         let following = &mut self.derived.following;
         following.drop_anchors(&old);
         following.bytes -= bytes_of(&old);
@@ -227,15 +227,15 @@ impl State {
     }
 
     /// The committed end of a stream has moved, or its beginning, or the stream was deleted.
-    pub(crate) fn tell_followers_of(&mut self, id: StreamId) {
+    pub(crate) fn notify_followers_of(&mut self, id: StreamId) {
         if let Some(stream) = self.stream(id).filter(|_| !self.subscriptions.map().is_empty()).cloned() {
-            self.tell_followers(&stream, stream.deleted);
+            self.notify_followers(&stream, stream.deleted);
         }
     }
 
     /// A stream has another end or beginning, or is gone.
-    pub(crate) fn tell_followers(&mut self, stream: &Stream, gone: bool) {
-        for id in self.looking_at(&stream.name) {
+    pub(crate) fn notify_followers(&mut self, stream: &Stream, gone: bool) {
+        for id in self.possible_followers(&stream.name) {
             // Most know already: what they have not read is still there.
             let knows = self.derived.following.has_unread(id, stream.id);
             if knows && !gone && stream.end > stream.start {
@@ -269,8 +269,8 @@ impl State {
         }
     }
 
-    /// Takes away what `note_times` noted.
-    fn forget_times(&mut self, subscription: &Subscription) {
+    /// Reverts `index_schedule`.
+    fn unindex_schedule(&mut self, subscription: &Subscription) {
         let due = self.due_ms(subscription);
         let following = &mut self.derived.following;
         if let Some(at) = due {
@@ -281,7 +281,7 @@ impl State {
         }
     }
 
-    fn note_times(&mut self, subscription: &Subscription) {
+    fn index_schedule(&mut self, subscription: &Subscription) {
         let due = self.due_ms(subscription);
         let following = &mut self.derived.following;
         if let Some(at) = due {
@@ -317,15 +317,18 @@ impl Following {
     fn drop_anchors(&mut self, subscription: &Subscription) {
         let interest = &subscription.interest;
         if let Some(anchor) = interest.anchor() {
-            take_out(&mut self.patterns, anchor.into(), subscription.id);
+            remove_from_set(&mut self.patterns, anchor.into(), subscription.id);
         }
         for name in names(interest) {
-            take_out(&mut self.named, name, subscription.id);
+            remove_from_set(&mut self.named, name, subscription.id);
         }
     }
 
     /// Subscriptions whose patterns begin as this name does, by where they end.
-    fn looking_at<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a OrdSet<SubscriptionId>> + 'a {
+    fn possible_followers<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a OrdSet<SubscriptionId>> + 'a {
         let slashes = name.match_indices('/').map(|(at, _)| at);
         let ends = slashes.chain([name.len()]).filter(|_| !self.patterns.is_empty());
         ends.filter_map(|end| self.patterns.get(&name[..end]))

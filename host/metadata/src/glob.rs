@@ -1,9 +1,9 @@
-//! Patterns over paths: `*` stands for one segment, `**` for any number of them, also none.
+//! Path patterns: `*` matches one segment and `**` matches zero or more.
 //!
-//! Segments are compared byte for byte, as names are. A pattern is found by its anchor, the segments before
-//! its first wildcard, so that a stream's name leads to the few patterns that may match it.
+//! Segments are compared bytewise, like names. Patterns are indexed by their anchor, the segments before the
+//! first wildcard, so that a stream name selects only the few that may match.
 
-use crate::apply::MAX_SEGMENTS;
+use crate::model::MAX_SEGMENTS;
 
 /// Whether a path matches a pattern. No stream has a path of more than [`MAX_SEGMENTS`]: that matches nothing. Whoever
 /// applies the log asks this very often, so it takes no more than a look at each segment of one for each of the other.

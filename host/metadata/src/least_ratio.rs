@@ -1,7 +1,7 @@
-//! The built-in rule: the node with the lowest share of streams per slot.
+//! The built-in placement rule: the node with the fewest streams per slot.
 //!
-//! Shares are compared by cross-multiplication in 128 bits: no division, no rounding, the same answer on
-//! every machine. The default policy is the same rule as a component; it decides the same.
+//! Ratios are compared by 128-bit cross-multiplication, so there is no rounding and every machine gets the
+//! same result. The default policy implements the same rule as a component.
 
 use crate::model::NodeId;
 use crate::placement::Candidate;

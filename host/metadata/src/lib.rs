@@ -1,14 +1,18 @@
-//! The cluster's metadata as a pure state machine: commands in, a new state and answers out.
+//! Cluster metadata as a pure state machine: commands in, a new state and outcomes out.
 //!
-//! No async, no IO, no clock, no randomness, no iteration over unordered maps: the same log gives the
-//! same state on every node. `model.rs` has the nouns, `command.rs` the verbs, `placement.rs` the one
-//! question that apply asks of a policy. `state.rs` holds the values, `apply/` has the rules, `view.rs`
-//! what readers see, `snapshot.rs` the stored form, `digest.rs` how two nodes find out that they differ.
-//! `subscription.rs`, `subscribe.rs` and `follow.rs` are the nouns, verbs and values of subscriptions.
+//! It uses no async, IO, clock, randomness or unordered iteration, so the same log produces the same state on
+//! every node.
+//!
+//! - `model.rs`, `command.rs`: data types and commands
+//! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
+//! - `placement.rs`: the interface to policies
+//! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
+//! - `subscription.rs`, `subscribe.rs`, `follow.rs`: subscription types, commands and indexes
 
 mod apply;
 pub mod command;
 mod digest;
+mod entry_hash;
 mod follow;
 pub mod glob;
 pub mod least_ratio;
@@ -26,11 +30,8 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod view;
-mod weigh;
 
-pub use apply::{
-    MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES, MAX_SEGMENTS,
-};
+pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 pub use command::*;
 pub use digest::{Digests, sha256};
 pub use model::*;

@@ -1,7 +1,6 @@
-//! The nouns of the metadata: identities, streams, nodes, sessions, runs.
+//! Core data types: ids, streams, nodes, sessions and runs.
 //!
-//! Plain data with an order, no behaviour beyond display. Nothing here knows about IO, clocks
-//! or async. `command.rs` has the verbs, `state.rs` holds these values, `view.rs` shows them.
+//! Plain data only. Commands are in `command.rs`, storage in `state.rs` and queries in `view.rs`.
 
 use crate::runs::Runs;
 use serde::{Deserialize, Serialize};
@@ -9,6 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Maximum number of segments in a stream name. Every commit looks up subscriptions for each segment.
+pub const MAX_SEGMENTS: usize = 32;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -74,7 +76,7 @@ impl fmt::Display for Session {
 pub struct LogPoint {
     /// The term in which it was proposed.
     pub term: u64,
-    /// Its place.
+    /// The log index.
     pub index: u64,
 }
 
@@ -109,25 +111,25 @@ pub struct ObjectKey {
     pub number: u64,
 }
 
-/// Who has a stream.
+/// A stream's ownership state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ownership {
-    /// Registered, nothing asked of it yet.
+    /// Created but not placed.
     Unplaced,
     /// Chosen, not open.
     Placed(NodeId),
     /// Being served.
     Opened(Session),
-    /// Flushed and let go by this node; any node may revive it.
+    /// Flushed and released by this node; any node may reopen it. Unrelated to `Stream-Closed`.
     Closed(NodeId),
 }
 
-/// A move that is under way.
+/// A pending transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// Who has the stream.
+    /// The current owner.
     pub source: NodeId,
-    /// Who shall have it.
+    /// The next owner.
     pub target: NodeId,
 }
 
@@ -219,7 +221,7 @@ pub struct Stream {
     pub ownership: Ownership,
     /// How often it was opened.
     pub epoch: StreamEpoch,
-    /// A move that is under way.
+    /// A pending transfer.
     pub transfer: Option<Transfer>,
     /// First position that is still kept.
     pub start: Position,
@@ -232,12 +234,12 @@ pub struct Stream {
     pub runs: Runs,
     /// What the owner must remember, as of `end`.
     pub checkpoint: Option<Checkpoint>,
-    /// A recovery found a gap here: readable up to `end`, no appends until a person decides.
+    /// Recovery found a gap: readable up to `end`, with no appends until an operator accepts the loss.
     pub damaged: bool,
-    /// Names whose its offsets are: its own id, or since records were lost another one that nothing else has.
-    /// Offsets of what was lost are therefore not those of what comes in its place.
+    /// Offset lineage: the stream's own id, or a fresh id after a loss. Offsets of lost records therefore
+    /// differ from those of their replacements.
     pub offsets: StreamId,
-    /// Where records were lost, in order, and whose the offsets up to there are.
+    /// Positions where records were lost, in order, each with the offset lineage up to there.
     pub losses: Vec<(Position, StreamId)>,
     /// Set when this stream is a fork.
     pub fork: Option<Fork>,
@@ -247,7 +249,7 @@ pub struct Stream {
     pub deleted: bool,
 }
 
-/// What a node says of itself when it registers.
+/// The node's registration details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
     /// Base URL that clients reach, without a trailing slash.
@@ -260,17 +262,17 @@ pub struct NodeInfo {
     pub engine: Digest,
     /// Version of the peer protocol.
     pub protocol: u32,
-    /// Form of the node's write-ahead log.
-    pub wal: WalForm,
+    /// Format of the session's write-ahead log.
+    pub wal: WalFormat,
     /// Identity of the data directory's lock.
     pub lock: LockIdentity,
-    /// Silence after which it is evicted. A lease of its session runs for a third of that.
+    /// Eviction timeout. A lease lasts a third of it.
     pub evict_after: Duration,
 }
 
-/// Form of a session's write-ahead log.
+/// Format of the session's write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WalForm {
+pub enum WalFormat {
     /// One object for each group commit, sealed by an object.
     Objects,
     /// Append files in the session's folder, sealed by a rename of the folder.
@@ -288,7 +290,7 @@ pub struct LockIdentity {
     pub inode: u64,
 }
 
-/// What a node carries, as it says itself every few seconds.
+/// A node's load, reported every few seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     /// Appends a second.
@@ -306,8 +308,11 @@ pub struct Load {
 pub enum RetiredBy {
     /// A later epoch of the same node registered.
     Replaced,
-    /// Evicted: by a person, or its own farewell.
+    /// Evicted by an operator or by its own shutdown.
     Evicted,
-    /// Evicted by the leader for silence: its lease was over before.
+    /// Evicted by the leader for missed heartbeats, after its lease expired.
     Silent,
 }
+
+/// Alias of [`WalFormat`].
+pub use WalFormat as WalForm;

@@ -1,6 +1,6 @@
-//! The one question that apply asks of the outside: which node shall have this stream?
+//! The interface through which apply calls a placement policy.
 //!
-//! The answer must be a pure function of the arguments. Whatever it is, only placement depends on it.
+//! The result must be a pure function of the arguments. Only placement state depends on it.
 
 use crate::model::{Digest, NodeId, Stream, StreamId};
 use crate::records::Reported;
@@ -20,7 +20,7 @@ pub struct Candidate {
     pub assigned: u64,
     /// Empty unless the policy asks for labels.
     pub labels: BTreeMap<String, String>,
-    /// What it said last that it carries; `None` unless the policy asks for it, and until the node says it.
+    /// The last reported load; `None` unless the policy requests load and the node has reported.
     pub load: Option<Reported>,
 }
 
@@ -49,7 +49,7 @@ pub struct Subject {
     pub proposer_labels: BTreeMap<String, String>,
 }
 
-/// What a policy said.
+/// A policy's placement result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
     /// This node. Apply checks that it is a candidate.
@@ -73,8 +73,8 @@ pub struct Chosen {
 
 /// Runs a policy's placement. Implemented by the Wasm host, by fakes in tests.
 pub trait Placement: Send + Sync {
-    /// Asks the policy with this digest. May block until the policy is compiled; must never answer
-    /// differently for reasons that other nodes do not share.
+    /// Calls the policy with this digest. May block until it is compiled. The result must not depend on
+    /// node-local conditions.
     fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice;
 
     /// A component that `place` may be asked to run from now on, told while `PutPolicy` is applied. Only
@@ -82,7 +82,7 @@ pub trait Placement: Send + Sync {
     /// same batch, before anybody else can hear of it.
     fn arrived(&self, _policy: Digest, _component: &Bytes) {}
 
-    /// The answer named a node that is not a candidate; counted by the implementation.
+    /// The policy chose a node that is not a candidate. Counted by the implementation.
     fn not_a_candidate(&self, policy: Digest, named: NodeId);
 
     /// The policy was not asked, since it keeps failing; counted by the implementation.

@@ -1,6 +1,6 @@
-//! What the state keeps beside streams: nodes, sessions, policies, the trail of policy changes.
+//! Records for nodes, sessions, policies and the policy audit trail.
 //!
-//! Plain data that views show. `weigh.rs` says which digest each part belongs to, `state.rs` holds them.
+//! Plain data, stored in `state.rs`. `entry_hash.rs` assigns each field to a digest.
 
 use crate::command::Outcome;
 use crate::model::*;
@@ -47,7 +47,7 @@ impl Node {
 /// A registered session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Live {
-    /// Which.
+    /// The session.
     pub session: Session,
     /// Random number of the process.
     pub nonce: u128,
@@ -68,32 +68,32 @@ pub struct Progress {
     pub trim: WalSeq,
     /// Number of its last entry; 0 before the first.
     pub number: u64,
-    /// What its last entry answered.
+    /// The outcomes of its last entry.
     pub last: Option<Arc<LastEntry>>,
 }
 
-/// The last entry of a session, remembered so that a repeat is answered and not applied.
+/// A session's last entry, cached so that a retry is not applied twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastEntry {
     /// Digest of the entry.
     pub entry: Digest,
-    /// Its answers, one per command.
-    pub answers: Vec<Answered>,
+    /// One outcome per command.
+    pub answers: Vec<CachedOutcome>,
 }
 
-/// A remembered answer, in the half of the state that it belongs to.
+/// A cached outcome, tagged with the digest that covers it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answered {
+pub enum CachedOutcome {
     /// Follows from the fencing half alone.
     Fencing(Outcome),
     /// Depends on where streams are placed.
     Placement(Outcome),
 }
 
-impl Answered {
-    /// The answer.
+impl CachedOutcome {
+    /// The outcome.
     pub fn outcome(&self) -> &Outcome {
-        let (Answered::Fencing(outcome) | Answered::Placement(outcome)) = self;
+        let (CachedOutcome::Fencing(outcome) | CachedOutcome::Placement(outcome)) = self;
         outcome
     }
 }
@@ -101,7 +101,7 @@ impl Answered {
 /// A session that ended. Kept for ever: it is never registered again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
-    /// Which.
+    /// The session.
     pub session: Session,
     /// Why it ended.
     pub why: RetiredBy,
@@ -113,13 +113,14 @@ pub struct Retired {
     pub retired_index: u64,
     /// Random number of its process: objects and seals in its log carry it.
     pub nonce: u128,
-    /// Form of its write-ahead log.
-    pub wal: WalForm,
+    /// Format of the session's write-ahead log.
+    pub wal: WalFormat,
     /// The data-directory lock that it held.
     pub lock: LockIdentity,
     /// The eviction time that it ran with: how long its last lease may run on follows from it.
     pub evict_after: Duration,
-    /// Trim point (where sealing probes from); number and answers until it is recovered.
+    /// The trim point, where sealing starts probing. Also the last entry's number and outcomes, until
+    /// recovery.
     pub progress: Progress,
     /// Streams that lost records in its log.
     pub lost: Vec<StreamId>,
@@ -165,7 +166,7 @@ pub struct Needs {
 /// The last report of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reported {
-    /// What it said.
+    /// The reported load.
     pub load: Load,
     /// Streams placed on it since: what they bring is not in the report.
     pub placed_since: u64,
@@ -186,30 +187,30 @@ pub struct Active {
     pub failing: u64,
 }
 
-/// Placements in a row after which a policy that fails is suspended.
-const FAILURES: u64 = 16;
-/// A suspended policy is asked once in so many placements. One that fails more often than that is suspended, too:
-/// a failure weighs as much as so many good answers.
-const PROBE: u64 = 64;
-/// What its failures weigh when a policy is suspended.
-const TOO_MUCH: u64 = FAILURES * PROBE;
+/// Consecutive failed placements after which a policy is suspended.
+const SUSPEND_AFTER_FAILURES: u64 = 16;
+/// A suspended policy is probed once per this many placements. It also takes this many successes to offset a
+/// failure, so a higher failure rate leads to suspension.
+const PROBE_INTERVAL: u64 = 64;
+/// Failure score at which a policy is suspended.
+const SUSPEND_SCORE: u64 = SUSPEND_AFTER_FAILURES * PROBE_INTERVAL;
 
 impl Active {
-    /// Whether the next placement is made without asking it. What a failure costs, all nodes pay one after the
-    /// other; so one that keeps failing is asked now and then, until it answers.
+    /// Whether the next placement skips the policy. Every node pays for each failure, so a failing policy is
+    /// only probed until it succeeds.
     pub fn is_suspended(&self) -> bool {
-        let since = self.failing.checked_sub(TOO_MUCH);
-        since.is_some_and(|since| !(since + FAILURES).is_multiple_of(PROBE))
+        let since = self.failing.checked_sub(SUSPEND_SCORE);
+        since.is_some_and(|since| !(since + SUSPEND_AFTER_FAILURES).is_multiple_of(PROBE_INTERVAL))
     }
 
-    /// Takes in a placement that it was to make.
-    pub(crate) fn judge(&mut self, failed: bool) {
-        self.failing = match (failed, self.failing < TOO_MUCH) {
-            (true, true) => (self.failing + PROBE).min(TOO_MUCH),
+    /// Updates the failure score after a placement.
+    pub(crate) fn record_placement(&mut self, failed: bool) {
+        self.failing = match (failed, self.failing < SUSPEND_SCORE) {
+            (true, true) => (self.failing + PROBE_INTERVAL).min(SUSPEND_SCORE),
             (true, false) => self.failing + 1,
             (false, true) => self.failing.saturating_sub(1),
-            // One answer is not enough: the next failure suspends it again.
-            (false, false) => TOO_MUCH - PROBE,
+            // One success is not enough: the next failure suspends it again.
+            (false, false) => SUSPEND_SCORE - PROBE_INTERVAL,
         };
     }
 
@@ -225,7 +226,7 @@ impl Default for Active {
     }
 }
 
-/// One change of the policies, kept for people who ask later.
+/// An entry in the policy audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     /// Log index.
@@ -267,3 +268,6 @@ pub enum PolicyChange {
     /// It is not any more.
     ShadowEnded,
 }
+
+/// Alias of [`CachedOutcome`].
+pub use CachedOutcome as Answered;

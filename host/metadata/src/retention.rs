@@ -1,4 +1,4 @@
-//! Where a stream has to begin by the limits that were set for it. Pure; the time comes in.
+//! Computes trim positions from retention limits. Pure; the caller supplies the time.
 
 use crate::model::{Position, Retention, Stream, StreamId};
 use crate::state::State;

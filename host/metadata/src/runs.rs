@@ -1,8 +1,7 @@
-//! The committed runs of one stream: a list in position order that is small while it is short.
+//! A stream's committed runs, in position order.
 //!
-//! A million streams have a run or two each, a few have thousands: up to `FEW` runs are a plain vector of
-//! exact size, more are a persistent one, so that neither memory nor copying grows with the wrong number.
-//! It only holds what it is given; `apply/commit.rs` decides what may be added.
+//! Most streams have one or two runs and a few have thousands. Up to `FEW` runs use an exact-size slice, to
+//! save memory; more use a persistent vector, to keep clones cheap. `apply/commit.rs` validates additions.
 
 use crate::model::{Position, Run};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -18,7 +17,7 @@ enum List {
     Many(Box<imbl::Vector<Run>>),
 }
 
-/// So many are kept in a plain vector.
+/// Maximum runs stored in a slice.
 const FEW: usize = 16;
 
 impl Default for List {

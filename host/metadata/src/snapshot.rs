@@ -1,7 +1,6 @@
-//! The stored form of a state: magic, version, checksum, body.
+//! The snapshot format: magic, version, checksum, body. No IO.
 //!
-//! Reading one never panics, whatever the bytes; a state that is read has the digests it was written
-//! with, or it is refused. Nothing here touches a disk.
+//! Decoding never panics, and rejects a state whose digests differ from the recorded ones.
 
 use crate::digest::Digests;
 use crate::model::*;
@@ -12,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 const MAGIC: &[u8; 8] = b"hwstate\n";
-/// Form of the stored state and of the commands in the log, and the rules by which commands are applied: nodes of one
-/// version may be in one cluster, so the same log has to lead all of them to the same digests.
+/// Version of the snapshot format, the command format and the apply rules. Nodes with the same version may
+/// share a cluster, so they must compute the same digests from the same log.
 pub const VERSION: u32 = 14;
 const HEADER: usize = MAGIC.len() + 4 + 32;
 
@@ -21,7 +20,7 @@ const HEADER: usize = MAGIC.len() + 4 + 32;
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DecodeError {
     /// Too short, or it begins with something else.
-    #[error("not a snapshot of the metadata")]
+    #[error("not a metadata snapshot")]
     NotASnapshot,
     /// Written by another version of this program.
     #[error("the snapshot has version {found}, this program reads version {VERSION}")]
@@ -36,7 +35,7 @@ pub enum DecodeError {
     #[error("the snapshot is malformed: {0}")]
     Malformed(String),
     /// The state that was read has other digests than the one that was written.
-    #[error("the snapshot does not give the state that it was made of")]
+    #[error("snapshot digest mismatch after decoding")]
     Digests,
 }
 
@@ -65,7 +64,7 @@ pub fn encode(state: &State) -> Vec<u8> {
     let mut bytes = vec![0; HEADER];
     bytes[..8].copy_from_slice(MAGIC);
     bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    let mut bytes = postcard::to_extend(&image, bytes).expect("plain data has a stored form");
+    let mut bytes = postcard::to_extend(&image, bytes).expect("serializing to memory cannot fail");
     let checksum = Sha256::digest(&bytes[HEADER..]);
     bytes[12..HEADER].copy_from_slice(&checksum);
     bytes
@@ -129,7 +128,7 @@ fn restore(image: OwnedImage) -> State {
     state
 }
 
-/// What is written. Both forms have the same fields in the same order.
+/// The snapshot body. `OwnedImage` must have the same fields in the same order.
 #[derive(Serialize)]
 struct Image<'a> {
     digests: Digests,

@@ -1,15 +1,14 @@
-//! The state of the cluster, in persistent maps: cloning it is cheap, changing a clone leaves the others.
+//! Cluster state in persistent maps, so that clones are cheap and independent.
 //!
-//! Here are the data and the few functions that change them together with what is derived from them
-//! (who has what, names, references to objects, digests). The rules are in `apply/`, reading is in
-//! `view.rs`. Nothing here decides.
+//! The mutators here keep derived data in sync: ownership indexes, names, object references and digests. The
+//! rules are in `apply/` and the queries in `view.rs`.
 
 use crate::digest::{Digests, Sums, Table};
+use crate::entry_hash::{hash_run, hash_scalars};
 use crate::follow::Following;
 use crate::model::*;
 use crate::records::*;
 use crate::subscription::{SigningKey, Subscription};
-use crate::weigh::{weigh_run, weigh_scalars};
 use imbl::{OrdMap, OrdSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,7 +39,7 @@ pub struct State {
     pub(crate) derived: Derived,
 }
 
-/// What follows from the rest: kept as it changes, built anew only when a snapshot is read.
+/// Derived indexes, maintained incrementally and rebuilt only when loading a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Derived {
     pub(crate) names: OrdMap<Arc<str>, StreamId>,
@@ -72,13 +71,13 @@ pub(crate) struct References {
 /// How many streams are in each kind of ownership; deleted ones are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Registered, nothing asked of them yet.
+    /// Created but not placed.
     pub unplaced: u64,
     /// Chosen, not open.
     pub placed: u64,
     /// Open, also in sessions that have ended and are not recovered yet.
     pub opened: u64,
-    /// Flushed and let go.
+    /// Flushed and released.
     pub closed: u64,
 }
 
@@ -135,7 +134,7 @@ impl State {
     }
 
     pub(crate) fn sums(&self) -> Sums {
-        let mut sums = weigh_scalars(self);
+        let mut sums = hash_scalars(self);
         sums.add(self.streams.sums());
         sums.add(self.nodes.sums());
         sums.add(self.live.sums());
@@ -194,7 +193,7 @@ impl State {
             derived.count(id, stream.ownership);
         }
         derived.transferring(id, None, stream.transfer);
-        derived.expiring(id, None, end_of_life(&stream));
+        derived.expiring(id, None, expires_at(&stream));
         stream.runs.iter().for_each(|run| derived.link(run.object, run.bytes()));
         stream.checkpoint.iter().for_each(|it| derived.link(it.object, it.len.into()));
         self.streams.insert(id, Arc::new(stream));
@@ -203,7 +202,7 @@ impl State {
     /// Changes a stream, runs and checkpoint excepted, and what is derived from it.
     pub(crate) fn change_stream(&mut self, id: StreamId, change: impl FnOnce(&mut Stream)) {
         let changed = self.streams.modify(&id, |stream| {
-            let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, end_of_life(it));
+            let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, expires_at(it));
             let old = seen(stream);
             change(Arc::make_mut(stream));
             (old, seen(stream))
@@ -224,14 +223,13 @@ impl State {
         self.derived.transferring(id, transfer, new_transfer);
         self.derived.expiring(id, life, new_life);
         if new_deleted && !deleted {
-            self.tell_followers_of(id);
+            self.notify_followers_of(id);
         }
     }
 
-    /// Notes that records behind the committed end were lost. Whoever read them is not taken to have read what comes
-    /// in their place: offsets from here on are new ones, cursors come back, and workers that may have such offsets
-    /// are heard no more.
-    pub(crate) fn note_loss(&mut self, id: StreamId) {
+    /// Records that data past the committed end was lost. Readers of the lost records must not skip their
+    /// replacements, so this starts a new offset lineage, rewinds cursors and fences current workers.
+    pub(crate) fn record_loss(&mut self, id: StreamId) {
         let offsets = self.next_stream;
         self.next_stream = StreamId(offsets.0 + 1);
         self.change_stream(id, |stream| {
@@ -260,7 +258,7 @@ impl State {
             self.derived.uncount(id, stream.ownership);
         }
         self.derived.transferring(id, stream.transfer, None);
-        self.derived.expiring(id, end_of_life(&stream), None);
+        self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);
         self.derived.names.remove(&*stream.name);
         if let Some(fork) = stream.fork {
@@ -269,7 +267,7 @@ impl State {
         self.derived.forget_content_type(&stream.content_type);
         stream.runs.iter().for_each(|run| self.unlink(run.object, run.bytes()));
         stream.checkpoint.iter().for_each(|it| self.unlink(it.object, it.len.into()));
-        self.tell_followers(&stream, true);
+        self.notify_followers(&stream, true);
     }
 
     /// Adds a run at the committed end.
@@ -279,9 +277,9 @@ impl State {
             stream.runs.push(run);
             stream.end = run.end;
         });
-        self.streams.adjust(Sums::default(), weigh_run(id, &run));
+        self.streams.adjust(Sums::default(), hash_run(id, &run));
         self.derived.link(run.object, run.bytes());
-        self.tell_followers_of(id);
+        self.notify_followers_of(id);
     }
 
     /// Puts one run in the place of those in `range`.
@@ -294,10 +292,10 @@ impl State {
         let mut less = Sums::default();
         self.derived.link(run.object, run.bytes());
         for old in replaced.unwrap_or_default() {
-            less.add(weigh_run(id, &old));
+            less.add(hash_run(id, &old));
             self.unlink(old.object, old.bytes());
         }
-        self.streams.adjust(less, weigh_run(id, &run));
+        self.streams.adjust(less, hash_run(id, &run));
     }
 
     /// Takes out the runs before the first kept position that are not needed otherwise.
@@ -308,7 +306,7 @@ impl State {
         });
         let mut less = Sums::default();
         for run in dropped.unwrap_or_default() {
-            less.add(weigh_run(id, &run));
+            less.add(hash_run(id, &run));
             self.unlink(run.object, run.bytes());
         }
         self.streams.adjust(less, Sums::default());
@@ -363,8 +361,8 @@ impl Derived {
     fn uncount(&mut self, id: StreamId, ownership: Ownership) {
         *self.totals.of(ownership) -= 1;
         match ownership {
-            Ownership::Placed(node) => take_out(&mut self.placed, node, id),
-            Ownership::Opened(session) => take_out(&mut self.open, session, id),
+            Ownership::Placed(node) => remove_from_set(&mut self.placed, node, id),
+            Ownership::Opened(session) => remove_from_set(&mut self.open, session, id),
             Ownership::Unplaced | Ownership::Closed(_) => {}
         }
     }
@@ -442,9 +440,9 @@ impl Derived {
     }
 }
 
-/// When a stream ends by itself, as far as the state can say: while it is open only its owner knows of
-/// the touches that renew it. A damaged one waits for a person, and nobody can renew it.
-fn end_of_life(stream: &Stream) -> Option<u64> {
+/// When a stream expires, if the state can tell. Only the owner sees the touches that renew an open stream,
+/// and a damaged stream cannot be renewed until an operator acts.
+fn expires_at(stream: &Stream) -> Option<u64> {
     if stream.deleted || stream.damaged || matches!(stream.ownership, Ownership::Opened(_)) {
         return None;
     }
@@ -458,7 +456,11 @@ fn end_of_life(stream: &Stream) -> Option<u64> {
     }
 }
 
-pub(crate) fn take_out<K: Ord + Clone, V: Ord + Clone>(sets: &mut OrdMap<K, OrdSet<V>>, key: K, id: V) {
+pub(crate) fn remove_from_set<K: Ord + Clone, V: Ord + Clone>(
+    sets: &mut OrdMap<K, OrdSet<V>>,
+    key: K,
+    id: V,
+) {
     if let Some(set) = sets.get_mut(&key) {
         set.remove(&id);
         if set.is_empty() {

@@ -1,7 +1,7 @@
-//! The verbs of subscriptions, as `command.rs` has those of streams and nodes.
+//! Subscription commands and their results.
 //!
-//! Whoever issues a wake tells what it knows of *tails*: positions that are durable with a stream's owner
-//! and not committed yet. Appends never wait for any of this.
+//! The proposer of a wake includes the *tails* that it knows: positions that are durable on a stream's owner
+//! but not committed yet. Appends never wait for subscriptions.
 
 use crate::model::*;
 use crate::subscription::*;
@@ -101,9 +101,9 @@ pub struct NewSubscription {
     pub interest: Interest,
     /// How it wakes.
     pub delivery: Delivery,
-    /// How long a worker may be silent, in milliseconds.
+    /// Worker lease duration in milliseconds.
     pub lease_ms: u64,
-    /// For people.
+    /// Free-form description.
     pub description: Option<Arc<str>>,
     /// Where its worker reaches the cluster.
     pub origin: Origin,
@@ -113,7 +113,7 @@ pub struct NewSubscription {
     pub now_ms: u64,
 }
 
-/// What a worker says of its wake.
+/// A worker's acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack {
     /// The subscription.
@@ -135,7 +135,7 @@ pub struct Ack {
     pub now_ms: u64,
 }
 
-/// What a command on subscriptions answers.
+/// The result of a subscription command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subscribed {
     /// `Create`: the subscription, new or already there.
@@ -149,21 +149,21 @@ pub enum Subscribed {
     },
     /// `Wake`, `Claim`, `Ack`: there is nothing to read, and nobody at it.
     Idle,
-    /// Nothing more to say.
+    /// No value.
     Done,
 }
 
-/// Why a command on subscriptions was refused.
+/// Why a subscription command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum NotSubscribed {
+pub enum SubscriptionError {
     /// No such subscription (any more).
     #[error("the subscription does not exist")]
     Missing,
     /// The name is taken.
-    #[error("a subscription of this id exists with another configuration")]
+    #[error("a subscription with this id exists with a different configuration")]
     Taken,
     /// Not with this way of waking.
-    #[error("this is for pull-wake subscriptions only")]
+    #[error("operation requires a pull-wake subscription")]
     NotPullWake,
     /// Another worker is at it.
     #[error("`{holder}` has claimed generation {generation}")]
@@ -174,18 +174,21 @@ pub enum NotSubscribed {
         generation: u64,
     },
     /// The wake is not the present one.
-    #[error("this wake is over: the subscription is at generation {generation}")]
+    #[error("stale wake: the subscription is at generation {generation}")]
     Fenced {
         /// The last one issued.
         generation: u64,
     },
     /// An acknowledgement of a stream that was never followed.
-    #[error("stream {0} is not one of the subscription's")]
+    #[error("the subscription does not follow stream {0}")]
     NotFollowed(StreamId),
-    /// A limit of the state.
+    /// A limit was exceeded. The text is stored and hashed with the outcome, so it is part of the format.
     #[error("{0}")]
     TooLarge(String),
     /// The limit of all subscriptions together.
-    #[error("the cluster has as many subscriptions as it takes: delete some that nobody needs")]
+    #[error("cluster subscription limit reached: delete unused subscriptions")]
     NoRoom,
 }
+
+/// Alias of [`SubscriptionError`].
+pub use SubscriptionError as NotSubscribed;

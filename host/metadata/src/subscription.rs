@@ -1,9 +1,8 @@
-//! The nouns of subscriptions: durable cursors over streams that wake workers when there is more to read.
+//! Subscription types: durable cursors over streams that wake a worker when there is unread data.
 //!
-//! A subscription is idle or has a *wake* on its way: one worker, one generation. What it has acknowledged
-//! is here for every stream; what is there to read follows from the committed ends of the streams, which
-//! every append reaches sooner or later, whoever dies in between. `apply/subscriptions.rs` has the rules,
-//! `follow.rs` who follows what.
+//! A subscription is idle or has one outstanding *wake*, with one worker and one generation. Unread data is
+//! derived from its cursors and the streams' committed ends, which every append eventually reaches despite
+//! node failures. The rules are in `apply/subscriptions.rs` and the indexes in `follow.rs`.
 
 use crate::digest::Table;
 use crate::glob;
@@ -81,9 +80,9 @@ pub struct Subscription {
     pub interest: Arc<Interest>,
     /// How it wakes.
     pub delivery: Delivery,
-    /// How long a worker may be silent, in milliseconds.
+    /// Worker lease duration in milliseconds.
     pub lease_ms: u64,
-    /// For people.
+    /// Free-form description.
     pub description: Option<Arc<str>>,
     /// Names the configuration that it was created with, so that the same again is recognised.
     pub declared: Digest,

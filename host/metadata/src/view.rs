@@ -1,8 +1,8 @@
-//! Reading the state. A `View` is an immutable copy, made after each applied batch at the cost of a few
-//! reference counts; requests read views and nothing else.
+//! Queries. Requests read only a `View`, an immutable copy published after each applied batch at the cost of
+//! a few reference counts.
 //!
-//! `effective` is what routing sees: the rules that make an eviction cheap (streams of an ended session
-//! are judged when somebody asks) live there and nowhere else.
+//! `effective` resolves ownership for routing. It alone resolves the streams of ended sessions, lazily, which
+//! keeps eviction cheap.
 
 use crate::command::{Piece, SessionState};
 use crate::model::*;
@@ -27,7 +27,7 @@ impl Deref for View {
     }
 }
 
-/// Who has a stream, as routing has to see it.
+/// A stream's effective ownership, for routing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effective {
     /// There is no such stream (any more).
@@ -39,10 +39,10 @@ pub enum Effective {
     Placed(NodeId),
     /// Being served.
     Opened(Session),
-    /// A move is pending: everything goes to the target.
+    /// A transfer is pending: all requests go to the target.
     Transferring(Transfer),
-    /// Let go, or lost by an eviction: any node may open it, after the recovery that it may wait for. Whether
-    /// one does, or has it placed first, is for the nodes to say.
+    /// Released, or its owner was evicted. Any node may open it once any pending recovery is done, with or
+    /// without placing it first.
     Closed(NodeId),
 }
 
@@ -305,7 +305,7 @@ impl State {
         }
     }
 
-    /// What a registered node said last that it carries.
+    /// A registered node's last load report.
     pub fn reported(&self, node: NodeId) -> Option<&Reported> {
         self.loads.get(&node)
     }
@@ -331,7 +331,7 @@ impl State {
         self.nodes().any(Node::takes_streams)
     }
 
-    /// Who has the stream, as routing has to see it.
+    /// A stream's effective ownership, for routing.
     pub fn effective(&self, stream: &Stream) -> Effective {
         if stream.deleted {
             return Effective::Unregistered;

@@ -1,34 +1,34 @@
-//! What is in data objects: `Commit`, `Replace`, `Relocate`, `Forget`.
+//! Data object commands: `Commit`, `Replace`, `Relocate`, `Forget`.
 //!
-//! The trim point is what a successor seals and replays from, so it may pass a record only when the record
-//! is committed or its stream is gone.
+//! Recovery seals and replays from the trim point, so it may pass a record only when the record is committed
+//! or its stream is deleted.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Moved, Piece, Rejection, StreamRun};
 use crate::model::*;
 
 impl Apply<'_> {
-    pub(super) fn commit(&mut self, runs: &[StreamRun], trim: WalSeq) -> Verdict {
-        let mut refused = Vec::new();
+    pub(super) fn commit(&mut self, runs: &[StreamRun], trim: WalSeq) -> CommandResult {
+        let mut rejected = Vec::new();
         for run in runs {
-            // What follows a refused run of a stream would stand at the wrong place.
-            let earlier: Option<&(StreamId, Rejection)> = refused.iter().find(|(id, _)| *id == run.stream);
+            // After a rejected run, the stream's later runs would be at the wrong position.
+            let earlier: Option<&(StreamId, Rejection)> = rejected.iter().find(|(id, _)| *id == run.stream);
             let result = match earlier {
                 Some((_, why)) => Err(why.clone()),
                 None => self.commit_run(run),
             };
             if let Err(why) = result {
-                refused.push((run.stream, why));
+                rejected.push((run.stream, why));
             }
         }
-        let covered = refused.iter().all(|(_, why)| matches!(why, Rejection::NoStream(_)));
+        let covered = rejected.iter().all(|(_, why)| matches!(why, Rejection::NoStream(_)));
         let before = self.state.progress(self.by).map_or(WalSeq(0), |progress| progress.trim);
         if covered && trim > before {
             self.state.live.modify(&self.by, |progress| progress.trim = trim);
         } else if runs.is_empty() {
-            return Ok(Done::Redundant(Answer::Refused(refused)));
+            return Ok(Done::Redundant(Answer::Refused(rejected)));
         }
-        Ok(Done::Applied(Answer::Refused(refused)))
+        Ok(Done::Applied(Answer::Refused(rejected)))
     }
 
     fn commit_run(&mut self, commit: &StreamRun) -> Result<(), Rejection> {
@@ -89,7 +89,7 @@ impl Apply<'_> {
     }
 
     /// Compaction: one run in the place of those that it covers exactly.
-    pub(super) fn replace(&mut self, id: StreamId, epoch: StreamEpoch, run: &Run) -> Verdict {
+    pub(super) fn replace(&mut self, id: StreamId, epoch: StreamEpoch, run: &Run) -> CommandResult {
         let stream = self.opened(id, epoch)?;
         self.check_run(run)?;
         let first = stream.runs.index_of(run.start);
@@ -110,7 +110,7 @@ impl Apply<'_> {
     }
 
     /// The same bytes, elsewhere.
-    pub(super) fn relocate(&mut self, moved: &[Moved]) -> Verdict {
+    pub(super) fn relocate(&mut self, moved: &[Moved]) -> CommandResult {
         for it in moved {
             match &it.to {
                 Piece::Run(run) => self.check_run(run)?,
@@ -145,7 +145,7 @@ impl Apply<'_> {
     }
 
     /// Objects that are gone from the store.
-    pub(super) fn forget(&mut self, objects: &[ObjectKey]) -> Verdict {
+    pub(super) fn forget(&mut self, objects: &[ObjectKey]) -> CommandResult {
         let mut forgotten = false;
         for object in objects {
             forgotten |= self.state.unlinked.remove(object).is_some();

@@ -1,10 +1,9 @@
-//! Applying the log: one entry in, the state changed, one answer per command out.
+//! Applies log entries, producing one outcome per command.
 //!
-//! Here is what holds for every entry: who may propose, and that a repeat is answered from memory. Each
-//! command's own rules are in the file of its group. Nothing here reads a clock, draws a random number, or
-//! depends on the node that it runs on; the one question to the outside is `Placement`.
+//! This file checks the proposer and deduplicates retries; each command's rules are in a submodule. Apply
+//! uses no clock, randomness or node-local state. Its only external call is `Placement`.
 //!
-//! A command is judged first and changes the state after its last check: a rejected one changes nothing.
+//! A command is fully validated before it mutates the state, so a rejected command changes nothing.
 
 mod commit;
 mod nodes;
@@ -19,7 +18,7 @@ mod transfer;
 mod trim;
 
 use crate::command::*;
-use crate::digest::name_of;
+use crate::digest::digest_of;
 use crate::model::*;
 use crate::placement::Placement;
 use crate::records::*;
@@ -28,22 +27,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use policies::{MAX_COMPONENT, MAX_POLICIES};
-pub use streams::{MAX_CONTENT_TYPE, MAX_NAME, MAX_SEGMENTS};
+pub use streams::{MAX_CONTENT_TYPE, MAX_NAME};
 #[cfg(test)]
-pub(crate) use subscriptions::MAX_CROWD;
+pub(crate) use subscriptions::MAX_OVERLAPPING_PATTERNS;
 pub use subscriptions::{MAX_FOLLOWED, MAX_PATHS};
 
-/// What a command came to, before it is an outcome.
-type Verdict = Result<Done, Rejection>;
+/// A command's result, convertible to an [`Outcome`].
+type CommandResult = Result<Done, Rejection>;
 
 enum Done {
     Applied(Answer),
     Redundant(Answer),
 }
 
-impl From<Verdict> for Outcome {
-    fn from(verdict: Verdict) -> Outcome {
-        match verdict {
+impl From<CommandResult> for Outcome {
+    fn from(result: CommandResult) -> Outcome {
+        match result {
             Ok(Done::Applied(answer)) => Outcome::Applied(answer),
             Ok(Done::Redundant(answer)) => Outcome::Redundant(answer),
             Err(rejection) => Outcome::Rejected(rejection),
@@ -51,7 +50,7 @@ impl From<Verdict> for Outcome {
     }
 }
 
-/// One command on its way into the state.
+/// Context for applying one command.
 struct Apply<'a> {
     state: &'a mut State,
     /// Log index of the entry.
@@ -64,7 +63,8 @@ struct Apply<'a> {
 }
 
 impl State {
-    /// Applies the entry at `index`. The answers are one per command; an entry without commands has one.
+    /// Applies the entry at `index`. Returns one outcome per command, or a single one if the entry is not a
+    /// batch.
     pub fn apply(&mut self, index: u64, entry: &Entry, placement: &dyn Placement) -> Vec<Outcome> {
         self.advance(index);
         match entry {
@@ -79,8 +79,8 @@ impl State {
         self.index = self.index.max(index);
     }
 
-    /// The engine fingerprint that applying this entry runs a policy on; `None` when it asks no policy.
-    /// May say more than is needed, never less.
+    /// The fingerprint of the engine on which this entry runs a policy, or `None` if it runs none. May report
+    /// false positives, never false negatives.
     pub fn asks_policy(&self, entry: &Entry) -> Option<Digest> {
         let Entry::Batch(batch) = entry else {
             return None;
@@ -109,28 +109,28 @@ impl State {
     }
 
     fn apply_batch(&mut self, index: u64, batch: &Batch, placement: &dyn Placement) -> Vec<Outcome> {
-        let entry = name_of("entry", batch);
-        if let Some(answers) = self.answered_before(batch, entry) {
+        let entry = digest_of("entry", batch);
+        if let Some(answers) = self.cached_or_rejected(batch, entry) {
             return answers;
         }
-        let mut answers: Vec<Answered> = Vec::with_capacity(batch.commands.len());
+        let mut answers: Vec<CachedOutcome> = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
             let outcome = self.apply_command(index, batch.session, batch.at_ms, command, placement);
             if matches!((command, &outcome), (Command::ResetPlacement, Outcome::Applied(_))) {
-                answers.iter_mut().for_each(policies::forget_placement);
+                answers.iter_mut().for_each(policies::clear_placement_outcome);
             }
             answers.push(match command {
-                Command::Place { .. } | Command::Transfer { .. } => Answered::Placement(outcome),
-                _ => Answered::Fencing(outcome),
+                Command::Place { .. } | Command::Transfer { .. } => CachedOutcome::Placement(outcome),
+                _ => CachedOutcome::Fencing(outcome),
             });
         }
         let outcomes = answers.iter().map(|answer| answer.outcome().clone()).collect();
-        self.remember(batch, LastEntry { entry, answers });
+        self.cache_outcomes(batch, LastEntry { entry, answers });
         outcomes
     }
 
-    /// The answers of a batch that is not applied: a repeat, or one that may not be proposed.
-    fn answered_before(&self, batch: &Batch, entry: Digest) -> Option<Vec<Outcome>> {
+    /// The outcomes of a batch that must not be applied: cached ones for a retry, or rejections.
+    fn cached_or_rejected(&self, batch: &Batch, entry: Digest) -> Option<Vec<Outcome>> {
         let reject = |why: Rejection| Some(vec![Outcome::Rejected(why); batch.commands.len()]);
         let state = self.session_state(batch.session);
         let progress = match state {
@@ -155,8 +155,8 @@ impl State {
         None
     }
 
-    /// Keeps the answers, also when the session was ended by its own entry.
-    fn remember(&mut self, batch: &Batch, last: LastEntry) {
+    /// Caches the outcomes, even if the entry ended its own session.
+    fn cache_outcomes(&mut self, batch: &Batch, last: LastEntry) {
         let note = |progress: &mut Progress| {
             progress.number = batch.number;
             progress.last = Some(Arc::new(last));
@@ -185,7 +185,7 @@ impl State {
 }
 
 impl Apply<'_> {
-    fn command(&mut self, command: &Command) -> Verdict {
+    fn command(&mut self, command: &Command) -> CommandResult {
         use Command::*;
         match command {
             SetNode { node, slots, labels, draining } => {
@@ -253,7 +253,7 @@ impl Apply<'_> {
         self.stream_at(id, named)
     }
 
-    /// Refuses while the stream is open in another session, or in one that is not recovered.
+    /// Fails if the stream is open in another session or awaits recovery.
     fn not_open_elsewhere(&self, stream: &Stream) -> Result<(), Rejection> {
         match (self.state.waits_for_recovery(stream), stream.ownership) {
             (Some(session), _) => Err(Rejection::WaitsForRecovery(session)),

@@ -1,7 +1,6 @@
-//! What an operator may set on a node: `SetNode`. What a node says of itself: `Report`. Neither moves
-//! anything that is placed.
+//! Node commands: `SetNode` (operator settings) and `Report` (load). Neither moves placed streams.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::model::{Load, NodeId};
 use crate::records::Reported;
@@ -15,7 +14,7 @@ impl Apply<'_> {
         slots: Option<u32>,
         labels: Option<&BTreeMap<String, String>>,
         draining: Option<bool>,
-    ) -> Verdict {
+    ) -> CommandResult {
         let old = self.state.node(id).ok_or(Rejection::NoNode(id))?;
         let mut node = old.clone();
         node.slots = slots.unwrap_or(node.slots);
@@ -30,8 +29,8 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// What was placed on the node so far is in what it says now, or soon.
-    pub(super) fn report(&mut self, load: Load) -> Verdict {
+    /// Resets `placed_since`: this report, or one soon after, includes the earlier placements.
+    pub(super) fn report(&mut self, load: Load) -> CommandResult {
         self.state.loads.insert(self.by.node, Reported { load, placed_since: 0 });
         Ok(Done::Applied(Answer::Done))
     }

@@ -1,13 +1,13 @@
-//! Who serves a stream: `Open`, `Close` and `GiveUp`. This is where at most one owner comes from.
+//! Ownership commands: `Open`, `Close` and `GiveUp`. They guarantee at most one owner per stream.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::model::*;
 
 impl Apply<'_> {
     /// Opens a stream for the proposer. The epoch that it names makes a late copy harmless; every open
     /// adds one. Whether the proposer was chosen is a matter of routing and not asked here.
-    pub(super) fn open(&mut self, id: StreamId, epoch: StreamEpoch) -> Verdict {
+    pub(super) fn open(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.existing(id)?;
         if stream.ownership == Ownership::Opened(self.by) {
             return Ok(Done::Redundant(Answer::Opened(stream.epoch)));
@@ -30,15 +30,14 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Opened(next)))
     }
 
-    /// Lets go of a stream whose every byte is committed. A pending move ends here: the stream is placed
-    /// on its target.
+    /// Releases a fully committed stream. A pending transfer completes by placing the stream on its target.
     pub(super) fn close(
         &mut self,
         id: StreamId,
         epoch: StreamEpoch,
         end: Position,
         touched_ms: u64,
-    ) -> Verdict {
+    ) -> CommandResult {
         let stream = self.existing(id)?;
         let closed_before = stream.ownership == Ownership::Closed(self.by.node);
         if closed_before && stream.epoch == epoch && stream.end == end {
@@ -50,18 +49,18 @@ impl Apply<'_> {
         }
         let node = self.by.node;
         self.state.change_stream(id, |stream| {
-            let_go(stream, Ownership::Closed(node));
+            release_ownership(stream, Ownership::Closed(node));
             stream.touched_ms = stream.touched_ms.max(touched_ms);
         });
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Lets go of a stream whose checkpoint is lost. Whoever opens it after the loss was accepted begins without.
-    pub(super) fn give_up(&mut self, id: StreamId, epoch: StreamEpoch) -> Verdict {
+    /// Releases a stream whose checkpoint is lost. Once the loss is accepted, it opens without one.
+    pub(super) fn give_up(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         self.opened(id, epoch)?;
         let node = self.by.node;
         self.state.change_stream(id, |stream| {
-            let_go(stream, Ownership::Closed(node));
+            release_ownership(stream, Ownership::Closed(node));
             stream.damaged = true;
         });
         self.state.set_checkpoint(id, None);
@@ -69,8 +68,8 @@ impl Apply<'_> {
     }
 }
 
-/// Ends an ownership: the stream goes to the target of a pending move, or else where it is said.
-pub(super) fn let_go(stream: &mut Stream, otherwise: Ownership) {
+/// Ends an ownership. The stream goes to the target of a pending transfer, or else to `otherwise`.
+pub(super) fn release_ownership(stream: &mut Stream, otherwise: Ownership) {
     stream.ownership = match stream.transfer.take() {
         Some(transfer) => Ownership::Placed(transfer.target),
         None => otherwise,

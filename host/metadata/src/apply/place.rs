@@ -1,8 +1,8 @@
-//! Choosing a node: `Place`. The active policy is asked, the built-in rule decides where it does not.
+//! The `Place` command: calls the active policy and falls back to the built-in rule.
 //!
-//! Nothing that fencing rests on may depend on the answer.
+//! Fencing state must never depend on the result.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::least_ratio;
 use crate::model::*;
@@ -12,8 +12,8 @@ use crate::state::State;
 use std::collections::BTreeMap;
 
 impl Apply<'_> {
-    /// Gives a stream that has no owner one. A stream that has one keeps it, and the answer says which.
-    pub(super) fn place(&mut self, id: StreamId) -> Verdict {
+    /// Assigns an owner, or returns the existing one.
+    pub(super) fn place(&mut self, id: StreamId) -> CommandResult {
         let stream = self.existing(id)?;
         match stream.ownership {
             Ownership::Opened(session) => {
@@ -34,7 +34,7 @@ impl Apply<'_> {
         self.placement.placed(self.state, stream, self.by.node, &candidates, chosen);
         self.state.change_stream(id, |stream| stream.ownership = Ownership::Placed(node));
         self.state.loads.modify(&node, |reported| reported.placed_since += 1);
-        self.state.active.judge(failed);
+        self.state.active.record_placement(failed);
         Ok(Done::Applied(Answer::Placed { node, by }))
     }
 }
@@ -64,7 +64,7 @@ impl State {
             return None;
         }
         let answer = self.asked_policy().map(|policy| match self.active.is_suspended() {
-            false => (policy.digest, self.ask(placement, policy, proposer, stream, candidates)),
+            false => (policy.digest, self.call_policy(placement, policy, proposer, stream, candidates)),
             true => {
                 placement.suspended(policy.digest);
                 (policy.digest, Choice::Fault)
@@ -89,8 +89,8 @@ impl State {
         }
     }
 
-    /// What the policy says; a node that is no candidate is a fault of it.
-    fn ask(
+    /// Calls the policy. Choosing a node that is not a candidate is a fault.
+    fn call_policy(
         &self,
         placement: &dyn Placement,
         policy: &Policy,

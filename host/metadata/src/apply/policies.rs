@@ -1,7 +1,7 @@
-//! Which policy decides: `PutPolicy`, `RefusePolicy`, `ActivatePolicy`, `RollBackPolicy`, `RemovePolicy`, `ResetPlacement`,
-//! and which one is only asked: `ShadowPolicy`.
+//! Policy commands: `PutPolicy`, `RefusePolicy`, `ActivatePolicy`, `RollBackPolicy`, `ShadowPolicy`,
+//! `RemovePolicy` and `ResetPlacement`.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Outcome, Rejection};
 use crate::digest::sha256;
 use crate::model::*;
@@ -13,12 +13,12 @@ use std::sync::Arc;
 pub const MAX_COMPONENT: usize = 8 << 20;
 /// Most bytes of all components together: each snapshot has them.
 pub const MAX_COMPONENTS: usize = 2 * MAX_COMPONENT;
-/// So many policies can be in the log at once.
+/// Maximum number of stored policies.
 pub const MAX_POLICIES: usize = 32;
-/// So many changes are remembered.
+/// Maximum length of the audit trail.
 const MAX_AUDIT: usize = 256;
-/// Most bytes of a refusal's name and of its reason.
-const MAX_WHY: usize = 1000;
+/// Size limit for the name and the reason of a rejected policy.
+const MAX_REASON_BYTES: usize = 1000;
 
 impl Apply<'_> {
     /// Adds a policy. The same one again is redundant while it is the newest of its name.
@@ -28,7 +28,7 @@ impl Apply<'_> {
         version: &Arc<str>,
         needs: Needs,
         component: &Bytes,
-    ) -> Verdict {
+    ) -> CommandResult {
         if component.len() > MAX_COMPONENT {
             return Err(Rejection::TooLarge(format!("the component has more than {MAX_COMPONENT} bytes")));
         }
@@ -68,7 +68,7 @@ impl Apply<'_> {
     }
 
     /// Makes a policy decide from this index on. The built-in rule can always be activated.
-    pub(super) fn activate_policy(&mut self, policy: Digest, after: Option<u64>) -> Verdict {
+    pub(super) fn activate_policy(&mut self, policy: Digest, after: Option<u64>) -> CommandResult {
         if policy != Digest::BUILTIN && self.state.policy(policy).is_none() {
             return Err(Rejection::NoPolicy(policy));
         }
@@ -85,7 +85,7 @@ impl Apply<'_> {
     }
 
     /// Sets how often a policy may fail.
-    pub(super) fn limit_faults(&mut self, policy: Digest, faults: Option<u32>) -> Verdict {
+    pub(super) fn limit_faults(&mut self, policy: Digest, faults: Option<u32>) -> CommandResult {
         let known = self.state.policy(policy).ok_or(Rejection::NoPolicy(policy))?;
         if known.fault_limit == faults {
             return Ok(Done::Redundant(Answer::Policy(policy)));
@@ -97,7 +97,7 @@ impl Apply<'_> {
 
     /// Takes back an activation that went wrong, once, whoever asks for it. What was rolled back is not gone back
     /// to: each further one leads to an earlier policy, the last to the built-in rule.
-    pub(super) fn roll_back_policy(&mut self, policy: Digest, index: u64, faults: u64) -> Verdict {
+    pub(super) fn roll_back_policy(&mut self, policy: Digest, index: u64, faults: u64) -> CommandResult {
         let active = &self.state.active;
         let (last, before) = match active.before.split_last() {
             Some((last, before)) => (*last, before),
@@ -114,7 +114,7 @@ impl Apply<'_> {
     }
 
     /// Has a policy asked beside the active one, or none.
-    pub(super) fn shadow_policy(&mut self, policy: Option<Digest>) -> Verdict {
+    pub(super) fn shadow_policy(&mut self, policy: Option<Digest>) -> CommandResult {
         let before = self.state.active.shadow;
         if let Some(policy) = policy {
             self.state.policy(policy).ok_or(Rejection::NoPolicy(policy))?;
@@ -136,7 +136,7 @@ impl Apply<'_> {
 
     /// Removes a policy that neither decides nor is asked, nor is what a rollback goes back to. Later rollbacks
     /// leave it out.
-    pub(super) fn remove_policy(&mut self, policy: Digest) -> Verdict {
+    pub(super) fn remove_policy(&mut self, policy: Digest) -> CommandResult {
         if self.state.policy(policy).is_none() {
             return Err(Rejection::NoPolicy(policy));
         }
@@ -152,9 +152,9 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Puts the placement half back to what follows from the fencing half, whatever it was: the built-in
-    /// rule decides, nothing is placed, no remembered answer says where anything was.
-    pub(super) fn reset_placement(&mut self) -> Verdict {
+    /// Derives the placement state from the fencing state alone: activates the built-in rule, and clears all
+    /// placements and cached placement outcomes.
+    pub(super) fn reset_placement(&mut self) -> CommandResult {
         self.state.active = Active { index: self.index, ..Active::default() };
         self.audit(PolicyChange::Reset, Digest::BUILTIN);
         let placed: Vec<StreamId> =
@@ -167,18 +167,18 @@ impl Apply<'_> {
         self.state.loads = nodes.map(|node| (node, Reported::default())).collect();
         let live: Vec<Session> = self.state.live.map().keys().copied().collect();
         for session in live {
-            self.state.live.modify(&session, forget_answers);
+            self.state.live.modify(&session, clear_placement_outcomes);
         }
         let retired: Vec<Session> = self.state.derived.unrecovered.iter().copied().collect();
         for session in retired {
-            self.state.retired.modify(&session, |retired| forget_answers(&mut retired.progress));
+            self.state.retired.modify(&session, |retired| clear_placement_outcomes(&mut retired.progress));
         }
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Keeps that a component was refused. What people read is cut to a length that the trail can hold.
-    pub(super) fn refuse_policy(&mut self, name: &str, policy: Digest, why: &str) -> Verdict {
-        let cut = |text: &str| text[..text.floor_char_boundary(MAX_WHY)].into();
+    /// Records a rejected component in the audit trail, truncating its name and reason.
+    pub(super) fn refuse_policy(&mut self, name: &str, policy: Digest, why: &str) -> CommandResult {
+        let cut = |text: &str| text[..text.floor_char_boundary(MAX_REASON_BYTES)].into();
         self.note(PolicyChange::Refused, policy, cut(name), cut(why));
         Ok(Done::Applied(Answer::Done))
     }
@@ -201,15 +201,15 @@ impl Apply<'_> {
     }
 }
 
-fn forget_answers(progress: &mut Progress) {
+fn clear_placement_outcomes(progress: &mut Progress) {
     if let Some(last) = &mut progress.last {
-        Arc::make_mut(last).answers.iter_mut().for_each(forget_placement);
+        Arc::make_mut(last).answers.iter_mut().for_each(clear_placement_outcome);
     }
 }
 
-/// Whoever repeats a `Place` or `Transfer` after a reset learns that it was done and looks again.
-pub(super) fn forget_placement(answer: &mut Answered) {
-    if let Answered::Placement(outcome) = answer {
+/// After a reset, a retried `Place` or `Transfer` only reports completion, and the caller rereads the view.
+pub(super) fn clear_placement_outcome(answer: &mut CachedOutcome) {
+    if let CachedOutcome::Placement(outcome) = answer {
         *outcome = Outcome::Redundant(Answer::Done);
     }
 }

@@ -1,15 +1,20 @@
-//! The end of an ended session: `RecoverSession`, `KeepLog`.
+//! Recovery of ended sessions: `RecoverSession`, `KeepLog`.
 //!
-//! It comes in parts of bounded size, from any registered session, perhaps from two at once. Each stream is
-//! judged alone: what is no longer open in that session at that epoch was let go by somebody else.
+//! Recovery arrives in bounded parts from any registered session, possibly two at once. Each stream is
+//! checked separately: one that is no longer open in that session and epoch was already released.
 
-use super::open_close::let_go;
-use super::{Apply, Done, Verdict};
+use super::open_close::release_ownership;
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Recovered, Rejection};
 use crate::model::*;
 
 impl Apply<'_> {
-    pub(super) fn recover_session(&mut self, session: Session, streams: &[Recovered], last: bool) -> Verdict {
+    pub(super) fn recover_session(
+        &mut self,
+        session: Session,
+        streams: &[Recovered],
+        last: bool,
+    ) -> CommandResult {
         let retired = self.state.retired(session).ok_or(Rejection::NotRetired(session))?;
         if retired.recovered {
             return Ok(Done::Redundant(Answer::Refused(Vec::new())));
@@ -45,7 +50,7 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Refused(skipped)))
     }
 
-    /// Adds what was found, and lets go of the stream unless `more` of it follows.
+    /// Commits the recovered run and releases the stream, unless `more` runs follow.
     fn recover_stream(
         &mut self,
         session: Session,
@@ -63,16 +68,16 @@ impl Apply<'_> {
             return Ok(());
         }
         self.state.change_stream(found.run.stream, |stream| {
-            let_go(stream, owner);
+            release_ownership(stream, owner);
             stream.touched_ms = stream.touched_ms.max(found.now_ms);
         });
         if found.damaged {
-            self.state.note_loss(found.run.stream);
+            self.state.record_loss(found.run.stream);
         }
         Ok(())
     }
 
-    pub(super) fn keep_log(&mut self, session: Session) -> Verdict {
+    pub(super) fn keep_log(&mut self, session: Session) -> CommandResult {
         let retired = self.state.retired(session).ok_or(Rejection::NotRetired(session))?;
         if retired.unexplained {
             return Ok(Done::Redundant(Answer::Done));
@@ -81,7 +86,7 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Marks the session recovered. Its answers were kept for a proposer that is no more.
+    /// Marks the session recovered and drops its cached outcomes, which no proposer needs any more.
     fn finish(&mut self, session: Session) {
         if let Some(mut retired) = self.state.retired(session).cloned() {
             retired.recovered = true;

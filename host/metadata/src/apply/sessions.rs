@@ -1,11 +1,11 @@
-//! Sessions begin and end: `Register`, `Leave`, `Evict`, `Disown`.
+//! Session lifecycle: `Register`, `Leave`, `Evict`, `Disown`.
 //!
-//! Ending a session is cheap however many streams it has open: they are judged when somebody asks
-//! (`State::effective`) and let go by `RecoverSession`.
+//! Ending a session is cheap however many streams it has open: their ownership is resolved lazily
+//! (`State::effective`) and released by `RecoverSession`.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Register, Rejection, SessionState};
-use crate::digest::name_of;
+use crate::digest::digest_of;
 use crate::model::*;
 use crate::records::*;
 use crate::state::State;
@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 /// Starts a session. The epochs of a node only grow, a session is never registered twice, and a process
 /// that continues an ended session gives way to any later one.
-pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Verdict {
-    let registration = name_of("register", register);
+pub(super) fn register(state: &mut State, index: u64, register: &Register) -> CommandResult {
+    let registration = digest_of("register", register);
     let session = register.session;
     let known = state.node(session.node).cloned();
     let highest = known.as_ref().map(|node| node.highest);
@@ -77,15 +77,15 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     });
 }
 
-/// Ends a session that is not its proposer's business to keep.
-pub(super) fn evict(state: &mut State, index: u64, session: Session, why: RetiredBy) -> Verdict {
+/// Evicts a session.
+pub(super) fn evict(state: &mut State, index: u64, session: Session, why: RetiredBy) -> CommandResult {
     match state.session_state(session) {
         SessionState::Registered => {}
         SessionState::Retired(_) => return Ok(Done::Redundant(Answer::Done)),
         SessionState::Unknown => return Err(Rejection::NoSession(session)),
     }
     retire(state, index, session.node, why);
-    // A move to a node that is gone would wait for ever.
+    // A transfer to an evicted node would never complete.
     let coming: Vec<StreamId> = state.coming(session.node).collect();
     for stream in coming {
         state.change_stream(stream, |stream| stream.transfer = None);
@@ -95,7 +95,7 @@ pub(super) fn evict(state: &mut State, index: u64, session: Session, why: Retire
 
 impl Apply<'_> {
     /// Only the proposer's own session, so nobody is emptied by another one's mistake.
-    pub(super) fn leave(&mut self) -> Verdict {
+    pub(super) fn leave(&mut self) -> CommandResult {
         let session = self.by;
         let mut node = self.state.node(session.node).cloned().ok_or(Rejection::NoSession(session))?;
         let live = node.live.as_ref().filter(|live| live.session == session);
@@ -108,7 +108,7 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    pub(super) fn disown(&mut self, session: Session) -> Verdict {
+    pub(super) fn disown(&mut self, session: Session) -> CommandResult {
         let retired = self.state.retired(session).ok_or(Rejection::NotRetired(session))?;
         if retired.recovered || !retired.keeps_streams() {
             return Ok(Done::Redundant(Answer::Done));

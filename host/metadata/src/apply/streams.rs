@@ -1,21 +1,19 @@
-//! Streams come and go: `CreateStream`, `DeleteStream`, `AcceptLoss`.
+//! Stream lifecycle: `CreateStream`, `DeleteStream`, `AcceptLoss`.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, CreateStream, ForkOf, Rejection};
 use crate::model::*;
 use crate::runs::Runs;
 
 /// Longest name of a stream, in bytes.
 pub const MAX_NAME: usize = 8 << 10;
-/// Most segments of a name. Whoever looks for a stream's subscriptions looks at each, with every commit.
-pub const MAX_SEGMENTS: usize = 32;
 /// Longest content type, in bytes.
 pub const MAX_CONTENT_TYPE: usize = 1 << 10;
 
 impl Apply<'_> {
     /// Creates a stream, with its first bytes when it has a body. The same again is redundant; whoever
     /// loses a race leaves an object that nothing refers to.
-    pub(super) fn create_stream(&mut self, create: &CreateStream) -> Verdict {
+    pub(super) fn create_stream(&mut self, create: &CreateStream) -> CommandResult {
         if create.name.len() > MAX_NAME {
             return Err(Rejection::TooLarge(format!("the name has more than {MAX_NAME} bytes")));
         }
@@ -92,7 +90,7 @@ impl Apply<'_> {
 
     /// Deletes a stream: an open one only by its owner, one of an ended session only after its recovery.
     /// While forks need some of its content it stays with that, deleted, under its name.
-    pub(super) fn delete_stream(&mut self, id: StreamId, epoch: StreamEpoch) -> Verdict {
+    pub(super) fn delete_stream(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         self.not_open_elsewhere(stream)?;
         let (start, fork) = (stream.start, stream.fork);
@@ -123,8 +121,8 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// A person accepts the loss in a damaged stream.
-    pub(super) fn accept_loss(&mut self, id: StreamId, epoch: StreamEpoch, now_ms: u64) -> Verdict {
+    /// Clears the damaged flag at an operator's request.
+    pub(super) fn accept_loss(&mut self, id: StreamId, epoch: StreamEpoch, now_ms: u64) -> CommandResult {
         if !self.stream_at(id, epoch)?.damaged {
             return Err(Rejection::NotDamaged);
         }

@@ -1,16 +1,15 @@
-//! Subscriptions: `Subscribe`.
+//! The `Subscribe` commands.
 //!
-//! A subscription has one wake at a time. Each wake is a generation of its own, delivered by the session
-//! that issued it and by no other: what that session leaves undone is replaced by the next generation, never
-//! delivered twice. A worker is heard only while its generation is the present one.
+//! A subscription has at most one wake. Each wake is a new generation, delivered only by the session that
+//! issued it. An unfinished wake is replaced by the next generation, never delivered twice. Workers of
+//! earlier generations are fenced.
 //!
-//! There is something to read when a committed end is past its cursor, which the state knows, or a durable
-//! one, which the proposer tells. The second is for speed alone: every durable record is committed some day,
-//! by its owner or by the recovery of its owner, and then the state knows.
+//! A stream has unread data when its committed end, or a durable tail reported by the proposer, is past the
+//! cursor. Tails only reduce latency: the owner or its recovery eventually commits every durable record.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
-use crate::digest::name_of;
+use crate::digest::digest_of;
 use crate::glob;
 use crate::model::*;
 use crate::subscribe::*;
@@ -23,39 +22,39 @@ pub const MAX_PATHS: usize = 1_000;
 /// Streams that a new subscription may find under its pattern; beginning to follow more would hold up every
 /// other command.
 pub const MAX_FOLLOWED: usize = 100_000;
-/// Streams that may be below a new pattern's literal beginning, for the same reason.
-const MAX_LOOKED_AT: usize = 1_000_000;
-/// Patterns that may look at one stream: each commit tells all of them.
-pub(crate) const MAX_CROWD: usize = 250;
+/// Maximum streams under a new pattern's literal prefix, for the same reason.
+const MAX_SCANNED: usize = 1_000_000;
+/// Maximum patterns that may match one stream, since each commit notifies all of them.
+pub(crate) const MAX_OVERLAPPING_PATTERNS: usize = 250;
 /// Bytes that all subscriptions take together, about: every node has them in memory.
 const MAX_BYTES: u64 = 64 << 20;
 /// Longest texts of a subscription.
 const MAX_TEXT: usize = 4 << 10;
 /// Longest pattern, since matching takes the product of lengths.
 const MAX_PATTERN: usize = 512;
-/// An event in a wake stream that led to no claim for so long is repeated, in milliseconds; then after twice as long,
-const UNCLAIMED_MS: u64 = 60_000;
-/// doubled so often at most.
-const DOUBLED: u32 = 6;
+/// An unclaimed wake event is repeated after this many milliseconds, with exponential backoff.
+const CLAIM_TIMEOUT_MS: u64 = 60_000;
+/// Maximum doublings of the claim timeout.
+const MAX_DOUBLINGS: u32 = 6;
 /// Keys that are kept: what was signed with an older one is long outside the time in which it counts.
 const MAX_KEYS: usize = 4;
 
-impl From<NotSubscribed> for Rejection {
-    fn from(why: NotSubscribed) -> Rejection {
+impl From<SubscriptionError> for Rejection {
+    fn from(why: SubscriptionError) -> Rejection {
         Rejection::Subscription(why)
     }
 }
 
-fn applied(answer: Subscribed) -> Verdict {
+fn applied(answer: Subscribed) -> CommandResult {
     Ok(Done::Applied(Answer::Subscribed(answer)))
 }
 
-fn redundant(answer: Subscribed) -> Verdict {
+fn redundant(answer: Subscribed) -> CommandResult {
     Ok(Done::Redundant(Answer::Subscribed(answer)))
 }
 
 impl Apply<'_> {
-    pub(super) fn subscribe(&mut self, command: &Subscribe) -> Verdict {
+    pub(super) fn subscribe(&mut self, command: &Subscribe) -> CommandResult {
         match command {
             Subscribe::Create(new) => self.create_subscription(new),
             Subscribe::Delete { subscription } => {
@@ -83,29 +82,34 @@ impl Apply<'_> {
     }
 
     fn subscribed(&self, id: SubscriptionId) -> Result<Arc<Subscription>, Rejection> {
-        Ok(self.state.subscription(id).cloned().ok_or(NotSubscribed::Missing)?)
+        Ok(self.state.subscription(id).cloned().ok_or(SubscriptionError::Missing)?)
     }
 
     /// The same configuration again is redundant, whatever was linked since.
-    fn create_subscription(&mut self, new: &NewSubscription) -> Verdict {
+    fn create_subscription(&mut self, new: &NewSubscription) -> CommandResult {
         let configuration = (&new.interest, &new.delivery, new.lease_ms, &new.description);
-        let declared = name_of("declared", &configuration);
+        let declared = digest_of("declared", &configuration);
         if let Some(there) = self.state.subscription_by_name(&new.interest.root, &new.name) {
             return match there.declared == declared {
                 true => redundant(Subscribed::Subscription(there.id)),
-                false => Err(NotSubscribed::Taken.into()),
+                false => Err(SubscriptionError::Taken.into()),
             };
         }
         check_size(new)?;
-        self.check_room()?;
-        if new.interest.anchor().is_some_and(|anchor| self.state.crowd(&anchor) >= MAX_CROWD) {
+        self.check_capacity()?;
+        if new
+            .interest
+            .anchor()
+            .is_some_and(|anchor| self.state.overlapping_patterns(&anchor) >= MAX_OVERLAPPING_PATTERNS)
+        {
             let why = format!(
-                "the patterns of {MAX_CROWD} subscriptions begin as this one does: name a narrower one"
+                "the patterns of {MAX_OVERLAPPING_PATTERNS} subscriptions begin as this one does: \
+                 name a narrower one"
             );
-            return Err(NotSubscribed::TooLarge(why).into());
+            return Err(SubscriptionError::TooLarge(why).into());
         }
         let id = self.state.next_subscription;
-        let cursors = self.at_their_ends(&new.interest, &new.tails)?;
+        let cursors = self.cursors_at_end(&new.interest, &new.tails)?;
         self.state.next_subscription = SubscriptionId(id.0 + 1);
         self.state.interests_index = self.index;
         self.state.add_subscription(Subscription {
@@ -126,20 +130,22 @@ impl Apply<'_> {
         applied(Subscribed::Subscription(id))
     }
 
-    /// The last one that finds room may take more than there is, but not much: it has limits of its own.
-    fn check_room(&self) -> Result<(), Rejection> {
+    /// The last subscription admitted may exceed the limit, by no more than its own size limits allow.
+    fn check_capacity(&self) -> Result<(), Rejection> {
         let full = self.state.subscription_bytes() >= MAX_BYTES;
-        if full { Err(NotSubscribed::NoRoom.into()) } else { Ok(()) }
+        if full { Err(SubscriptionError::NoRoom.into()) } else { Ok(()) }
     }
 
-    /// Cursors at the ends of all streams that an interest follows now: what is there is no news.
-    fn at_their_ends(&self, interest: &Interest, tails: &Tails) -> Result<Cursors, Rejection> {
+    /// Cursors at the current end of every followed stream, so that existing data triggers no wake.
+    fn cursors_at_end(&self, interest: &Interest, tails: &Tails) -> Result<Cursors, Rejection> {
         let too_many = |limit, what| {
-            NotSubscribed::TooLarge(format!("more than {limit} streams {what}: name a narrower pattern"))
+            SubscriptionError::TooLarge(format!("more than {limit} streams {what}: name a narrower pattern"))
         };
-        if interest.anchor().is_some_and(|anchor| self.state.named_from(anchor).nth(MAX_LOOKED_AT).is_some())
+        if interest
+            .anchor()
+            .is_some_and(|anchor| self.state.streams_with_prefix(anchor).nth(MAX_SCANNED).is_some())
         {
-            return Err(too_many(MAX_LOOKED_AT, "begin as the pattern does").into());
+            return Err(too_many(MAX_SCANNED, "begin as the pattern does").into());
         }
         let tails: BTreeMap<StreamId, Position> = tails.iter().copied().collect();
         let mut cursors = Cursors::default();
@@ -155,7 +161,7 @@ impl Apply<'_> {
         Ok(cursors)
     }
 
-    fn link(&mut self, id: SubscriptionId, paths: &BTreeSet<Arc<str>>, tails: &Tails) -> Verdict {
+    fn link(&mut self, id: SubscriptionId, paths: &BTreeSet<Arc<str>>, tails: &Tails) -> CommandResult {
         let subscription = self.subscribed(id)?;
         let mut interest = (*subscription.interest).clone();
         let new: BTreeSet<Arc<str>> = paths.difference(&interest.paths).cloned().collect();
@@ -164,7 +170,7 @@ impl Apply<'_> {
         }
         interest.paths.extend(new.iter().cloned());
         check_paths(&interest.paths)?;
-        self.check_room()?;
+        self.check_capacity()?;
         // What the pattern follows already keeps its cursor.
         let begins = |path: &&Arc<str>| !subscription.interest.matches(path);
         let begins = Interest {
@@ -172,7 +178,7 @@ impl Apply<'_> {
             pattern: None,
             ..interest.clone()
         };
-        let cursors = self.at_their_ends(&begins, tails)?;
+        let cursors = self.cursors_at_end(&begins, tails)?;
         let streams: Vec<StreamId> = self.state.followed(&begins).map(|stream| stream.id).collect();
         self.state.interests_index = self.index;
         self.state.change_subscription(id, &streams, |subscription| {
@@ -186,7 +192,7 @@ impl Apply<'_> {
         applied(Subscribed::Done)
     }
 
-    fn unlink(&mut self, id: SubscriptionId, path: &Arc<str>) -> Verdict {
+    fn unlink(&mut self, id: SubscriptionId, path: &Arc<str>) -> CommandResult {
         let subscription = self.subscribed(id)?;
         let mut interest = (*subscription.interest).clone();
         if !interest.paths.remove(path) {
@@ -205,7 +211,7 @@ impl Apply<'_> {
         applied(Subscribed::Done)
     }
 
-    fn wake(&mut self, id: SubscriptionId, wake: u128, tails: &Tails, now_ms: u64) -> Verdict {
+    fn wake(&mut self, id: SubscriptionId, wake: u128, tails: &Tails, now_ms: u64) -> CommandResult {
         let subscription = self.subscribed(id)?;
         let busy = subscription.wake.as_ref().is_some_and(|wake| !self.is_lost(wake, now_ms));
         if busy || subscription.retry.is_some_and(|retry| retry.at_ms > now_ms) {
@@ -227,13 +233,13 @@ impl Apply<'_> {
 
     /// Ends the present wake and issues the next one, if there is something to read.
     fn issue(&mut self, old: &Subscription, wake: u128, tails: &Tails, now_ms: u64) -> Option<Subscribed> {
-        let cause = self.something_to_read(old, tails);
+        let cause = self.first_unread(old, tails);
         let generation = old.generation + u64::from(cause.is_some());
         let ignored = old.wake.as_ref().filter(|wake| wake.delivered && wake.holder.is_none());
         let unclaimed = ignored.map_or(0, |wake| wake.unclaimed.saturating_add(1));
-        let patience_ms = match old.delivery {
+        let timeout_ms = match old.delivery {
             Delivery::Webhook(_) => old.lease_ms,
-            Delivery::WakeStream(_) => UNCLAIMED_MS << unclaimed.min(DOUBLED),
+            Delivery::WakeStream(_) => CLAIM_TIMEOUT_MS << unclaimed.min(MAX_DOUBLINGS),
         };
         let new = cause.map(|cause| Wake {
             id: wake,
@@ -241,7 +247,7 @@ impl Apply<'_> {
             cause,
             delivered: false,
             holder: None,
-            until_ms: now_ms.saturating_add(patience_ms),
+            until_ms: now_ms.saturating_add(timeout_ms),
             unclaimed,
             unlinked: BTreeSet::new(),
             newer: self.state.next_stream,
@@ -255,7 +261,7 @@ impl Apply<'_> {
         cause.map(|_| Subscribed::Woken { generation, wake })
     }
 
-    fn something_to_read(&self, subscription: &Subscription, tails: &Tails) -> Option<StreamId> {
+    fn first_unread(&self, subscription: &Subscription, tails: &Tails) -> Option<StreamId> {
         let known = |(id, tail): &&(StreamId, Position)| {
             self.state.stream(*id).is_some_and(|stream| {
                 !stream.deleted
@@ -268,9 +274,9 @@ impl Apply<'_> {
     }
 
     /// The worker has the wake; that it took it is a sign of life.
-    fn delivered(&mut self, id: SubscriptionId, generation: u64, now_ms: u64) -> Verdict {
+    fn delivered(&mut self, id: SubscriptionId, generation: u64, now_ms: u64) -> CommandResult {
         let subscription = self.subscribed(id)?;
-        let wake = present(&subscription, generation)?;
+        let wake = current_wake(&subscription, generation)?;
         if wake.delivered {
             return redundant(Subscribed::Done);
         }
@@ -285,9 +291,9 @@ impl Apply<'_> {
         applied(Subscribed::Done)
     }
 
-    fn failed(&mut self, id: SubscriptionId, generation: u64, again_ms: u64) -> Verdict {
+    fn failed(&mut self, id: SubscriptionId, generation: u64, again_ms: u64) -> CommandResult {
         let subscription = self.subscribed(id)?;
-        if present(&subscription, generation)?.delivered {
+        if current_wake(&subscription, generation)?.delivered {
             // Somebody has claimed it meanwhile.
             return redundant(Subscribed::Done);
         }
@@ -306,20 +312,20 @@ impl Apply<'_> {
         wake: u128,
         tails: &Tails,
         now_ms: u64,
-    ) -> Verdict {
+    ) -> CommandResult {
         let subscription = self.subscribed(id)?;
         if !matches!(subscription.delivery, Delivery::WakeStream(_)) {
-            return Err(NotSubscribed::NotPullWake.into());
+            return Err(SubscriptionError::NotPullWake.into());
         }
         check_text("the worker's name", worker)?;
         let generation = subscription.generation;
         let held = subscription.wake.as_ref().filter(|wake| wake.until_ms > now_ms);
         if let Some(holder) = held.and_then(|wake| wake.holder.clone()) {
-            return Err(NotSubscribed::Claimed { holder, generation }.into());
+            return Err(SubscriptionError::Claimed { holder, generation }.into());
         }
         // One that waits to be claimed is taken; the one of a worker that was lost is over.
         let waits = subscription.wake.as_ref().filter(|wake| wake.holder.is_none());
-        let woken = match waits.filter(|_| self.something_to_read(&subscription, tails).is_some()) {
+        let woken = match waits.filter(|_| self.first_unread(&subscription, tails).is_some()) {
             Some(wake) => Some(Subscribed::Woken { generation, wake: wake.id }),
             None => self.issue(&subscription, wake, tails, now_ms),
         };
@@ -339,12 +345,12 @@ impl Apply<'_> {
         applied(woken)
     }
 
-    fn ack(&mut self, ack: &Ack) -> Verdict {
+    fn ack(&mut self, ack: &Ack) -> CommandResult {
         let subscription = self.subscribed(ack.subscription)?;
-        let wake = present(&subscription, ack.generation)?;
+        let wake = current_wake(&subscription, ack.generation)?;
         let unclaimed = matches!(subscription.delivery, Delivery::WakeStream(_)) && wake.holder.is_none();
         if wake.id != ack.wake || unclaimed {
-            return Err(NotSubscribed::Fenced { generation: subscription.generation }.into());
+            return Err(SubscriptionError::Fenced { generation: subscription.generation }.into());
         }
         let mut forward = Vec::new();
         for (id, position) in &ack.acks {
@@ -353,7 +359,9 @@ impl Apply<'_> {
             match subscription.interest.follows(&stream.name) {
                 // A cursor never goes back: an acknowledgement that was overtaken has nothing to add.
                 true if *position > subscription.acked(stream) => forward.push((*id, *position)),
-                false if !wake.unlinked.contains(id) => return Err(NotSubscribed::NotFollowed(*id).into()),
+                false if !wake.unlinked.contains(id) => {
+                    return Err(SubscriptionError::NotFollowed(*id).into());
+                }
                 _ => {}
             }
         }
@@ -374,13 +382,13 @@ impl Apply<'_> {
         applied(next.unwrap_or(Subscribed::Idle))
     }
 
-    fn add_key(&mut self, key: &SigningKey, known: u64) -> Verdict {
+    fn add_key(&mut self, key: &SigningKey, known: u64) -> CommandResult {
         let last = self.state.signing_keys().next_back().map_or(0, |(number, _)| number);
         if last != known {
             return redundant(Subscribed::Done);
         }
         if key.sealed.len() > MAX_TEXT {
-            return Err(NotSubscribed::TooLarge("the key is too long".into()).into());
+            return Err(SubscriptionError::TooLarge("the key is too long".into()).into());
         }
         self.state.signing_keys.insert(last + 1, key.clone());
         let kept = self.state.signing_keys.map().len();
@@ -391,10 +399,10 @@ impl Apply<'_> {
     }
 }
 
-/// The wake on its way, when it is of this generation.
-fn present(subscription: &Subscription, generation: u64) -> Result<&Wake, NotSubscribed> {
+/// The outstanding wake, if it has this generation.
+fn current_wake(subscription: &Subscription, generation: u64) -> Result<&Wake, SubscriptionError> {
     let wake = subscription.wake.as_ref().filter(|_| subscription.generation == generation);
-    wake.ok_or(NotSubscribed::Fenced { generation: subscription.generation })
+    wake.ok_or(SubscriptionError::Fenced { generation: subscription.generation })
 }
 
 fn check_size(new: &NewSubscription) -> Result<(), Rejection> {
@@ -404,24 +412,24 @@ fn check_size(new: &NewSubscription) -> Result<(), Rejection> {
     let (Delivery::Webhook(target) | Delivery::WakeStream(target)) = &new.delivery;
     check_text("the URL or the wake stream", target)?;
     match &new.interest.pattern {
-        Some(pattern) if pattern.len() > MAX_PATTERN || !glob::is_pattern(pattern) => {
-            Err(NotSubscribed::TooLarge(format!("the pattern is longer than {MAX_PATTERN} bytes or is none"))
-                .into())
-        }
+        Some(pattern) if pattern.len() > MAX_PATTERN || !glob::is_pattern(pattern) => Err(
+            SubscriptionError::TooLarge(format!("the pattern is longer than {MAX_PATTERN} bytes or is none"))
+                .into(),
+        ),
         _ => Ok(()),
     }
 }
 
 fn check_paths(paths: &BTreeSet<Arc<str>>) -> Result<(), Rejection> {
     if paths.len() > MAX_PATHS {
-        return Err(NotSubscribed::TooLarge(format!("more than {MAX_PATHS} streams are named")).into());
+        return Err(SubscriptionError::TooLarge(format!("more than {MAX_PATHS} streams are named")).into());
     }
     paths.iter().try_for_each(|path| check_text("a path", path))
 }
 
 fn check_text(what: &str, text: &str) -> Result<(), Rejection> {
     match text.len() > MAX_TEXT {
-        true => Err(NotSubscribed::TooLarge(format!("{what} is longer than {MAX_TEXT} bytes")).into()),
+        true => Err(SubscriptionError::TooLarge(format!("{what} is longer than {MAX_TEXT} bytes")).into()),
         false => Ok(()),
     }
 }

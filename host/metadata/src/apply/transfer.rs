@@ -1,15 +1,16 @@
-//! Moving a stream: `Transfer`, `CompleteTransfer`, `CancelTransfer`.
+//! Stream transfers: `Transfer`, `CompleteTransfer`, `CancelTransfer`.
 //!
-//! Only an open stream can have a pending move; any other is placed on the target at once. The move ends
-//! when the source lets go (`Close`, `RecoverSession`), or with the target (`Evict`), or the stream.
+//! Only an open stream can have a pending transfer; any other is placed on the target immediately. A transfer
+//! ends when the source releases the stream (`Close`, `RecoverSession`), the target is evicted, or the stream
+//! is deleted.
 
-use super::open_close::let_go;
-use super::{Apply, Done, Verdict};
+use super::open_close::release_ownership;
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::model::*;
 
 impl Apply<'_> {
-    pub(super) fn transfer(&mut self, id: StreamId, epoch: StreamEpoch, target: NodeId) -> Verdict {
+    pub(super) fn transfer(&mut self, id: StreamId, epoch: StreamEpoch, target: NodeId) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         let node = self.state.node(target).filter(|node| node.live.is_some());
         if !node.ok_or(Rejection::NoNode(target))?.takes_streams() {
@@ -36,8 +37,8 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Ends a move whose stream is closed. Closing does that already, so this finds it done.
-    pub(super) fn complete_transfer(&mut self, id: StreamId, epoch: StreamEpoch) -> Verdict {
+    /// Completes the transfer of a released stream. Normally redundant, because `Close` already does.
+    pub(super) fn complete_transfer(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         if let Some(session) = self.state.waits_for_recovery(stream) {
             return Err(Rejection::WaitsForRecovery(session));
@@ -46,13 +47,13 @@ impl Apply<'_> {
             (Ownership::Opened(session), _) => Err(Rejection::OpenElsewhere(session)),
             (_, None) => Ok(Done::Redundant(Answer::Done)),
             (ownership, Some(_)) => {
-                self.state.change_stream(id, |stream| let_go(stream, ownership));
+                self.state.change_stream(id, |stream| release_ownership(stream, ownership));
                 Ok(Done::Applied(Answer::Done))
             }
         }
     }
 
-    pub(super) fn cancel_transfer(&mut self, id: StreamId, epoch: StreamEpoch) -> Verdict {
+    pub(super) fn cancel_transfer(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         if self.stream_at(id, epoch)?.transfer.is_none() {
             return Err(Rejection::NoTransfer);
         }

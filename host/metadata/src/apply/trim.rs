@@ -1,18 +1,19 @@
-//! Dropping the beginning of streams: `Trim`, `SetRetention`.
+//! Prefix truncation: `Trim`, `SetRetention`.
 //!
-//! Positions never change. What a fork begins with stays until the fork is gone, however far its source was
-//! trimmed; what lies between two such parts goes.
+//! Positions never change. Ranges that a fork inherits are retained until the fork is deleted, however far
+//! the source is trimmed; the gaps between them are dropped.
 
-use super::{Apply, Done, Verdict};
+use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::model::*;
 use std::sync::Arc;
 
-/// So many forks of a stream are very many. A power of two: what was passed over above is judged here at the latest.
-const MANY: u32 = 1_024;
+/// Fork count from which cleanup is amortized. A power of two, so that skipped work runs at this count at the
+/// latest.
+const MANY_FORKS: u32 = 1_024;
 
 impl Apply<'_> {
-    pub(super) fn trim(&mut self, id: StreamId, start: Position) -> Verdict {
+    pub(super) fn trim(&mut self, id: StreamId, start: Position) -> CommandResult {
         let stream = self.existing(id)?;
         if start > stream.end {
             return Err(Rejection::NotCommitted(stream.end));
@@ -25,11 +26,11 @@ impl Apply<'_> {
         self.release(id);
         self.release_for_fork(fork, before);
         // What nobody can read any more wakes nobody.
-        self.state.tell_followers_of(id);
+        self.state.notify_followers_of(id);
         Ok(Done::Applied(Answer::Done))
     }
 
-    pub(super) fn set_retention(&mut self, id: StreamId, retention: Retention) -> Verdict {
+    pub(super) fn set_retention(&mut self, id: StreamId, retention: Retention) -> CommandResult {
         self.existing(id)?;
         if self.state.retention(id) == retention {
             return Ok(Done::Redundant(Answer::Done));
@@ -38,11 +39,12 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Drops what sources had for a fork that is gone, or begins later now: it could read from `before` on. With very
-    /// many forks not each time, nor for the sources behind: to judge takes as long as there are forks, theirs included.
+    /// Drops source runs retained for a fork that was deleted or trimmed and used to start at `before`. The
+    /// cost is linear in the number of descendant forks, so with many forks it runs only occasionally, as
+    /// does the cleanup of earlier sources.
     pub(super) fn release_for_fork(&mut self, mut fork: Option<Fork>, mut before: Position) {
         while let Some(source) = fork.and_then(|fork| self.state.stream(fork.source)).cloned() {
-            if source.forks >= MANY {
+            if source.forks >= MANY_FORKS {
                 if !source.forks.is_power_of_two() {
                     return;
                 }

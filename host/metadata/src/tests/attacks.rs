@@ -1,6 +1,5 @@
-//! Interleavings that once would have lost an append, made two writers, or hung a stream.
-//!
-//! Each is told in its test, as far as the pure state machine decides it.
+//! Interleavings that could lose an append, create two writers or hang a stream, as far as the state machine
+//! decides them.
 
 use super::*;
 

@@ -1,13 +1,13 @@
-//! What holds in every state, and between a state and the next.
+//! Invariants of every state and every transition.
 
 use crate::digest::Sums;
-use crate::weigh::weigh_scalars;
+use crate::entry_hash::hash_scalars;
 use crate::*;
 use std::collections::BTreeSet;
 
 /// Recomputes from scratch whatever the state keeps, and looks for what must never be.
 pub(crate) fn check(state: &State) {
-    let mut sums: Sums = weigh_scalars(state);
+    let mut sums: Sums = hash_scalars(state);
     sums.add(state.streams.recomputed());
     sums.add(state.nodes.recomputed());
     sums.add(state.live.recomputed());

@@ -1,7 +1,7 @@
-//! Tests of the rules, over a small cluster of made-up nodes.
+//! Tests of the apply rules.
 //!
-//! `Cluster` here proposes as nodes do and checks every invariant after every step; a file per group of
-//! rules, `attacks.rs` for timelines that once broke a draft, `properties.rs` for random sequences.
+//! `Cluster` proposes like real nodes and checks every invariant after each step. There is one file per group
+//! of rules, plus `attacks.rs` for adversarial interleavings and `properties.rs` for random sequences.
 
 mod attacks;
 mod invariants;
@@ -74,7 +74,7 @@ pub(crate) fn info(node: u64, slots: u32) -> NodeInfo {
         labels: BTreeMap::from([("zone".into(), format!("z{node}"))]),
         engine: ENGINE,
         protocol: 1,
-        wal: WalForm::Objects,
+        wal: WalFormat::Objects,
         lock: LockIdentity { boot: "boot".into(), device: 1, inode: node },
         evict_after: std::time::Duration::from_secs(5),
     }

@@ -1,4 +1,4 @@
-//! The stored form: what comes back is what was there, and garbage is refused, not believed.
+//! Snapshot round trips and rejection of corrupt input.
 
 use super::*;
 use crate::snapshot::{DecodeError, decode, encode, peek};

@@ -3,7 +3,7 @@
 #![allow(clippy::manual_is_multiple_of, reason = "a remainder is a case here, seldom a multiple")]
 
 use super::*;
-use crate::apply::MAX_CROWD;
+use crate::apply::MAX_OVERLAPPING_PATTERNS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -113,7 +113,7 @@ pub(super) fn any(state: &State, (_, kind, which, x, y): (u8, u8, u8, u8, u8)) -
 }
 
 impl Cluster {
-    fn subscribe(&mut self, by: Session, command: Subscribe) -> Result<Subscribed, NotSubscribed> {
+    fn subscribe(&mut self, by: Session, command: Subscribe) -> Result<Subscribed, SubscriptionError> {
         match self.propose(by, Command::Subscribe(command)) {
             Outcome::Applied(Answer::Subscribed(answer)) | Outcome::Redundant(Answer::Subscribed(answer)) => {
                 Ok(answer)
@@ -176,7 +176,7 @@ fn what_was_there_is_no_news_and_what_comes_is() {
     let again = cluster.propose(TWO, Command::Subscribe(Subscribe::Create(made.clone())));
     assert_eq!(redundant(again), Answer::Subscribed(Subscribed::Subscription(s)));
     let other = NewSubscription { lease_ms: 2_000, ..made };
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Create(other)), Err(NotSubscribed::Taken));
+    assert_eq!(cluster.subscribe(ONE, Subscribe::Create(other)), Err(SubscriptionError::Taken));
 }
 
 #[test]
@@ -189,7 +189,10 @@ fn one_wake_at_a_time_and_the_owners_word_counts_before_the_commit() {
     assert_eq!(cluster.state.carried(ONE).count(), 1, "and delivered by who issued it");
     let done = Ack { tails: tail(stream, 8), ..ack(s, 1, 10, &[(stream, 6)], true, 12) };
     assert_eq!(cluster.subscribe(TWO, Subscribe::Ack(done.clone())), Ok(woken(2, 11)), "8 is past 6");
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(done)), Err(NotSubscribed::Fenced { generation: 2 }));
+    assert_eq!(
+        cluster.subscribe(ONE, Subscribe::Ack(done)),
+        Err(SubscriptionError::Fenced { generation: 2 })
+    );
     let done = ack(s, 2, 11, &[(stream, 8)], true, 13);
     assert_eq!(cluster.subscribe(TWO, Subscribe::Ack(done)), Ok(Subscribed::Idle));
     applied(cluster.commit_one(ONE, stream, 1, run(ONE, 1, 0, 8)));
@@ -231,7 +234,7 @@ fn a_failed_delivery_puts_the_next_generation_off() {
         assert_eq!(cluster.wake(ONE, s, vec![], at), woken(n, u128::from(at)));
         let failed = Subscribe::Failed { subscription: s, generation: n, again_ms: at + 2_000 };
         assert_eq!(cluster.subscribe(ONE, failed.clone()), Ok(Subscribed::Done));
-        assert_eq!(cluster.subscribe(ONE, failed), Err(NotSubscribed::Fenced { generation: n }));
+        assert_eq!(cluster.subscribe(ONE, failed), Err(SubscriptionError::Fenced { generation: n }));
         assert_eq!(cluster.of_subscription(s).retry, Some(Retry { failures: n as u32, at_ms: at + 2_000 }));
         assert_eq!(cluster.wake(ONE, s, vec![], at + 1_999), Subscribed::Done);
         assert_eq!(cluster.state.due_subscriptions(at + 1_999).count(), 0);
@@ -260,13 +263,16 @@ fn workers_race_for_a_wake_and_a_lost_one_is_fenced() {
     assert_eq!(cluster.subscribe(ONE, claim("x", 1, vec![], 1)), Ok(Subscribed::Idle));
     assert_eq!(cluster.wake(ONE, s, tail(stream, 5), 10), woken(1, 10));
     let early = ack(s, 1, 10, &[], true, 11);
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(early)), Err(NotSubscribed::Fenced { generation: 1 }));
+    assert_eq!(
+        cluster.subscribe(ONE, Subscribe::Ack(early)),
+        Err(SubscriptionError::Fenced { generation: 1 })
+    );
     assert_eq!(
         cluster.subscribe(ONE, claim("x", 2, tail(stream, 5), 20)),
         Ok(woken(1, 10)),
         "it takes what waits"
     );
-    let busy = NotSubscribed::Claimed { holder: "x".into(), generation: 1 };
+    let busy = SubscriptionError::Claimed { holder: "x".into(), generation: 1 };
     assert_eq!(cluster.subscribe(TWO, claim("y", 3, tail(stream, 5), 21)), Err(busy));
     let beat = ack(s, 1, 10, &[(stream, 3)], false, 900);
     assert_eq!(cluster.subscribe(TWO, Subscribe::Ack(beat)), Ok(Subscribed::Done));
@@ -277,7 +283,10 @@ fn workers_race_for_a_wake_and_a_lost_one_is_fenced() {
         "its lease is over"
     );
     let late = ack(s, 1, 10, &[(stream, 5)], true, over);
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(late)), Err(NotSubscribed::Fenced { generation: 2 }));
+    assert_eq!(
+        cluster.subscribe(ONE, Subscribe::Ack(late)),
+        Err(SubscriptionError::Fenced { generation: 2 })
+    );
     assert_eq!(cluster.acked(s, stream), 3);
     // Released: done, with nothing acknowledged.
     let release = Ack { tails: tail(stream, 5), ..ack(s, 2, 4, &[], true, over + 1) };
@@ -351,7 +360,7 @@ fn a_worker_may_delete_and_unlink_what_it_is_done_with() {
     let unlink = Subscribe::Unlink { subscription: s, path: "unlinked".into() };
     assert_eq!(cluster.subscribe(ONE, unlink), Ok(Subscribed::Done));
     let done = ack(s, 1, 10, &[(kept, 5), (foreign, 5)], true, 11);
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(done)), Err(NotSubscribed::NotFollowed(foreign)));
+    assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(done)), Err(SubscriptionError::NotFollowed(foreign)));
     let done = ack(s, 1, 10, &[(deleted, 5), (unlinked, 5), (kept, 5)], true, 11);
     assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(done)), Ok(Subscribed::Idle));
     assert_eq!(cluster.acked(s, kept), 5);
@@ -383,7 +392,10 @@ fn links_by_name_come_and_go_beside_the_pattern() {
     let later = cluster.create_as(ONE, CreateStream { body: Some(run(ONE, 20, 0, 2)), ..create("/later") });
     assert_eq!(cluster.state.unread(s).map(|stream| stream.id).collect::<Vec<_>>(), [later]);
     assert_eq!(cluster.subscribe(ONE, Subscribe::Delete { subscription: s }), Ok(Subscribed::Done));
-    assert_eq!(cluster.subscribe(ONE, Subscribe::Delete { subscription: s }), Err(NotSubscribed::Missing));
+    assert_eq!(
+        cluster.subscribe(ONE, Subscribe::Delete { subscription: s }),
+        Err(SubscriptionError::Missing)
+    );
     assert!(cluster.subscription(new("s", None, &["b"], hook())) > s, "an id is never used again");
 }
 
@@ -419,7 +431,7 @@ fn texts_and_patterns_have_limits() {
         new("s", Some("*"), &[], Delivery::Webhook(long.as_str().into())),
     ] {
         let answer = cluster.subscribe(ONE, Subscribe::Create(bad));
-        assert!(matches!(answer, Err(NotSubscribed::TooLarge(_))), "{answer:?}");
+        assert!(matches!(answer, Err(SubscriptionError::TooLarge(_))), "{answer:?}");
     }
 }
 
@@ -432,7 +444,7 @@ fn all_subscriptions_together_have_a_limit() {
         index += 1;
         state.apply_command(index, ONE, 0, &Command::Subscribe(command), &cluster.placement)
     };
-    let no_room = Outcome::Rejected(Rejection::Subscription(NotSubscribed::NoRoom));
+    let no_room = Outcome::Rejected(Rejection::Subscription(SubscriptionError::NoRoom));
     // Each name takes its root once more.
     let root: Arc<str> = format!("/{}/", "x".repeat(4_000)).into();
     let paths: BTreeSet<Arc<str>> = (0..900).map(|n| n.to_string().into()).collect();
@@ -461,13 +473,16 @@ fn the_patterns_that_look_at_one_stream_have_a_limit_in_whatever_order_they_come
             Command::Subscribe(Subscribe::Create(new(&index.to_string(), Some(pattern), &[], hook())));
         state.apply_command(index, ONE, 0, &command, &cluster.placement)
     };
-    for n in 0..MAX_CROWD {
+    for n in 0..MAX_OVERLAPPING_PATTERNS {
         let pattern = ["a/b/**", "**", "a/*/c"][n % 3];
         assert!(matches!(subscribe(pattern), Outcome::Applied(_)), "{n}");
     }
     for pattern in ["**", "*/b", "a/**", "a/b/*", "a/b/c/d"] {
         let refused = subscribe(pattern);
-        assert!(matches!(refused, Outcome::Rejected(Rejection::Subscription(NotSubscribed::TooLarge(_)))));
+        assert!(matches!(
+            refused,
+            Outcome::Rejected(Rejection::Subscription(SubscriptionError::TooLarge(_)))
+        ));
     }
     assert!(matches!(subscribe("b/**"), Outcome::Applied(_)), "fewer look there");
 }

@@ -1,4 +1,4 @@
-//! Moving streams.
+//! Stream transfers.
 
 use super::*;
 

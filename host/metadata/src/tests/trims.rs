@@ -1,4 +1,4 @@
-//! What a trim takes away, and what forks still have of it.
+//! Trimming, and the ranges retained for forks.
 
 use super::*;
 

@@ -1,18 +1,18 @@
-//! Which part of each entry belongs to which digest.
+//! Assigns each field of the state to the fencing or the placement digest.
 //!
-//! Everything is named here field by field, so that a new field does not compile until it is decided.
-//! What a policy's answer can change is in the placement half, all else in the fencing half: whether a
-//! stream is placed at all is fencing, on which node is placement.
+//! Structs are destructured exhaustively, so that a new field does not compile until it is assigned. Anything
+//! that a policy can influence is placement and the rest is fencing: whether a stream is placed is fencing,
+//! on which node is placement.
 
-use crate::digest::{Sum, Sums, Weigh, hash};
+use crate::digest::{EntryHash, Sum, Sums, hash};
 use crate::model::*;
 use crate::records::*;
 use crate::state::State;
 use crate::subscription::*;
 use std::sync::Arc;
 
-impl Weigh<StreamId> for Arc<Stream> {
-    fn weigh(&self, _: &StreamId) -> Sums {
+impl EntryHash<StreamId> for Arc<Stream> {
+    fn hash_entry(&self, _: &StreamId) -> Sums {
         let Stream {
             id,
             name,
@@ -45,35 +45,35 @@ impl Weigh<StreamId> for Arc<Stream> {
         Sums { fencing: hash("stream", &(identity, owner, content)), placement }
     }
 
-    fn weigh_parts(&self, id: &StreamId) -> Sums {
+    fn hash_parts(&self, id: &StreamId) -> Sums {
         let mut sums = Sums::default();
-        self.runs.iter().for_each(|run| sums.add(weigh_run(*id, run)));
+        self.runs.iter().for_each(|run| sums.add(hash_run(*id, run)));
         sums
     }
 }
 
 /// A run is an entry of its own: a commit costs what it adds.
-pub(crate) fn weigh_run(stream: StreamId, run: &Run) -> Sums {
+pub(crate) fn hash_run(stream: StreamId, run: &Run) -> Sums {
     Sums::fencing(hash("run", &(stream, run)))
 }
 
-impl Weigh<NodeId> for Node {
-    fn weigh(&self, _: &NodeId) -> Sums {
+impl EntryHash<NodeId> for Node {
+    fn hash_entry(&self, _: &NodeId) -> Sums {
         let Node { id, highest, live, slots, labels, draining } = self;
         Sums::fencing(hash("node", &(id, highest, live, slots, labels, draining)))
     }
 }
 
 /// The fencing and the placement half of a session's progress.
-fn weigh_progress(session: Session, progress: &Progress) -> Sums {
+fn hash_progress(session: Session, progress: &Progress) -> Sums {
     let Progress { trim, number, last } = progress;
     let entry = last.as_ref().map(|last| last.entry);
     let answers = last.iter().flat_map(|last| last.answers.iter().enumerate());
     let (mut fencing, mut placement) = (Vec::new(), Vec::new());
     for (index, answer) in answers {
         match answer {
-            Answered::Fencing(outcome) => fencing.push((index, outcome)),
-            Answered::Placement(outcome) => placement.push((index, outcome)),
+            CachedOutcome::Fencing(outcome) => fencing.push((index, outcome)),
+            CachedOutcome::Placement(outcome) => placement.push((index, outcome)),
         }
     }
     let mut sums = Sums::fencing(hash("progress", &(session, trim, number, entry, fencing)));
@@ -83,14 +83,14 @@ fn weigh_progress(session: Session, progress: &Progress) -> Sums {
     sums
 }
 
-impl Weigh<Session> for Progress {
-    fn weigh(&self, session: &Session) -> Sums {
-        weigh_progress(*session, self)
+impl EntryHash<Session> for Progress {
+    fn hash_entry(&self, session: &Session) -> Sums {
+        hash_progress(*session, self)
     }
 }
 
-impl Weigh<Session> for Retired {
-    fn weigh(&self, _: &Session) -> Sums {
+impl EntryHash<Session> for Retired {
+    fn hash_entry(&self, _: &Session) -> Sums {
         let Retired {
             session,
             why,
@@ -105,7 +105,7 @@ impl Weigh<Session> for Retired {
             lost,
             unexplained,
         } = self;
-        let mut sums = weigh_progress(*session, progress);
+        let mut sums = hash_progress(*session, progress);
         let log = (nonce, wal, lost, unexplained);
         let record = (session, why, disowned, recovered, retired_index, log, lock, evict_after);
         sums.fencing.add(hash("retired", &record));
@@ -113,49 +113,49 @@ impl Weigh<Session> for Retired {
     }
 }
 
-impl Weigh<Digest> for Policy {
-    fn weigh(&self, _: &Digest) -> Sums {
+impl EntryHash<Digest> for Policy {
+    fn hash_entry(&self, _: &Digest) -> Sums {
         let Policy { digest, name, version, needs, put_index, fault_limit, component } = self;
         let about = (digest, name, version, needs, put_index, fault_limit);
         Sums::fencing(hash("policy", &(about, component.len())))
     }
 }
 
-impl Weigh<u64> for Audit {
-    fn weigh(&self, number: &u64) -> Sums {
+impl EntryHash<u64> for Audit {
+    fn hash_entry(&self, number: &u64) -> Sums {
         Sums::fencing(hash("audit", &(number, self)))
     }
 }
 
 /// Counts placements, so it belongs to their half.
-impl Weigh<NodeId> for Reported {
-    fn weigh(&self, node: &NodeId) -> Sums {
+impl EntryHash<NodeId> for Reported {
+    fn hash_entry(&self, node: &NodeId) -> Sums {
         Sums { placement: hash("load", &(node, self)), ..Sums::default() }
     }
 }
 
 /// An object that waits to be deleted.
-impl Weigh<ObjectKey> for () {
-    fn weigh(&self, object: &ObjectKey) -> Sums {
+impl EntryHash<ObjectKey> for () {
+    fn hash_entry(&self, object: &ObjectKey) -> Sums {
         Sums::fencing(hash("unlinked", object))
     }
 }
 
 /// Dead bytes of an object.
-impl Weigh<ObjectKey> for u64 {
-    fn weigh(&self, object: &ObjectKey) -> Sums {
+impl EntryHash<ObjectKey> for u64 {
+    fn hash_entry(&self, object: &ObjectKey) -> Sums {
         Sums::fencing(hash("dead", &(object, self)))
     }
 }
 
-impl Weigh<StreamId> for Retention {
-    fn weigh(&self, stream: &StreamId) -> Sums {
+impl EntryHash<StreamId> for Retention {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
         Sums::fencing(hash("retention", &(stream, self)))
     }
 }
 
-impl Weigh<SubscriptionId> for Arc<Subscription> {
-    fn weigh(&self, _: &SubscriptionId) -> Sums {
+impl EntryHash<SubscriptionId> for Arc<Subscription> {
+    fn hash_entry(&self, _: &SubscriptionId) -> Sums {
         let Subscription {
             id,
             name,
@@ -177,20 +177,20 @@ impl Weigh<SubscriptionId> for Arc<Subscription> {
     }
 }
 
-impl Weigh<StreamId> for Cursor {
-    fn weigh(&self, stream: &StreamId) -> Sums {
+impl EntryHash<StreamId> for Cursor {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
         Sums::fencing(hash("cursor", &(stream, self)))
     }
 }
 
-impl Weigh<u64> for SigningKey {
-    fn weigh(&self, number: &u64) -> Sums {
+impl EntryHash<u64> for SigningKey {
+    fn hash_entry(&self, number: &u64) -> Sums {
         Sums::fencing(hash("signing key", &(number, self)))
     }
 }
 
 /// What is not in a table.
-pub(crate) fn weigh_scalars(state: &State) -> Sums {
+pub(crate) fn hash_scalars(state: &State) -> Sums {
     let next = (state.next_stream, state.next_subscription, state.interests_index);
     Sums { fencing: hash("next", &next), placement: hash("active", &state.active) }
 }
