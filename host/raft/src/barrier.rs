@@ -1,11 +1,11 @@
-//! The read barrier: before a node says anything about a stream that it does not own, its view must
-//! hold everything that was committed before the question.
+//! Linearizable reads (ReadIndex). Before a node reports on a stream that it does not own, its view must
+//! contain everything committed before the request.
 //!
-//! The leader, which has committed an entry of its own term, gives its commit index after a quorum
-//! confirmed it in a round begun after the question. A question serves only those who asked before it
-//! was sent; who comes later shares the next one.
+//! A leader that has committed an entry in its own term returns its commit index once a quorum confirms it,
+//! in a round that began after the request. A request therefore serves only the callers that were waiting
+//! when it was sent; later callers share the next one.
 
-use crate::agreement::{Standing, UNSETTLED, confirm};
+use crate::consistency::{ConsistencyStatus, NO_MAJORITY, confirm};
 use crate::core::Core;
 use crate::error::Unavailable;
 use crate::peer::pool::Lane;
@@ -21,68 +21,72 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a barrier waits.
-const PATIENCE: Duration = Duration::from_secs(5);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The leader's answer to a question.
+/// The leader's response to a read index request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Read {
-    /// Everything committed before the question is at or below this index.
+pub(crate) enum ReadIndexResponse {
+    /// Everything committed before the request is at or below this index.
     Index {
         /// That index.
         index: u64,
-        /// Digest of what fencing rests on, right after the entry there, when another member answers.
+        /// Fencing digest at that index, if the response comes from another member.
         state: Option<Digest>,
     },
-    /// It cannot say: it does not lead, or no quorum confirms it.
-    No(String),
+    /// The member is not the leader, or has no quorum.
+    Rejected(String),
 }
 
-/// So many wait for a question at most.
-const QUEUE: usize = 65_536;
-/// One question is given up after this and asked anew.
-const QUESTION: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(30);
-/// So long the leader waits until it has applied what it answers.
-const APPLY: Duration = Duration::from_millis(100);
+/// Maximum number of queued callers.
+const QUEUE_CAPACITY: usize = 65_536;
+/// Timeout after which a read index request is retried.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(30);
+/// How long the leader waits to apply the index that it returns.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Asks questions, one at a time.
+/// Batches read barriers into one read index request at a time.
 #[derive(Clone)]
 pub(crate) struct Barrier {
     core: Arc<Core>,
     queue: mpsc::Sender<oneshot::Sender<()>>,
-    trouble: Arc<Mutex<String>>,
+    last_error: Arc<Mutex<String>>,
 }
 
 impl Barrier {
     pub(crate) fn start(core: Arc<Core>) -> Barrier {
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        let trouble = Arc::new(Mutex::new("no answer from a leader".to_owned()));
-        tokio::spawn(run(core.clone(), waiting, trouble.clone()));
-        Barrier { core, queue, trouble }
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
+        let last_error = Arc::new(Mutex::new("no response from a leader".to_owned()));
+        tokio::spawn(run(core.clone(), waiting, last_error.clone()));
+        Barrier { core, queue, last_error }
     }
 
-    /// Waits until the own view holds everything that was committed before this call.
+    /// Waits until the local view contains everything committed before this call.
     pub(crate) async fn wait(&self) -> Result<(), Unavailable> {
         count(&self.core.counters.barriers);
-        if self.core.agreement.standing() == Standing::Unsettled {
-            return Err(Unavailable(UNSETTLED.to_owned()));
+        if self.core.consistency.status() == ConsistencyStatus::Unsettled {
+            return Err(Unavailable(NO_MAJORITY.to_owned()));
         }
         let (done, passed) = oneshot::channel();
         if let Err(error) = self.queue.try_send(done) {
             return Err(Unavailable(match error {
-                mpsc::error::TrySendError::Full(_) => "too many questions wait".to_owned(),
+                mpsc::error::TrySendError::Full(_) => "too many pending reads".to_owned(),
                 mpsc::error::TrySendError::Closed(_) => "the raft member has stopped".to_owned(),
             }));
         }
-        match self.core.env.timeout(PATIENCE, passed).await {
+        match self.core.env.timeout(BARRIER_TIMEOUT, passed).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(Unavailable("the raft member has stopped".to_owned())),
-            None => Err(Unavailable(self.core.trouble_or(self.trouble.lock().clone()))),
+            None => Err(Unavailable(self.core.root_cause_or(self.last_error.lock().clone()))),
         }
     }
 }
 
-async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<oneshot::Sender<()>>, trouble: Arc<Mutex<String>>) {
+async fn run(
+    core: Arc<Core>,
+    mut queue: mpsc::Receiver<oneshot::Sender<()>>,
+    last_error: Arc<Mutex<String>>,
+) {
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     let mut stop = core.stop.subscribe();
     loop {
@@ -97,75 +101,79 @@ async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<oneshot::Sender<()>>, tr
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }
-        // Everybody who is here now asked before the question goes out; nobody else is served by it.
+        // Only callers that queued before the request is sent may use its result.
         while let Ok(waiter) = queue.try_recv() {
             waiting.push(waiter);
         }
         count(&core.counters.barrier_rounds);
-        match core.env.timeout(QUESTION, ask(&core)).await {
-            Some(Read::Index { index, state }) => {
+        match core.env.timeout(REQUEST_TIMEOUT, read_index(&core)).await {
+            Some(ReadIndexResponse::Index { index, state }) => {
                 let served = std::mem::take(&mut waiting);
                 let core = core.clone();
                 tokio::spawn(async move {
-                    core.published.reach(index).await;
+                    core.published.wait_applied(index).await;
                     confirm(&core, index, state).await;
                     for waiter in served {
                         let _ = waiter.send(());
                     }
                 });
             }
-            Some(Read::No(why)) => {
-                *trouble.lock() = why;
-                core.env.clock.sleep(PAUSE).await;
+            Some(ReadIndexResponse::Rejected(why)) => {
+                *last_error.lock() = why;
+                core.env.clock.sleep(RETRY_DELAY).await;
             }
-            None => *trouble.lock() = "the leader does not answer".to_owned(),
+            None => *last_error.lock() = "request to the leader timed out".to_owned(),
         }
     }
 }
 
-async fn ask(core: &Arc<Core>) -> Read {
+async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
     match core.leader() {
-        None => Read::No("there is no leader".to_owned()),
+        None => ReadIndexResponse::Rejected("there is no leader".to_owned()),
         Some(leader) if leader == core.me.member => on_leader(core).await,
         Some(leader) => {
             let message = wire::message(&());
-            let asked = core.pool.ask(leader, Lane::Control, "/barrier", message, QUESTION);
-            let answer = tokio::select! {
+            let call = core.pool.request(leader, Lane::Control, "/barrier", message, REQUEST_TIMEOUT);
+            let response = tokio::select! {
                 biased;
-                answer = asked => answer,
+                response = call => response,
                 () = core.leader_changes(Some(leader)) => {
-                    return Read::No("the leader has changed".to_owned());
+                    return ReadIndexResponse::Rejected("the leader has changed".to_owned());
                 }
             };
-            let answer = answer.map_err(|e| e.to_string());
-            let read = answer.and_then(|bytes| wire::read_message::<Result<Read, String>>(&bytes)?);
-            read.unwrap_or_else(Read::No)
+            let response = response.map_err(|e| e.to_string());
+            let read =
+                response.and_then(|bytes| wire::read_message::<Result<ReadIndexResponse, String>>(&bytes)?);
+            read.unwrap_or_else(ReadIndexResponse::Rejected)
         }
     }
 }
 
-/// Answers another member's question, on the leader.
-pub(crate) async fn for_another(core: &Arc<Core>) -> Read {
+/// Serves a follower's read index request.
+pub(crate) async fn handle_read_index(core: &Arc<Core>) -> ReadIndexResponse {
     match on_leader(core).await {
-        Read::Index { index, .. } => {
-            // Committed a moment ago: it will be applied in another one.
-            core.env.timeout(APPLY, core.published.reach(index)).await;
+        ReadIndexResponse::Index { index, .. } => {
+            // The entry is committed, so it will be applied shortly.
+            core.env.timeout(APPLY_TIMEOUT, core.published.wait_applied(index)).await;
             let state = core.published.recent.at(index).map(|digests| digests.fencing);
-            Read::Index { index, state }
+            ReadIndexResponse::Index { index, state }
         }
-        no => no,
+        rejected => rejected,
     }
 }
 
-async fn on_leader(core: &Arc<Core>) -> Read {
+async fn on_leader(core: &Arc<Core>) -> ReadIndexResponse {
     match core.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
-        Ok((read, _)) => Read::Index { index: read.index(), state: None },
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(heard))) => {
-            Read::No(format!("the leader hears only {} voters, itself included: no quorum", heard.got.len()))
+        Ok((read, _)) => ReadIndexResponse::Index { index: read.index(), state: None },
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(quorum))) => {
+            ReadIndexResponse::Rejected(format!(
+                "no quorum: the leader reaches only {} voters, including itself",
+                quorum.got.len()
+            ))
         }
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
-            Read::No("the member that was asked does not lead".to_owned())
+            ReadIndexResponse::Rejected("the contacted member is not the leader".to_owned())
         }
-        Err(error) => Read::No(error.to_string()),
+        Err(error) => ReadIndexResponse::Rejected(error.to_string()),
     }
 }

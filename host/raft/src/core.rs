@@ -1,7 +1,7 @@
-//! What the parts of a raft member share. Built once by `metadata.rs`; nothing here decides.
+//! State shared by the components of a Raft member. Constructed in `metadata.rs`.
 
-use crate::agreement::Agreement;
-use crate::agreement::ask::Peers;
+use crate::consistency::Consistency;
+use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::{ClusterId, Member, Paths};
 use crate::error::Behind;
@@ -12,10 +12,10 @@ use crate::log_store::LogStore;
 use crate::membership::Members;
 use crate::options::Options;
 use crate::peer::auth::Auth;
-use crate::peer::book::Book;
+use crate::peer::book::AddressBook;
 use crate::peer::pool::Pool;
 use crate::peer::receive::Receiver;
-use crate::propose::UnderWay;
+use crate::propose::InFlight;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshot::SnapshotFile;
 use crate::status::Peer;
@@ -29,10 +29,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// After so many missed heartbeats there should be another leader.
-const SILENCE: u32 = 30;
-/// A member that has answered nothing for so many eviction times is gone. In one of them each is asked something.
-const GONE: u32 = 3;
+/// The leader is presumed lost after this many missed heartbeats.
+const MAX_MISSED_HEARTBEATS: u32 = 30;
+/// A member is unreachable after this many eviction timeouts without a response. Each member gets at least
+/// one request per timeout.
+const UNREACHABLE_FACTOR: u32 = 3;
 
 /// The shared parts.
 pub(crate) struct Core {
@@ -42,38 +43,38 @@ pub(crate) struct Core {
     /// The current snapshot.
     pub snapshots: Arc<Mutex<Option<SnapshotFile>>>,
     pub pool: Arc<Pool>,
-    pub book: Arc<Book>,
+    pub book: Arc<AddressBook>,
     pub auth: Arc<Auth>,
     pub receiver: Receiver,
     pub hooks: Arc<dyn Hooks>,
     pub liveness: Leader,
-    pub peers: Arc<Peers>,
-    pub agreement: Agreement,
-    /// Entries that followers have brought to this leader.
-    pub brought: UnderWay,
+    pub peers: Arc<StateClient>,
+    pub consistency: Consistency,
+    /// Entries that followers have forwarded to this leader.
+    pub forwarded: InFlight,
     pub env: Env,
     pub paths: Paths,
     pub options: Options,
     pub counters: Arc<Counters>,
     pub fatal: FatalCell,
-    /// When a leader last sent something, monotonic milliseconds.
-    pub heard: AtomicU64,
-    /// This member has less of the log than there was when it started (`Options::reached`).
-    pub lags: AtomicBool,
-    /// This member is about to stop, and others need its vote until they have another one.
-    pub resigns: AtomicBool,
+    /// Monotonic time of the last message from a leader, in milliseconds.
+    pub last_leader_contact: AtomicU64,
+    /// The local log is behind the watermark seen at startup (`Options::reached`).
+    pub lagging: AtomicBool,
+    /// This member is stopping, but its vote is needed until it is replaced.
+    pub resigning: AtomicBool,
     /// True once the member stops.
     pub stop: watch::Sender<bool>,
     pub cluster: ClusterId,
     pub me: Member,
-    /// Start of this process, as far as addresses go.
+    /// Epoch of this process in the address book.
     pub epoch: u64,
     /// `host:port` that the others use.
     pub address: String,
 }
 
-/// What a leader knows of its leadership.
-pub(crate) struct Leading {
+/// Raft state of the local leader.
+pub(crate) struct LeaderState {
     pub term: u64,
     /// Index of the last entry that it knows to be committed.
     pub committed: u64,
@@ -86,15 +87,15 @@ pub(crate) struct Leading {
 }
 
 impl Core {
-    /// What this member knows of its leadership, if it leads.
-    pub(crate) fn leading(&self) -> Option<Leading> {
+    /// Returns `None` unless this member is the leader.
+    pub(crate) fn leader_state(&self) -> Option<LeaderState> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader || metrics.current_leader != Some(self.me.member) {
             return None;
         }
         let committed = metrics.cluster_committed;
-        Some(Leading {
+        Some(LeaderState {
             term: metrics.current_term,
             committed: committed.map_or(0, |id| id.index),
             own_term_committed: committed.is_some_and(|id| id.leader_id.term == metrics.current_term),
@@ -127,37 +128,41 @@ impl Core {
         u64::try_from(self.env.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// A leader has sent something.
-    pub(crate) fn hear(&self) {
-        self.heard.store(self.now_ms(), Ordering::Relaxed);
+    /// Records a message from a leader.
+    pub(crate) fn record_leader_contact(&self) {
+        self.last_leader_contact.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// Whether this member leads or has heard a leader lately. Raft itself goes on naming the last one that
-    /// it followed.
-    pub(crate) fn is_led(&self) -> bool {
-        let silent = Duration::from_millis(self.now_ms().saturating_sub(self.heard.load(Ordering::Relaxed)));
-        self.is_leader() || (self.leader().is_some() && silent < self.options.raft_heartbeat * SILENCE)
+    /// Whether this member is the leader or had recent contact with one. Raft itself keeps reporting the last
+    /// leader that it followed.
+    pub(crate) fn has_leader(&self) -> bool {
+        let elapsed = Duration::from_millis(
+            self.now_ms().saturating_sub(self.last_leader_contact.load(Ordering::Relaxed)),
+        );
+        self.is_leader()
+            || (self.leader().is_some() && elapsed < self.options.raft_heartbeat * MAX_MISSED_HEARTBEATS)
     }
 
-    /// Why this member waits for others, if it has less of the log than there was and nobody brings it more.
+    /// Set if the local log is behind the watermark and there is no leader to catch up from.
     pub(crate) fn behind(&self) -> Option<Behind> {
-        let reached = self.options.reached.filter(|_| self.lags.load(Ordering::Relaxed) && !self.is_led())?;
+        let reached =
+            self.options.reached.filter(|_| self.lagging.load(Ordering::Relaxed) && !self.has_leader())?;
         Some(Behind { own: self.log.last().map_or(0, |id| id.index), reached: reached.index })
     }
 
-    /// Why nothing gets through, if there is a reason behind the one that was seen.
-    pub(crate) fn trouble_or(&self, other: String) -> String {
+    /// Describes a lagging log or a divergence if there is one; otherwise returns `other`.
+    pub(crate) fn root_cause_or(&self, other: String) -> String {
         match self.behind() {
             Some(behind) => behind.to_string(),
-            None => self.agreement.trouble_or(other),
+            None => self.consistency.root_cause_or(other),
         }
     }
 
-    /// Lets this member stand for election, unless it lags: then as soon as it has what there was.
-    pub(crate) fn let_stand(&self) {
-        let lags = self.log.last().map(point) < self.options.reached;
-        self.lags.store(lags, Ordering::Relaxed);
-        self.raft.runtime_config().elect(!lags && !self.agreement.is_apart());
+    /// Enables elections unless the log is behind the watermark or the state has diverged.
+    pub(crate) fn update_election_eligibility(&self) {
+        let lagging = self.log.last().map(point) < self.options.reached;
+        self.lagging.store(lagging, Ordering::Relaxed);
+        self.raft.runtime_config().elect(!lagging && !self.consistency.is_diverged());
     }
 
     /// Whether a member is in the membership, as far as this one knows.
@@ -167,17 +172,17 @@ impl Core {
         config.membership().get_node(&member).is_some()
     }
 
-    /// Whether another member lives, whatever its disk does.
-    pub(crate) fn is_there(&self, member: u64) -> bool {
-        self.pool.answers(member, self.options.evict_after * GONE)
+    /// Whether a member responds to requests, even if its disk is stalled.
+    pub(crate) fn is_reachable(&self, member: u64) -> bool {
+        self.pool.responded_within(member, self.options.evict_after * UNREACHABLE_FACTOR)
     }
 
-    /// This member's line of the address book.
+    /// This member's address book entry.
     pub(crate) fn my_peer(&self) -> Peer {
         Peer { member: self.me.member, node: self.me.node, epoch: self.epoch, address: self.address.clone() }
     }
 
-    /// Resolves when the known leader is another than `old`.
+    /// Resolves when the known leader is no longer `old`.
     pub(crate) async fn leader_changes(&self, old: Option<u64>) {
         let mut metrics = self.raft.metrics();
         loop {

@@ -1,4 +1,4 @@
-//! What a raft member did, counted.
+//! Raft counters. The field names are exported as metric names.
 
 headwater_env::counters! {
     /// Counters of one raft member.
@@ -7,15 +7,15 @@ headwater_env::counters! {
         entries_proposed,
         /// Commands in them.
         commands_proposed,
-        /// Entries sent again under their number.
+        /// Entries retried with the same sequence number.
         repeats,
-        /// Entries handed to the leader over the peer listener.
+        /// Entries forwarded to the leader.
         forwards_sent,
-        /// Entries taken from a follower.
+        /// Forwarded entries received from followers.
         forwards_served,
-        /// Read barriers asked for.
+        /// Read barriers requested.
         barriers,
-        /// Questions to the leader that they shared.
+        /// Read index requests sent for read barriers.
         barrier_rounds,
         /// Entries applied to the state.
         entries_applied,
@@ -35,23 +35,23 @@ headwater_env::counters! {
         snapshots_built,
         /// Bytes of them.
         snapshot_bytes_built,
-        /// Entries applied that asked a policy on another engine than this node's.
+        /// Entries applied whose policy ran on a different engine in the cluster.
         foreign_engine_entries,
-        /// Microseconds that applying took where a policy was asked.
+        /// Microseconds spent applying entries that call a policy.
         placing_micros,
-        /// Snapshots asked for because that took long, or because another policy decides.
+        /// Snapshots triggered by slow placements or a policy change.
         snapshots_for_policies,
-        /// Comparisons of this member's state with the others'.
+        /// Consistency checks run.
         state_comparisons,
-        /// Times that other members turned out to have another state.
+        /// Consistency checks that found a new difference.
         state_differences,
-        /// States taken from other members, in the place of the own one.
+        /// States fetched from peers.
         states_taken,
-        /// States offered by a member, the leader included, and refuted by a majority.
+        /// Snapshots rejected because they differed from the majority.
         states_refused,
         /// Times that this member, as leader, had placement reset because no majority agreed on it.
         placement_resets,
-        /// Answers that no other member could confirm in time.
+        /// Results that no peer confirmed before the timeout.
         answers_unconfirmed,
         /// Snapshots installed from the leader.
         snapshots_installed,
@@ -65,9 +65,9 @@ headwater_env::counters! {
         peer_connects,
         /// Requests to peers that failed.
         peer_failures,
-        /// Requests from peers that were refused (cluster, secret, version).
+        /// Peer requests rejected (wrong cluster, secret or version).
         peer_refusals,
-        /// Connections to the peer listener that were closed because nobody proved to be a peer.
+        /// Peer connections closed because they did not authenticate.
         strangers,
         /// Times that this node's wall clock was found to differ from the others'.
         clocks_wrong,
@@ -77,19 +77,19 @@ headwater_env::counters! {
         addresses_learned,
         /// Changes of the membership that this member made as leader.
         membership_changes,
-        /// Heartbeats of sessions that this member answered as leader.
+        /// Session heartbeats accepted as leader.
         heartbeats_answered,
-        /// Heartbeats that it refused.
+        /// Session heartbeats rejected.
         heartbeats_refused,
-        /// Answers that renewed this node's lease.
+        /// Lease renewals.
         leases_renewed,
-        /// Ticks of the leader that came late and counted for nothing.
+        /// Leader ticks ignored because they were late.
         ticks_late,
-        /// Ticks of the leader that counted for nothing, since no quorum had confirmed it within a lease.
+        /// Leader ticks ignored because no quorum had confirmed the leader within a lease.
         ticks_unconfirmed,
-        /// Evictions for silence that this member proposed.
+        /// Evictions proposed for missed heartbeats.
         evictions_proposed,
-        /// Client requests relayed to other nodes.
+        /// Client requests forwarded between nodes.
         requests_forwarded,
     }
 }

@@ -1,7 +1,7 @@
-//! The data directory: its lock and its identity file (node, raft member, cluster).
+//! The data directory's lock and identity file (node, Raft member, cluster).
 //!
-//! The raft member's id is random and made with the directory, so a node that lost its disk comes back
-//! as a new member and never votes with a memory that it no longer has.
+//! The member id is random and created with the directory. A node that loses its disk therefore rejoins as a
+//! new member, and never votes under an identity whose log and vote it has lost.
 
 use crate::error::DirError;
 use headwater_env::{Env, Lock};
@@ -19,16 +19,16 @@ pub struct DataDir {
     lock: Box<dyn Lock>,
 }
 
-/// What the identity file says.
+/// Contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub node: NodeId,
     pub member: u64,
     pub cluster: Option<ClusterId>,
-    /// This directory founded the cluster.
-    pub founder: bool,
-    /// The log file was made: from then on it must be there.
-    pub log_made: bool,
+    /// Whether this directory bootstrapped the cluster.
+    pub bootstrapped: bool,
+    /// The log file was created, and must exist from then on.
+    pub log_created: bool,
     /// Orders the processes that had the directory, whatever their clocks said.
     pub process: u64,
 }
@@ -46,12 +46,12 @@ impl DataDir {
         })?;
         let file = paths.identity();
         let identity = match env.disk.read(&file) {
-            Ok(bytes) => crate::wire::open_file::<Identity>(MAGIC, &bytes)
-                .map_err(|why| DirError::unread(&file, why))?,
+            Ok(bytes) => crate::wire::decode_file::<Identity>(MAGIC, &bytes)
+                .map_err(|why| DirError::decode(&file, why))?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 for left in [paths.log(), paths.snapshots(), paths.book()] {
                     if Self::exists(env, &left) {
-                        return Err(DirError::damaged(&file, "the identity file is gone"));
+                        return Err(DirError::damaged(&file, "identity file is missing"));
                     }
                 }
                 Identity {
@@ -59,8 +59,8 @@ impl DataDir {
                     // 0 is left out so that it can never be mistaken for "none".
                     member: env.entropy.u64().max(1),
                     cluster: None,
-                    founder: false,
-                    log_made: false,
+                    bootstrapped: false,
+                    log_created: false,
                     process: 0,
                 }
             }
@@ -83,20 +83,20 @@ impl DataDir {
         self.identity.cluster
     }
 
-    /// Makes the id of a new cluster, flushed in the directory before anything else knows it. A repeat
-    /// (the process died before the store had it) gives the same id.
+    /// Bootstraps a cluster: generates its id and syncs it to the directory before returning it. Idempotent,
+    /// in case the process crashes before the id reaches the store.
     pub fn found(&mut self) -> Result<ClusterId, DirError> {
         if let Some(cluster) = self.identity.cluster {
             return Ok(cluster);
         }
         let cluster = ClusterId(self.env.entropy.u128());
         self.identity.cluster = Some(cluster);
-        self.identity.founder = true;
+        self.identity.bootstrapped = true;
         self.save()?;
         Ok(cluster)
     }
 
-    /// Ties the directory to the cluster that the store or a peer named.
+    /// Joins the directory to the cluster named by the store or a peer.
     pub fn belong(&mut self, cluster: ClusterId) -> Result<(), DirError> {
         match self.identity.cluster {
             Some(found) if found != cluster => {
@@ -110,22 +110,22 @@ impl DataDir {
         }
     }
 
-    /// Whether this directory founded its cluster.
+    /// Whether this directory bootstrapped the cluster.
     pub fn is_founder(&self) -> bool {
-        self.identity.founder
+        self.identity.bootstrapped
     }
 
     /// Whether the raft log was ever made here: whether this member may have voted.
     pub fn has_log(&self) -> bool {
-        self.identity.log_made
+        self.identity.log_created
     }
 
-    /// Gives up the cluster that this directory wanted to found. Only for one that nobody else can
-    /// know of: it was never put into the store, and no log was made.
+    /// Abandons a bootstrap. Valid only while the cluster id is unpublished: it is not in the store and no
+    /// log was created.
     pub fn renounce(&mut self) -> Result<(), DirError> {
-        if self.identity.founder && !self.identity.log_made {
+        if self.identity.bootstrapped && !self.identity.log_created {
             self.identity.cluster = None;
-            self.identity.founder = false;
+            self.identity.bootstrapped = false;
             self.save()?;
         }
         Ok(())
@@ -147,16 +147,16 @@ impl DataDir {
         LockIdentity { boot, device, inode }
     }
 
-    /// Begins a process of this member: the number given, or the next one after the last.
+    /// Persists and returns the process epoch: `number`, or the previous epoch plus one if that is higher.
     pub(crate) fn begin(&mut self, number: u64) -> Result<u64, DirError> {
         self.identity.process = number.max(self.identity.process + 1);
         self.save()?;
         Ok(self.identity.process)
     }
 
-    pub(crate) fn mark_log_made(&mut self) -> Result<(), DirError> {
-        if !self.identity.log_made {
-            self.identity.log_made = true;
+    pub(crate) fn mark_log_created(&mut self) -> Result<(), DirError> {
+        if !self.identity.log_created {
+            self.identity.log_created = true;
             self.save()?;
         }
         Ok(())
@@ -164,14 +164,14 @@ impl DataDir {
 
     fn save(&self) -> Result<(), DirError> {
         let file = self.paths.identity();
-        let bytes = crate::wire::seal_file(MAGIC, &self.identity);
-        let saved = has_room().and_then(|()| self.env.disk.write_atomic(&file, &bytes));
+        let bytes = crate::wire::encode_file(MAGIC, &self.identity);
+        let saved = check_disk_full().and_then(|()| self.env.disk.write_atomic(&file, &bytes));
         saved.map_err(|e| DirError::io(file, e))
     }
 }
 
-/// Passed before each write to the data directory: a test can make it full.
-pub(crate) fn has_room() -> io::Result<()> {
+/// Fail point that simulates a full disk. Called before each write to the data directory.
+pub(crate) fn check_disk_full() -> io::Result<()> {
     headwater_env::fail_point_blocking!("data.full", {
         return Err(io::ErrorKind::StorageFull.into());
     });
@@ -187,7 +187,7 @@ pub struct Member {
     pub node: NodeId,
 }
 
-/// Random id of a cluster, made by the node that founds it.
+/// Random cluster id, generated at bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
@@ -233,7 +233,7 @@ impl Paths {
     pub fn book(&self) -> PathBuf {
         self.root.join("peers")
     }
-    pub fn apart(&self) -> PathBuf {
+    pub fn divergence_marker(&self) -> PathBuf {
         self.root.join("state-apart")
     }
 }

@@ -1,8 +1,7 @@
-//! What can go wrong, one enum per operation. Every text says what a person can do where there is
-//! something to do.
+//! Error types, one per operation. Messages include the remedy where there is one.
 
 use crate::dir::ClusterId;
-use headwater_metadata::snapshot::DecodeError;
+use headwater_metadata::snapshot::DecodeError as SnapshotError;
 use headwater_metadata::{NodeId, Rejection, RetiredBy};
 use std::io;
 use std::path::PathBuf;
@@ -16,12 +15,12 @@ pub enum DirError {
     /// Another process has it.
     #[error("the data directory {path} is in use by another process", path = .0.display())]
     InUse(PathBuf),
-    /// The file system refuses.
+    /// A file system operation failed.
     #[error("{path}: {error}", path = .path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What it said.
+        /// The cause.
         error: io::Error,
     },
     /// It belongs to another node.
@@ -52,7 +51,11 @@ pub enum DirError {
     },
     /// A file is damaged, missing, or not the one that this directory had.
     #[error(
-        "{path}: {why}. This member must not vote with a memory it no longer has. While most voters run without it, empty the data directory and start again: the node then joins as a new member under its id. Otherwise, and always where one or two nodes vote, keep it: no cluster goes on without most of its voters' directories, and only these know what the records in the store are",
+        "{path}: {why}. This member has lost Raft state and must not vote. If a majority of voters is \
+         running without it, empty the data directory and restart: the node rejoins as a new member under \
+         its node id. Otherwise, and always with one or two voters, keep the directory: a cluster needs a \
+         majority of its voters' directories, and only they hold the metadata for the records in the \
+         store",
         path = .path.display()
     )]
     Damaged {
@@ -61,9 +64,10 @@ pub enum DirError {
         /// What is wrong with it.
         why: String,
     },
-    /// A file is whole, and another version of the program wrote it.
+    /// The file is intact but was written by a different version.
     #[error(
-        "{path}: {why}. Nothing is damaged: start the version of headwater that wrote it, and leave the data directory as it is. It may be the only one that knows what the records in the store are",
+        "{path}: {why}. Nothing is damaged: start the version of headwater that wrote it, and leave the \
+         data directory as it is. It may hold the only metadata for the records in the store",
         path = .path.display()
     )]
     OtherVersion {
@@ -74,44 +78,44 @@ pub enum DirError {
     },
 }
 
-/// Why something that was stored or sent is not read.
+/// Why stored or received bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unread {
-    /// It is not what was written.
+pub(crate) enum DecodeError {
+    /// The bytes are corrupt.
     #[error("{0}")]
     Damaged(String),
-    /// It is whole, and another version of the program wrote it. Names both.
+    /// The bytes are intact but have a different format version. The text names both versions.
     #[error("{0}")]
     OtherVersion(String),
 }
 
-impl Unread {
-    /// The same with what it is about in front.
-    pub(crate) fn of(self, what: impl std::fmt::Display) -> Unread {
+impl DecodeError {
+    /// Prefixes the message with context.
+    pub(crate) fn of(self, what: impl std::fmt::Display) -> DecodeError {
         match self {
-            Unread::Damaged(why) => Unread::Damaged(format!("{what}: {why}")),
-            Unread::OtherVersion(why) => Unread::OtherVersion(format!("{what}: {why}")),
+            DecodeError::Damaged(why) => DecodeError::Damaged(format!("{what}: {why}")),
+            DecodeError::OtherVersion(why) => DecodeError::OtherVersion(format!("{what}: {why}")),
         }
     }
 }
 
-impl From<String> for Unread {
-    fn from(why: String) -> Unread {
-        Unread::Damaged(why)
+impl From<String> for DecodeError {
+    fn from(why: String) -> DecodeError {
+        DecodeError::Damaged(why)
     }
 }
 
-impl From<&str> for Unread {
-    fn from(why: &str) -> Unread {
-        Unread::Damaged(why.to_owned())
+impl From<&str> for DecodeError {
+    fn from(why: &str) -> DecodeError {
+        DecodeError::Damaged(why.to_owned())
     }
 }
 
-impl From<DecodeError> for Unread {
-    fn from(error: DecodeError) -> Unread {
+impl From<SnapshotError> for DecodeError {
+    fn from(error: SnapshotError) -> DecodeError {
         match error {
-            DecodeError::Version { .. } => Unread::OtherVersion(error.to_string()),
-            _ => Unread::Damaged(error.to_string()),
+            SnapshotError::Version { .. } => DecodeError::OtherVersion(error.to_string()),
+            _ => DecodeError::Damaged(error.to_string()),
         }
     }
 }
@@ -125,10 +129,10 @@ impl DirError {
         DirError::Damaged { path: path.into(), why: why.into() }
     }
 
-    pub(crate) fn unread(path: impl Into<PathBuf>, why: Unread) -> DirError {
+    pub(crate) fn decode(path: impl Into<PathBuf>, why: DecodeError) -> DirError {
         match why {
-            Unread::Damaged(why) => DirError::damaged(path, why),
-            Unread::OtherVersion(why) => DirError::OtherVersion { path: path.into(), why },
+            DecodeError::Damaged(why) => DirError::damaged(path, why),
+            DecodeError::OtherVersion(why) => DirError::OtherVersion { path: path.into(), why },
         }
     }
 }
@@ -142,25 +146,25 @@ pub enum StartError {
     /// The peer listener.
     #[error("peer listener: {0}")]
     Listen(io::Error),
-    /// Nobody that was asked let this node join in time.
+    /// Joining timed out.
     #[error("cannot join the cluster: {0}")]
     Join(String),
-    /// The cluster refuses this node for good.
-    #[error("the cluster refuses this node: {0}")]
+    /// The cluster permanently rejected this node.
+    #[error("the cluster rejected this node: {0}")]
     Refused(String),
-    /// Another process answers as the member of this directory.
+    /// Another process is running as this directory's member.
     #[error(
-        "the data directory is a copy: the process that it was copied from runs, with its peer listener at {0}. \
-         Stop that one first, or start this one with an empty --data directory"
+        "the data directory is a copy of one in use by the process with peer address {0}. Stop that \
+         process first, or start this one with an empty --data directory"
     )]
     Copied(String),
-    /// The directory is new, and there is nobody to ask.
+    /// The directory is new and no peer address is known.
     #[error("the data directory is new and belongs to no cluster: name a node to join")]
     NothingToJoin,
     /// Raft did not come up.
     #[error("raft: {0}")]
     Raft(String),
-    /// It founded the cluster, and has nothing of what came then.
+    /// This directory bootstrapped the cluster but has none of the later log.
     #[error(transparent)]
     Behind(Behind),
     /// The member stopped before it had joined.
@@ -168,29 +172,30 @@ pub enum StartError {
     Stopped(#[from] Fatal),
 }
 
-/// This member has less of the log than there was, and hears nobody who has more.
+/// The local log is behind the watermark in the store, and no member with a longer log is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the metadata here ends at entry {own} of the log, and the store says that there was entry {reached}: the data \
-     directory is an older copy, or nodes that have more are missing. Nothing is served, recovered or deleted \
-     until one of them runs: start it, or put the newest data directory back. If there is none, what came later is \
-     lost; delete everything under `reached/` in the store and start again to go on without it"
+    "the local metadata log ends at entry {own}, but the store records entry {reached}: the data \
+     directory is an older copy, or the nodes with newer entries are down. Nothing is served, recovered \
+     or deleted until you start one of them or restore the newest data directory. If neither exists, the \
+     later entries are lost; delete everything under `reached/` in the store and restart to continue \
+     without them"
 )]
 pub struct Behind {
-    /// The last entry here.
+    /// Last local log index.
     pub own: u64,
-    /// One that there was.
+    /// Log index recorded in the store.
     pub reached: u64,
 }
 
 /// Why a session did not start.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RegisterError {
-    /// The log has the answer, and it is no.
+    /// The state machine rejected the registration.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No answer in time. Proposing the same registration again is harmless.
-    #[error("the metadata log cannot be written: {0}")]
+    /// Timed out. The registration is safe to retry.
+    #[error("metadata write failed: {0}")]
     Unavailable(String),
     /// The member has stopped.
     #[error("the raft member has stopped: {0}")]
@@ -204,16 +209,16 @@ pub enum ProposeError {
     #[error("this process is not registered")]
     NoSession,
     /// The command was not proposed and never will be.
-    #[error("the metadata log cannot be written: {0}")]
+    #[error("metadata write failed: {0}")]
     Unavailable(String),
     /// The command was proposed; whether it applies is not known. It may still apply later.
-    #[error("the metadata log gave no answer in time; the outcome is unknown")]
+    #[error("metadata write timed out; the outcome is unknown")]
     Unknown,
     /// The session has ended. Without an outcome in the own view the command's fate is unknown.
     #[error("the session has ended ({0:?})")]
     SessionEnded(RetiredBy),
     /// The command is too large for an entry of the log.
-    #[error("the command has {size} bytes, an entry of the log at most {limit}")]
+    #[error("command of {size} bytes exceeds the log entry limit of {limit} bytes")]
     TooLarge {
         /// Encoded size.
         size: usize,
@@ -225,39 +230,39 @@ pub enum ProposeError {
     Stopped(String),
 }
 
-/// A read barrier that could not be reached in time.
+/// A linearizable read failed or timed out.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the metadata cannot be read freshly: {0}")]
+#[error("linearizable metadata read failed: {0}")]
 pub struct Unavailable(pub String);
 
-/// Why a request to a peer has no answer.
+/// Why a peer request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// No address is known for the node.
     #[error("no peer address is known for node {0}")]
     UnknownNode(NodeId),
     /// Nothing of the request was sent: it may be tried elsewhere.
-    #[error("{peer} cannot be reached: {why}")]
+    #[error("{peer} is unreachable: {why}")]
     NotSent {
         /// Its address.
         peer: String,
-        /// What happened.
+        /// The cause.
         why: String,
     },
-    /// Something was sent, the answer did not come: the request must not be repeated.
-    #[error("{peer} broke off: {why}")]
+    /// The request was at least partly sent but got no response. It must not be retried.
+    #[error("request to {peer} was interrupted: {why}")]
     Broken {
         /// Its address.
         peer: String,
-        /// What happened.
+        /// The cause.
         why: String,
     },
-    /// The peer refuses this node: another cluster, secret or protocol.
-    #[error("{peer} refuses: {why}")]
+    /// The peer rejected this node: wrong cluster, secret or protocol version.
+    #[error("{peer} rejected the request: {why}")]
     Refused {
         /// Its address.
         peer: String,
-        /// What it said.
+        /// The cause.
         why: String,
     },
 }
@@ -274,25 +279,21 @@ pub enum Fatal {
     /// Another version of the program proposed something that this one cannot read, or made the snapshot.
     /// Skipping it would fork the state.
     #[error(
-        "the leader sent what this version cannot read ({0}); it was written by another version: \
-         install that one here and start again, the data directory stays as it is"
+        "cannot decode data from the leader ({0}); it was written by another version: install that \
+         version here and restart with the same data directory"
     )]
     Version(String),
-    /// What fencing rests on is not what a majority of the members has, or a person wants kept.
+    /// The fencing state differs from the majority's, or from the one that the operator chose.
     #[error(
-        "this node's state is not the cluster's, which is another one at log index {0}. \
-         Start it again: it takes the cluster's state before it serves; if it comes to that again, \
-         suspect the machine's memory or processor"
+        "this node's metadata state diverged from the cluster at log index {0}. Restart it to fetch the \
+         cluster's state before it serves; if this recurs, check the machine's memory and CPU"
     )]
     Differs(u64),
     /// A later process is the member of this data directory, as with a copy of it.
-    #[error(
-        "a later process has the place of this member in the cluster: it was started with a copy of the data \
-         directory"
-    )]
+    #[error("this member was replaced by a later process, started with a copy of the data directory")]
     PlaceTaken,
     /// An entry of this session was seen under its number with other contents: another process
     /// uses the same session.
-    #[error("another process proposes under this session: {0}")]
+    #[error("another process is using this session: {0}")]
     Cloned(String),
 }

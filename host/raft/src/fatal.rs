@@ -1,4 +1,4 @@
-//! Why the member has stopped: set once, seen by everybody.
+//! Broadcasts the first fatal error of a member.
 
 use crate::error::Fatal;
 use std::sync::Arc;

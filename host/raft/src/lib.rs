@@ -1,18 +1,19 @@
-//! The replicated metadata: openraft with log, vote and snapshots on the node's own disk, the peer
-//! listener, proposals answered exactly once, and read barriers.
+//! Replicated metadata on openraft: local log, vote and snapshots, the peer listener, exactly-once proposals
+//! and linearizable reads.
 //!
-//! Nothing outside this crate sees a type of openraft. A reader starts at `metadata.rs`, the handle:
+//! No openraft type leaves this crate. Start with the handle in `metadata.rs`.
 //!
-//! - `propose/` one command's way into the log and back · `barrier` reading freshly
-//! - `log_store/` the log on disk · `state_machine/` applying, views, snapshots
-//! - `liveness/` heartbeats, leases, evictions for silence
-//! - `agreement/` whether the members have one state, and what happens when they do not
-//! - `peer/` everything between members · `membership` voters and learners · `purge` shortening the log
-//! - `dir` the data directory and whose it is · `wire` forms of bytes
-//! - `options`, `error`, `hooks`, `status`, `counters` what others see
+//! - `propose/`, `barrier`: writes and linearizable reads
+//! - `log_store/`, `purge`: the log on disk and its compaction
+//! - `state_machine/`: apply, views and snapshots
+//! - `liveness/`: heartbeats, leases and eviction
+//! - `consistency/`: divergence detection and repair
+//! - `peer/`, `membership`: transport, voters and learners
+//! - `dir`, `wire`: the data directory and byte formats
+//! - `options`, `error`, `hooks`, `status`, `counters`: public types
 
-mod agreement;
 mod barrier;
+mod consistency;
 mod core;
 mod counters;
 mod dir;
@@ -32,15 +33,24 @@ mod status;
 mod types;
 mod wire;
 
-pub use agreement::Standing;
-pub use agreement::keep::{KeepError, Kept};
+pub use consistency::ConsistencyStatus;
+pub use consistency::keep::{KeepError, KeepStateAction};
 pub use counters::{CounterSnapshot, Counters};
 pub use dir::{ClusterId, DataDir, Member};
 pub use error::*;
 pub use hooks::{Body, Hooks};
-pub use liveness::{Lease, STORE_FAILS, Silent, StoreSeen};
+pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
 pub use metadata::Metadata;
 pub use options::{Options, raft_heartbeat};
 pub use propose::{as_request, in_request};
 pub use status::{Peer, Status};
 pub use wire::PROTOCOL;
+
+/// Alias of [`ConsistencyStatus`].
+pub use consistency::ConsistencyStatus as Standing;
+/// Alias of [`KeepStateAction`].
+pub use consistency::keep::KeepStateAction as Kept;
+/// Alias of [`StoreHealth`].
+pub use liveness::StoreHealth as StoreSeen;
+/// Alias of [`UnresponsiveSession`].
+pub use liveness::UnresponsiveSession as Silent;

@@ -1,29 +1,28 @@
-//! The handle of the replicated metadata: what the rest of the node knows of this crate, and where the
-//! parts are put together.
+//! The public handle to the replicated metadata, and member startup and shutdown.
 
-use crate::agreement::ask::Peers;
-use crate::agreement::keep::{KeepError, Kept};
-use crate::agreement::{self, Agreement, Mark, Standing};
 use crate::barrier::Barrier;
+use crate::consistency::keep::{KeepError, KeepStateAction};
+use crate::consistency::rpc::StateClient;
+use crate::consistency::{self, Consistency, ConsistencyStatus, DivergenceMarker};
 use crate::core::Core;
 use crate::counters::Counters;
 use crate::dir::{DataDir, Member};
 use crate::error::*;
 use crate::fatal::FatalCell;
 use crate::hooks::{Body, Hooks};
-use crate::liveness::{self, Leader, Lease, Silent};
+use crate::liveness::{self, Leader, Lease, UnresponsiveSession};
 use crate::log_store::LogStore;
 use crate::membership;
 use crate::options::Options;
 use crate::peer::auth::Auth;
-use crate::peer::book::Book;
+use crate::peer::book::AddressBook;
 use crate::peer::network::Network;
 use crate::peer::pool::Pool;
 use crate::peer::receive::Receiver;
 use crate::peer::{hello, server};
-use crate::propose::{Proposer, UnderWay};
+use crate::propose::{InFlight, Proposer};
 use crate::purge;
-use crate::state_machine::Machine;
+use crate::state_machine::StateMachine;
 use crate::status::{Peer, Status};
 use crate::types::{MemberInfo, Raft, Runtime, point};
 use headwater_env::{Env, Listener};
@@ -38,8 +37,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// So long a member that stops waits for its disk.
-const CLOSE: Duration = Duration::from_secs(5);
+/// How long shutdown waits for the disk.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replicated metadata. Cheap to clone.
 #[derive(Clone)]
@@ -56,10 +55,9 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Opens the log, starts the raft member and the peer listener; founds the cluster when the
-    /// directory did (`DataDir::found`), joins it when the directory is new.
-    /// `epoch`, or the next one after that of the directory's last process, orders the processes of this
-    /// member and the addresses that they tell their peers.
+    /// Opens the log and starts the Raft member and peer listener. Bootstraps the cluster after
+    /// [`DataDir::found`], and joins it if the directory is new. `epoch`, raised above the directory's
+    /// previous one if needed, orders this member's processes and their advertised addresses.
     pub async fn start(
         mut dir: DataDir,
         options: Options,
@@ -77,16 +75,17 @@ impl Metadata {
         let auth = Arc::new(Auth::new(cluster, &options.secret, me.member, epoch));
         let my_auth = auth.clone();
         let open = move || {
-            let mark = Mark::load(&dir.env, &dir.paths).map_err(|e| DirError::io(dir.paths.apart(), e))?;
+            let marker = DivergenceMarker::load(&dir.env, &dir.paths)
+                .map_err(|e| DirError::io(dir.paths.divergence_marker(), e))?;
             let log = LogStore::open(&mut dir, theirs.clone(), cell.clone())?;
-            let book = Arc::new(Book::open(&dir.env, &dir.paths, theirs.clone()));
+            let book = Arc::new(AddressBook::open(&dir.env, &dir.paths, theirs.clone()));
             let pool = Arc::new(Pool::new(dir.env.clone(), my_auth, book, theirs.clone(), cell));
-            let peers = Peers { me: me.member, pool, env: dir.env.clone(), counters: theirs };
+            let peers = StateClient { me: me.member, pool, env: dir.env.clone(), counters: theirs };
             let peers = Arc::new(peers);
-            let machine = Machine::open(&dir, log.clone(), placement, peers.clone())?;
-            Ok::<_, DirError>((dir, mark, log, machine, peers))
+            let machine = StateMachine::open(&dir, log.clone(), placement, peers.clone())?;
+            Ok::<_, DirError>((dir, marker, log, machine, peers))
         };
-        let (dir, mark, log, machine, peers) = env.blocking(open).await?;
+        let (dir, marker, log, machine, peers) = env.blocking(open).await?;
         let listener = env.net.bind(options.listen).await.map_err(StartError::Listen)?;
         let listening = listener.local();
         let address = options.advertise.clone().unwrap_or_else(|| listening.to_string());
@@ -98,17 +97,17 @@ impl Metadata {
         tokio::spawn(announcing);
         let (pool, book) = (peers.pool.clone(), peers.pool.book());
         let peer = Peer { member: me.member, node: me.node, epoch, address: address.clone() };
-        hello::refuse_copy(&pool, &book, &peer).await?;
+        hello::check_not_copy(&pool, &book, &peer).await?;
         let network = Network { pool: pool.clone(), env: env.clone(), counters: counters.clone() };
         let pristine = log.is_pristine();
-        let lags = log.last().map(point) < options.reached;
-        let starting = Raft::new(me.member, config(&options, !lags)?, network, log.clone(), machine);
+        let lagging = log.last().map(point) < options.reached;
+        let starting = Raft::new(me.member, config(&options, !lagging)?, network, log.clone(), machine);
         let raft = Runtime::scope(env.entropy.u64(), starting)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
 
         let receiver = Receiver::new(dir.paths.clone(), peers.clone(), fatal.clone());
-        let founder = dir.is_founder();
+        let bootstrapped = dir.is_founder();
         let core = Arc::new(Core {
             raft,
             log,
@@ -121,16 +120,16 @@ impl Metadata {
             hooks,
             liveness: Leader::default(),
             peers,
-            agreement: Agreement::new(mark),
-            brought: UnderWay::default(),
+            consistency: Consistency::new(marker),
+            forwarded: InFlight::default(),
             env,
             paths: dir.paths.clone(),
             options,
             counters,
             fatal,
-            heard: AtomicU64::new(0),
-            lags: AtomicBool::new(lags),
-            resigns: AtomicBool::new(false),
+            last_leader_contact: AtomicU64::new(0),
+            lagging: AtomicBool::new(lagging),
+            resigning: AtomicBool::new(false),
             stop,
             cluster,
             me,
@@ -146,7 +145,7 @@ impl Metadata {
             listening,
             dir: Arc::new(Mutex::new(Some(dir))),
         };
-        match metadata.settle_in(listener, founder, pristine).await {
+        match metadata.bootstrap_or_join(listener, bootstrapped, pristine).await {
             Ok(()) => Ok(metadata),
             Err(error) => {
                 metadata.shutdown().await;
@@ -155,11 +154,11 @@ impl Metadata {
         }
     }
 
-    /// Founds, joins, or goes on; then the tasks that run for as long as the member does.
-    async fn settle_in(
+    /// Bootstraps, joins or resumes, then spawns the background tasks.
+    async fn bootstrap_or_join(
         &self,
         listener: Box<dyn Listener>,
-        founder: bool,
+        bootstrapped: bool,
         pristine: bool,
     ) -> Result<(), StartError> {
         let core = &self.core;
@@ -169,22 +168,22 @@ impl Metadata {
         tokio::spawn(keep_replays_short(core.clone()));
         tokio::spawn(purge::run(core.clone()));
         tokio::spawn(catch_up(core.clone()));
-        let founds = founder && !core.lags.load(Ordering::Relaxed);
-        if founds && pristine {
+        let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
+        if bootstraps && pristine {
             let members = BTreeMap::from([(core.me.member, MemberInfo { node: core.me.node })]);
             core.raft.initialize(members).await.map_err(|error| StartError::Raft(error.to_string()))?;
         }
-        if !founds && pristine {
-            self.join().await.map_err(|error| match core.behind().filter(|_| founder) {
+        if !bootstraps && pristine {
+            self.join().await.map_err(|error| match core.behind().filter(|_| bootstrapped) {
                 Some(behind) => StartError::Behind(behind),
                 None => error,
             })?;
         }
-        tokio::spawn(hello::keep_saying(core.clone()));
-        tokio::spawn(membership::care(core.clone()));
-        tokio::spawn(self.lease.clone().keep(self.proposer.clone()));
+        tokio::spawn(hello::announce_loop(core.clone()));
+        tokio::spawn(membership::reconcile_loop(core.clone()));
+        tokio::spawn(self.lease.clone().renew_loop(self.proposer.clone()));
         tokio::spawn(liveness::watch(core.clone()));
-        tokio::spawn(agreement::watch(core.clone(), self.proposer.clone()));
+        tokio::spawn(consistency::watch(core.clone(), self.proposer.clone()));
         Ok(())
     }
 
@@ -193,41 +192,42 @@ impl Metadata {
         if core.options.join.is_empty() && core.book.all().len() <= 1 {
             return Err(StartError::NothingToJoin);
         }
-        let trouble = Mutex::new("nobody answers".to_owned());
+        let last_error = Mutex::new("no peer responded".to_owned());
         let joining = async {
             let mut rounds = 0;
             loop {
                 rounds += 1;
                 let round = hello::round(core, &BTreeSet::new(), rounds).await;
-                if let Some(why) = round.refused_by_all() {
+                if let Some(why) = round.rejected_by_all() {
                     return Err(StartError::Refused(why.clone()));
                 }
-                if let Some(why) = &round.refused {
-                    tracing::warn!(%why, "a peer refuses this node");
+                if let Some(why) = &round.rejected {
+                    tracing::warn!(%why, "a peer rejected this node");
                 }
-                if let Some(why) = round.trouble(&core.address) {
-                    *trouble.lock() = why;
+                if let Some(why) = round.last_error(&core.address) {
+                    *last_error.lock() = why;
                 }
-                // A leader sends its log to members alone. The membership itself comes behind everything that
-                // was there before, however long that takes.
+                // Any message from a leader proves membership. The membership entry itself arrives after the
+                // whole earlier log, which can take long.
                 let arrived = async {
-                    while !core.is_led() {
+                    while !core.has_leader() {
                         core.env.clock.sleep(Duration::from_millis(20)).await;
                     }
                 };
-                let patience = if round.member { Duration::from_secs(5) } else { Duration::from_millis(300) };
-                if core.env.timeout(patience, arrived).await.is_some() {
+                let timeout = if round.member { Duration::from_secs(5) } else { Duration::from_millis(300) };
+                if core.env.timeout(timeout, arrived).await.is_some() {
                     return Ok(());
                 }
             }
         };
         let mut fatal = core.fatal.subscribe();
         tokio::select! {
-            joined = core.env.timeout(core.options.join_deadline, joining) => {
-                joined.unwrap_or_else(|| Err(StartError::Join(trouble.lock().clone())))
-            }
+            biased;
             Ok(Some(why)) = async { fatal.wait_for(Option::is_some).await.map(|why| why.clone()) } => {
                 Err(why.into())
+            }
+            joined = core.env.timeout(core.options.join_deadline, joining) => {
+                joined.unwrap_or_else(|| Err(StartError::Join(last_error.lock().clone())))
             }
         }
     }
@@ -267,20 +267,19 @@ impl Metadata {
         self.proposer.register(register).await
     }
 
-    /// Proposes a command under the session: exactly once, answered after the own view has it. When
-    /// the caller goes away after the command got its number, it still gets its outcome.
+    /// Proposes a command exactly once and returns when the local view contains it. Cancelling the call does
+    /// not withdraw a command that already has a sequence number.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         self.proposer.propose(self.only, command).await
     }
 
-    /// The same metadata, for what belongs to one session: once that is over nothing is proposed, also when
-    /// this process has another session by then. What the one had in hand means something else, or harm, to
-    /// the other: a trim point is a number of its own log.
+    /// A handle that proposes only under `session`, even if the process registers another. Commands are not
+    /// portable between sessions: a trim point, for example, refers to one session's WAL.
     pub fn under(&self, session: Session) -> Metadata {
         Metadata { only: Some(session), ..self.clone() }
     }
 
-    /// Waits until the own view contains everything that was committed anywhere before this call.
+    /// Waits until the local view contains everything committed before this call.
     pub async fn barrier(&self) -> Result<(), Unavailable> {
         self.barrier.wait().await
     }
@@ -296,27 +295,28 @@ impl Metadata {
         self.lease.clone()
     }
 
-    /// Sessions that this member, as leader, has not heard of at its last tick. Empty when it does not
-    /// lead.
-    pub fn silent_sessions(&self) -> Vec<Silent> {
+    /// Sessions that had missed heartbeats at the last tick. Empty unless this member is the leader.
+    pub fn silent_sessions(&self) -> Vec<UnresponsiveSession> {
         self.core.liveness.silent()
     }
 
-    /// How this member's state stands to those of the others. Apart from them it may have no session
-    /// until [`Metadata::repair`] is done.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.core.agreement.subscribe()
+    /// The consistency status. A diverged member must have no session until [`Metadata::repair`] returns.
+    pub fn standing(&self) -> watch::Receiver<ConsistencyStatus> {
+        self.core.consistency.subscribe()
     }
 
-    /// Puts the cluster's state in the place of this member's, if that is another one; as long as it takes.
+    /// Replaces a diverged state with the cluster's, retrying indefinitely.
     pub async fn repair(&self) {
-        agreement::repair(&self.core).await;
+        consistency::repair(&self.core).await;
     }
 
-    /// What a person says when the states of the members differ and no majority has one: the state of this
-    /// node counts. Answers what each node does; `None` for one that has to be told again.
-    pub async fn keep_state(&self, node: NodeId) -> Result<Vec<(NodeId, Option<Kept>)>, KeepError> {
-        agreement::keep::keep(&self.core, node).await
+    /// Resolves a divergence with no majority in favour of `node`. Returns each node's action, or `None` for
+    /// a node that must be notified again.
+    pub async fn keep_state(
+        &self,
+        node: NodeId,
+    ) -> Result<Vec<(NodeId, Option<KeepStateAction>)>, KeepError> {
+        consistency::keep::keep(&self.core, node).await
     }
 
     /// Set when the member has stopped for good.
@@ -324,10 +324,9 @@ impl Metadata {
         self.core.fatal.subscribe()
     }
 
-    /// Since which index the active policy decides; `None` while a start here would have to ask an earlier one
-    /// again.
+    /// Activation index of the active policy; `None` while a restart would still replay an earlier policy.
     pub fn settled_since(&self) -> Option<u64> {
-        // In this order: who sees an activation sees what is due for it.
+        // Read the view first: an activation is published after the snapshot that it requires is recorded.
         let since = self.view().active_policy().index;
         let due = self.core.published.superseded();
         let covered = self.core.metrics().snapshot.map_or(0, |id| id.index);
@@ -377,8 +376,8 @@ impl Metadata {
         self.core.book.all()
     }
 
-    /// Relays a client's request to a node, once. Its path, query and headers arrive there unchanged,
-    /// at [`Hooks::serve_forward`].
+    /// Forwards a client request to a node, without retries. Its path, query and headers reach
+    /// [`Hooks::serve_forward`] unchanged.
     pub async fn forward(
         &self,
         node: NodeId,
@@ -390,7 +389,7 @@ impl Metadata {
     /// Gives up the leadership, if this member leads and another voter has caught up. True when it does
     /// not lead (any more).
     pub async fn hand_over(&self) -> bool {
-        membership::hand_over(&self.core).await
+        membership::transfer_leadership(&self.core).await
     }
 
     /// Hands over, stops the member and its listener, and waits until the log is closed and the lock of the data
@@ -404,16 +403,16 @@ impl Metadata {
         self.core.stop.send_replace(true);
         let closed = async {
             if let Err(error) = self.core.raft.shutdown().await {
-                tracing::warn!(%error, "raft did not stop in order");
+                tracing::warn!(%error, "raft did not shut down cleanly");
             }
             self.core.log.close().await;
         };
-        let closed = self.core.env.timeout(CLOSE, closed).await;
+        let closed = self.core.env.timeout(CLOSE_TIMEOUT, closed).await;
         self.core.pool.close();
         match closed {
             Some(()) => drop(self.dir.lock().take()),
             None => {
-                tracing::warn!("the disk of the data directory does not answer: what waits for it is left")
+                tracing::warn!("timed out closing the raft log; abandoning pending disk writes")
             }
         }
     }
@@ -449,15 +448,15 @@ fn config(options: &Options, elect: bool) -> Result<Arc<openraft::Config>, Start
 
 /// Takes a snapshot whenever applying the log again would take long, however few entries that are.
 async fn keep_replays_short(core: Arc<Core>) {
-    let (mut costly, mut stop) = (core.published.costly.subscribe(), core.stop.subscribe());
+    let (mut snapshot_due, mut stop) = (core.published.snapshot_due.subscribe(), core.stop.subscribe());
     let work = async {
         loop {
             let covered = core.metrics().snapshot.map_or(0, |id| id.index);
-            if costly.wait_for(|costly| *costly > covered).await.is_err() {
+            if snapshot_due.wait_for(|snapshot_due| *snapshot_due > covered).await.is_err() {
                 return;
             }
             if let Err(error) = core.raft.trigger().snapshot().await {
-                tracing::debug!(%error, "no snapshot after placements");
+                tracing::debug!(%error, "failed to trigger a snapshot after placements");
             }
             // Raft makes one at a time: the one that is being made may have begun too early.
             core.env.clock.sleep(Duration::from_millis(50)).await;
@@ -470,12 +469,12 @@ async fn keep_replays_short(core: Arc<Core>) {
     }
 }
 
-/// Lets a member that lags stand for election once it has what there was. Only a leader that has it brings it
-/// that, so a cluster put back from older copies does nothing; nor does its log grow until it seems newer.
+/// Enables elections once a lagging log reaches the watermark. Only an up-to-date leader can get it there, so
+/// a cluster restored from old copies stays idle and its log cannot grow to look current.
 async fn catch_up(core: Arc<Core>) {
     let (mut views, mut stop) = (core.published.subscribe(), core.stop.subscribe());
-    while core.lags.load(Ordering::Relaxed) {
-        core.let_stand();
+    while core.lagging.load(Ordering::Relaxed) {
+        core.update_election_eligibility();
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,

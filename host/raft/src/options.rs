@@ -1,4 +1,4 @@
-//! What a node is told about its raft member. Values only; `metadata.rs` acts on them.
+//! Configuration of a Raft member.
 
 use headwater_metadata::LogPoint;
 use std::fmt;
@@ -18,33 +18,32 @@ pub struct Options {
     /// Shared by all nodes of the cluster; every peer request proves that it knows it. Empty: the
     /// cluster's id alone is the proof.
     pub secret: Vec<u8>,
-    /// So many members vote, the rest are learners.
+    /// Number of voters. The other members are learners.
     pub voters: usize,
-    /// What the sessions of this member register with: silent for so long, they are evicted.
+    /// Eviction timeout that this member's sessions register with.
     pub evict_after: Duration,
-    /// Whether this member evicts silent sessions while it leads.
+    /// Whether this member, as leader, evicts sessions that miss heartbeats.
     pub evict: bool,
     /// How long a node with a new data directory tries to join.
     pub join_deadline: Duration,
-    /// A snapshot is made each time the log has grown by so many entries.
+    /// Number of log entries between snapshots.
     pub snapshot_every: u64,
-    /// And by so many bytes.
+    /// Log growth in bytes that also triggers a snapshot.
     pub snapshot_bytes: u64,
-    /// So many entries already in the snapshot are kept for members that lag a little, and a quarter of
-    /// `snapshot_bytes` at most.
+    /// Entries retained behind a snapshot for lagging members, up to a quarter of `snapshot_bytes`.
     pub keep_entries: u64,
     /// Size limit of one entry in bytes, checked before it gets a number.
     pub entry_limit: usize,
     /// Interval of the leader's raft heartbeats. A voter stands for election when it has heard nothing
     /// for 15 to 18 of them.
     pub raft_heartbeat: Duration,
-    /// An entry that the log had, as is known from elsewhere. A member that has not as much does not lead: its
-    /// data directory was put back from an older copy, or it has yet to catch up.
+    /// Watermark: an entry known to have been committed. A member behind it does not lead, because it was
+    /// restored from an old copy or is still catching up.
     pub reached: Option<LogPoint>,
 }
 
-/// The interval of raft's heartbeats for an eviction time. A leader that died is replaced in about the
-/// time that it takes to evict a silent node; a busy machine's hiccups must stay shorter than that.
+/// The Raft heartbeat interval for an eviction timeout. Leader failover takes about as long as an eviction;
+/// stalls of a busy machine must stay shorter.
 pub fn raft_heartbeat(evict_after: Duration) -> Duration {
     (evict_after / 24).clamp(Duration::from_millis(40), Duration::from_millis(100))
 }

@@ -1,7 +1,9 @@
-//! Keeps the log short, counted in entries and in bytes: a start reads all of it. Raft itself makes snapshots by
-//! the number of entries alone. Deletes entries from the log that a snapshot covers, but for the last ones, and none that a live member
-//! still needs. Raft's own rule looks at no member: while one is sent a snapshot, a busy cluster would delete
-//! what comes behind it, and send the next snapshot, and so on.
+//! Log compaction by entry count and size, since startup reads the whole log. openraft snapshots by count
+//! only.
+//!
+//! Purges entries covered by a snapshot, except the most recent and those that a live member needs.
+//! openraft's own rule ignores members: a busy cluster would purge past a snapshot in transit and send
+//! snapshots indefinitely.
 
 use crate::core::Core;
 use crate::types::{Config, LogId};
@@ -9,26 +11,26 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 
-/// So many snapshots are made at most while entries wait for a member that lags.
-const PATIENCE: u64 = 10;
+/// Entries are retained for a lagging member for at most this many snapshots.
+const MAX_LAG_SNAPSHOTS: u64 = 10;
 
-/// Deletes for as long as the member lives.
+/// Compacts the log until shutdown.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metrics = core.raft.metrics();
     let mut stop = core.stop.subscribe();
-    let (mut deleted, mut asked) = (0, 0);
+    let (mut deleted, mut requested) = (0, 0);
     loop {
         let (covered, applied) = (index(metrics.borrow_watched().snapshot), core.published.applied());
-        if core.log.bytes_between(covered.max(asked), applied) > core.options.snapshot_bytes {
-            asked = applied;
+        if core.log.bytes_between(covered.max(requested), applied) > core.options.snapshot_bytes {
+            requested = applied;
             if let Err(error) = core.raft.trigger().snapshot().await {
-                tracing::debug!(%error, "no snapshot of a long log");
+                tracing::debug!(%error, "failed to trigger a snapshot for log compaction");
             }
         }
-        let upto = expendable(&metrics.borrow_watched(), &core);
+        let upto = purge_point(&metrics.borrow_watched(), &core);
         if upto > deleted {
             if let Err(error) = core.raft.trigger().purge_log(upto).await {
-                tracing::debug!(%error, "the log is not shortened any more");
+                tracing::debug!(%error, "log compaction stopped");
                 return;
             }
             deleted = upto;
@@ -45,25 +47,25 @@ fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
 
-/// Entries up to this one may go.
-fn expendable(metrics: &RaftMetrics<Config>, core: &Core) -> u64 {
+/// The last index that can be purged.
+fn purge_point(metrics: &RaftMetrics<Config>, core: &Core) -> u64 {
     // Only a leader knows, and only it is asked for entries.
-    let members = metrics.replication.iter().flatten().filter(|(member, _)| core.is_there(**member));
+    let members = metrics.replication.iter().flatten().filter(|(member, _)| core.is_reachable(**member));
     let needed = members.map(|(_, has)| index(*has)).min();
     let (covered, options) = (index(metrics.snapshot), &core.options);
-    let but_for = |entries, bytes| covered.saturating_sub(entries).max(core.log.beyond(covered, bytes));
+    let retaining = |entries, bytes| covered.saturating_sub(entries).max(core.log.beyond(covered, bytes));
     limit(
         needed,
-        but_for(options.keep_entries, options.snapshot_bytes / 4),
-        but_for(
-            options.snapshot_every.saturating_mul(PATIENCE),
-            options.snapshot_bytes.saturating_mul(PATIENCE),
+        retaining(options.keep_entries, options.snapshot_bytes / 4),
+        retaining(
+            options.snapshot_every.saturating_mul(MAX_LAG_SNAPSHOTS),
+            options.snapshot_bytes.saturating_mul(MAX_LAG_SNAPSHOTS),
         ),
     )
 }
 
-/// `needed`: the last entry that all members have who answer. Entries up to `upto` may go when nobody needs them,
-/// and those up to `overdue` in any case.
+/// `needed` is the lowest index replicated to all reachable members. Entries up to `upto` are purged unless
+/// needed, and those up to `overdue` regardless.
 fn limit(needed: Option<u64>, upto: u64, overdue: u64) -> u64 {
     needed.map_or(upto, |needed| upto.min(needed.max(overdue)))
 }

@@ -1,4 +1,4 @@
-//! What a person or a metric sees of the raft member.
+//! Raft status for operators and metrics.
 
 use crate::counters::CounterSnapshot;
 use crate::dir::{ClusterId, Member};
@@ -42,7 +42,7 @@ pub struct Status {
     pub counters: CounterSnapshot,
 }
 
-/// A line of the address book.
+/// An address book entry.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Peer {
     /// The raft member.

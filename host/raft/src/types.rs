@@ -38,12 +38,12 @@ impl fmt::Display for Proposal {
             metadata::Entry::Batch(batch) => {
                 write!(f, "entry {} of {} ({} commands)", batch.number, batch.session, batch.commands.len())
             }
-            metadata::Entry::Silent(session) => write!(f, "evict the silent {session}"),
+            metadata::Entry::Silent(session) => write!(f, "evict {session} for missed heartbeats"),
         }
     }
 }
 
-/// What applying a proposal answers: one outcome for each command.
+/// The result of applying a proposal: one outcome per command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Applied {
     pub outcomes: Vec<metadata::Outcome>,
@@ -62,4 +62,4 @@ pub(crate) type LeaderId = openraft::alias::CommittedLeaderIdOf<Config>;
 pub(crate) type Vote = openraft::alias::VoteOf<Config>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Config>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Config>;
-pub(crate) type Raft = openraft::Raft<Config, crate::state_machine::Machine>;
+pub(crate) type Raft = openraft::Raft<Config, crate::state_machine::StateMachine>;

@@ -1,30 +1,30 @@
-//! Forms of bytes: small files with a magic number and a checksum, and messages between members with
-//! a version byte. postcard inside. Nothing is believed before its checksum and its version are.
+//! Byte formats, both based on postcard: small files with a magic number and checksum, and peer messages with
+//! a version byte. Checksum and version are verified before decoding.
 
-use crate::error::Unread;
+use crate::error::DecodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Version of the messages between members. A peer with another one is refused.
+/// Peer protocol version. Peers with a different version are rejected.
 pub const PROTOCOL: u8 = 1;
 
 /// Encodes a value for the wire or the disk. Our types always encode.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data always encodes")
+    postcard::to_stdvec(value).expect("serializing to memory cannot fail")
 }
 
 /// Decodes the whole of `bytes`; left-over bytes are an error.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} bytes too many", rest.len())),
+        Ok((_, rest)) => Err(format!("{} trailing bytes", rest.len())),
         Err(error) => Err(error.to_string()),
     }
 }
 
 /// A message: version byte, then postcard.
 pub(crate) fn message<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![PROTOCOL]).expect("plain data always encodes")
+    postcard::to_extend(value, vec![PROTOCOL]).expect("serializing to memory cannot fail")
 }
 
 /// Reads a message.
@@ -37,7 +37,7 @@ pub(crate) fn read_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Strin
 }
 
 /// A small file: magic, CRC-32C of the rest, postcard.
-pub(crate) fn seal_file<T: Serialize>(magic: &[u8; 8], value: &T) -> Vec<u8> {
+pub(crate) fn encode_file<T: Serialize>(magic: &[u8; 8], value: &T) -> Vec<u8> {
     let body = encode(value);
     let mut bytes = Vec::with_capacity(body.len() + 12);
     bytes.extend_from_slice(magic);
@@ -47,29 +47,29 @@ pub(crate) fn seal_file<T: Serialize>(magic: &[u8; 8], value: &T) -> Vec<u8> {
 }
 
 /// Reads a small file, or says what is wrong with it.
-pub(crate) fn open_file<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Result<T, Unread> {
+pub(crate) fn decode_file<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Result<T, DecodeError> {
     let body = strip_magic(magic, bytes)?;
-    let (crc, body) = body.split_first_chunk::<4>().ok_or("the file is cut short")?;
+    let (crc, body) = body.split_first_chunk::<4>().ok_or("file is truncated")?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-        return Err("the checksum does not match".into());
+        return Err("checksum mismatch".into());
     }
     Ok(decode(body)?)
 }
 
-/// Takes the magic number off a file. Its last byte is a digit: the version of the form.
-pub(crate) fn strip_magic<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Result<&'a [u8], Unread> {
+/// Strips the magic number, whose last byte is the format version digit.
+pub(crate) fn strip_magic<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let [kind @ .., reads] = magic;
     let Some((version, rest)) = bytes.strip_prefix(kind).and_then(<[u8]>::split_first) else {
-        return Err("not a file of this kind".into());
+        return Err("invalid magic number".into());
     };
     match version {
         _ if version == reads => Ok(rest),
-        b'0'..=b'9' => Err(Unread::OtherVersion(format!(
+        b'0'..=b'9' => Err(DecodeError::OtherVersion(format!(
             "the file has version {}, this program reads version {}",
             char::from(*version),
             char::from(*reads)
         ))),
-        _ => Err("not a file of this kind".into()),
+        _ => Err("invalid magic number".into()),
     }
 }
 
@@ -87,20 +87,20 @@ mod tests {
             at in any::<prop::sample::Index>(),
             bit in 0..8u32,
         ) {
-            let bytes = seal_file(MAGIC, &value);
-            prop_assert_eq!(open_file(MAGIC, &bytes), Ok(value));
+            let bytes = encode_file(MAGIC, &value);
+            prop_assert_eq!(decode_file(MAGIC, &bytes), Ok(value));
             let mut damaged = bytes.clone();
             damaged[at.index(bytes.len())] ^= 1 << bit;
-            prop_assert!(open_file::<(u64, String, Vec<u8>)>(MAGIC, &damaged).is_err());
+            prop_assert!(decode_file::<(u64, String, Vec<u8>)>(MAGIC, &damaged).is_err());
             let cut = &bytes[..at.index(bytes.len())];
-            prop_assert!(open_file::<(u64, String, Vec<u8>)>(MAGIC, cut).is_err());
+            prop_assert!(decode_file::<(u64, String, Vec<u8>)>(MAGIC, cut).is_err());
         }
 
         #[test]
         fn a_file_of_another_version_is_not_called_damaged(value in any::<u64>()) {
-            let refused = open_file::<u64>(MAGIC, &seal_file(b"hwtests2", &value));
+            let refused = decode_file::<u64>(MAGIC, &encode_file(b"hwtests2", &value));
             let both = "the file has version 2, this program reads version 1".to_owned();
-            prop_assert_eq!(refused, Err(Unread::OtherVersion(both)));
+            prop_assert_eq!(refused, Err(DecodeError::OtherVersion(both)));
         }
 
         #[test]

@@ -1,33 +1,34 @@
-//! The wall clocks of the nodes, compared by the leader: who is ahead of the time, and by how much. Pure.
+//! Clock skew estimation on the leader. Pure.
 //!
-//! What time it is nobody knows; it is between two clocks, which are the same one as long as all are heard.
+//! The true time is bounded by two of the nodes' wall clocks. The bounds coincide when every node has
+//! reported.
 
 use headwater_metadata::Session;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A difference up to this many milliseconds is the network's, or nobody's business.
-const ALIKE_MS: u64 = 2_000;
+/// Skew up to this value is treated as network delay and ignored.
+const SKEW_TOLERANCE_MS: u64 = 2_000;
 
-/// How far a wall clock is ahead of the time, milliseconds; behind it when negative.
+/// How far a wall clock is ahead of cluster time, in milliseconds. Negative if it is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ahead {
-    /// Of the earliest that it may be.
+pub(crate) struct ClockSkew {
+    /// Relative to the lower bound.
     pub of_earliest_ms: i64,
-    /// Of the latest that it may be.
+    /// Relative to the upper bound.
     pub of_latest_ms: i64,
-    /// So many clocks were compared. What fewer say is worth less.
-    pub heard: usize,
+    /// Number of clocks compared. More samples make a better estimate.
+    pub samples: usize,
 }
 
-/// How far each session's wall clock was ahead of a clock of the leader's that nobody sets, when it was last
-/// heard. So the leader's own wall clock is one among the others, also when it jumps.
+/// Each session's latest wall clock offset from the leader's boot clock. The boot clock cannot be set, so the
+/// leader's wall clock is just another sample, even if it jumps.
 #[derive(Default)]
 pub(crate) struct Clocks(BTreeMap<Session, i64>);
 
 impl Clocks {
-    /// Takes in what a session's wall clock said when that clock of the leader's said `now_ms`.
-    pub(crate) fn heard(&mut self, session: Session, wall_ms: u64, now_ms: u64) {
+    /// Records a session's wall clock against the leader's boot clock, `now_ms`.
+    pub(crate) fn record(&mut self, session: Session, wall_ms: u64, now_ms: u64) {
         let ahead = i128::from(wall_ms) - i128::from(now_ms);
         self.0.insert(session, i64::try_from(ahead).unwrap_or(if ahead < 0 { i64::MIN } else { i64::MAX }));
     }
@@ -37,20 +38,21 @@ impl Clocks {
         self.0.retain(|session, _| registered.contains(session));
     }
 
-    /// How far a session is ahead, when more than half of `nodes` were heard and no more than half of them are wrong.
-    pub(crate) fn ahead(&self, session: Session, nodes: usize) -> Option<Ahead> {
-        let (heard, wrong) = (self.0.len(), nodes / 2);
-        let own = *self.0.get(&session).filter(|_| heard > wrong)?;
+    /// A session's skew, once a majority of `nodes` has reported. Assumes that at most half of the clocks are
+    /// wrong.
+    pub(crate) fn ahead(&self, session: Session, nodes: usize) -> Option<ClockSkew> {
+        let (samples, wrong) = (self.0.len(), nodes / 2);
+        let own = *self.0.get(&session).filter(|_| samples > wrong)?;
         let mut all: Vec<i64> = self.0.values().copied().collect();
         all.sort_unstable();
-        // Among one more than may be wrong there is one that is right: from either side. All heard, it is the median.
-        let (earliest, latest) = (all.get(heard - 1 - wrong)?, all.get(wrong)?);
+        // Any `wrong + 1` samples from either end include a correct one. With all samples this is the median.
+        let (earliest, latest) = (all.get(samples - 1 - wrong)?, all.get(wrong)?);
         let ahead_of = |time: &i64| {
             let ahead = own.saturating_sub(*time);
-            if ahead.unsigned_abs() <= ALIKE_MS { 0 } else { ahead }
+            if ahead.unsigned_abs() <= SKEW_TOLERANCE_MS { 0 } else { ahead }
         };
         let (of_earliest_ms, of_latest_ms) = (ahead_of(earliest), ahead_of(latest));
-        Some(Ahead { of_earliest_ms, of_latest_ms, heard })
+        Some(ClockSkew { of_earliest_ms, of_latest_ms, samples })
     }
 }
 
@@ -65,12 +67,12 @@ mod tests {
     fn between(others: &[i64], nodes: usize) -> Option<(i64, i64)> {
         let session = |node| Session { node: NodeId(node), epoch: Epoch(1) };
         let mut clocks = Clocks::default();
-        clocks.heard(session(1), 1000 + HOUR as u64, 1000);
+        clocks.record(session(1), 1000 + HOUR as u64, 1000);
         for (node, off) in (2..).zip(others) {
-            clocks.heard(session(node), (1000 + HOUR + off) as u64, 1000);
+            clocks.record(session(node), (1000 + HOUR + off) as u64, 1000);
         }
         let ahead = clocks.ahead(session(1), nodes)?;
-        assert_eq!(ahead.heard, others.len() + 1);
+        assert_eq!(ahead.samples, others.len() + 1);
         Some((-ahead.of_earliest_ms, -ahead.of_latest_ms))
     }
 
@@ -94,10 +96,13 @@ mod tests {
     fn only_the_last_word_of_who_is_registered_counts() {
         let session = |node| Session { node: NodeId(node), epoch: Epoch(1) };
         let mut clocks = Clocks::default();
-        clocks.heard(session(1), 0, 1000);
-        clocks.heard(session(2), 1000, 1000);
-        clocks.heard(session(1), 5000, 5000);
-        assert_eq!(clocks.ahead(session(2), 2), Some(Ahead { of_earliest_ms: 0, of_latest_ms: 0, heard: 2 }));
+        clocks.record(session(1), 0, 1000);
+        clocks.record(session(2), 1000, 1000);
+        clocks.record(session(1), 5000, 5000);
+        assert_eq!(
+            clocks.ahead(session(2), 2),
+            Some(ClockSkew { of_earliest_ms: 0, of_latest_ms: 0, samples: 2 })
+        );
         clocks.retain(&BTreeSet::from([session(2)]));
         assert_eq!((clocks.ahead(session(1), 1), clocks.ahead(session(2), 2)), (None, None));
     }

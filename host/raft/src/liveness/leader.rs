@@ -1,11 +1,14 @@
-//! The leader's side: answering heartbeats, and evicting who is silent.
+//! Leader side of liveness: grants leases and evicts sessions that miss heartbeats.
 
-use super::clocks::{Ahead, Clocks};
+use super::clocks::{ClockSkew, Clocks};
 use super::ledger::{Ledger, Tick};
 use super::moment::Moment;
-use super::{Answered, Beat, NO_QUORUM, STORE_FAILS, Silent, beat, lease_length};
-use crate::agreement::Standing;
-use crate::core::{Core, Leading};
+use super::{
+    HeartbeatRequest, HeartbeatResponse, NO_QUORUM, STORE_FAILS, UnresponsiveSession, heartbeat_interval,
+    lease_length,
+};
+use crate::consistency::ConsistencyStatus;
+use crate::core::{Core, LeaderState};
 use crate::membership;
 use crate::types::{LeaderId, Proposal};
 use headwater_env::count;
@@ -16,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A tick is late when it comes after so many of the leader's own heartbeats.
-const LATE: u32 = 3;
+/// A tick is late after this many of the leader's own heartbeat intervals.
+const LATE_TICK_FACTOR: u32 = 3;
 
-/// What a member knows while it leads. Empty while it does not.
+/// Liveness state of the leader. Empty on other members.
 #[derive(Default)]
 pub(crate) struct Leader {
     term: Mutex<Option<Term>>,
@@ -31,16 +34,15 @@ struct Term {
     ledger: Ledger,
     /// The last tick.
     tick: Moment,
-    /// Monotonic time of the last tick that found time missing: what a quorum confirmed before it is
-    /// worth nothing.
-    woke: Duration,
-    /// Sessions whose eviction was proposed and has no outcome yet. They are not answered.
+    /// Monotonic time of the last tick that detected a suspend. Earlier quorum confirmations are void.
+    resumed: Duration,
+    /// Sessions with an eviction in flight. They get no lease.
     evicting: BTreeSet<Session>,
-    /// What each session says of its store.
+    /// Store health as reported by each session.
     stores: BTreeMap<Session, Store>,
-    /// Since when it works for most others of whoever it fails for, monotonic: after an outage of all one is the last
-    /// to heal.
-    most_work: Option<Duration>,
+    /// Monotonic time since which the store has worked for most other nodes. After a global outage some node
+    /// recovers last, and must not be evicted for that.
+    majority_healthy: Option<Duration>,
 }
 
 /// The shared store as one session sees it.
@@ -51,126 +53,133 @@ struct Store {
 }
 
 impl Leader {
-    /// Answers a heartbeat.
-    pub(crate) fn answer(&self, core: &Core, beat: &Beat) -> Answered {
-        if let SessionState::Retired(by) = core.published.view().session_state(beat.session) {
+    /// Grants or denies a lease.
+    pub(crate) fn handle_heartbeat(&self, core: &Core, heartbeat: &HeartbeatRequest) -> HeartbeatResponse {
+        if let SessionState::Retired(by) = core.published.view().session_state(heartbeat.session) {
             count(&core.counters.heartbeats_refused);
             if by == RetiredBy::Replaced {
                 count(&core.counters.duplicates);
-                tracing::warn!(session = %beat.session, "a process lives on that a later one of its node replaced");
+                tracing::warn!(
+                    session = %heartbeat.session,
+                    "heartbeat from a process that was replaced by a later one"
+                );
             }
-            return Answered::Ended(by);
+            return HeartbeatResponse::Ended(by);
         }
-        let ahead = self.compare(core, beat);
-        match self.judge(core, beat) {
+        let ahead = self.compare(core, heartbeat);
+        match self.grant_lease(core, heartbeat) {
             Ok((length, try_store)) => {
                 count(&core.counters.heartbeats_answered);
-                Answered::Held { length, ahead, try_store }
+                HeartbeatResponse::Granted { length, ahead, try_store }
             }
             Err(why) => {
                 count(&core.counters.heartbeats_refused);
-                Answered::No { why: why.to_owned(), ahead }
+                HeartbeatResponse::Denied { why: why.to_owned(), ahead }
             }
         }
     }
 
-    /// How far the sender's wall clock is ahead. That is for everybody to know, lease or not.
-    fn compare(&self, core: &Core, beat: &Beat) -> Option<Ahead> {
-        core.leading()?;
+    /// The sender's clock skew. Reported even if the lease is denied.
+    fn compare(&self, core: &Core, heartbeat: &HeartbeatRequest) -> Option<ClockSkew> {
+        core.leader_state()?;
         let view = core.published.view();
         let registered: BTreeSet<Session> = view.sessions().map(|live| live.session).collect();
         let now_ms = u64::try_from(core.env.clock.boot().as_millis()).unwrap_or(u64::MAX);
         let mut clocks = self.clocks.lock();
-        clocks.heard(beat.session, beat.wall_ms, now_ms);
+        clocks.record(heartbeat.session, heartbeat.wall_ms, now_ms);
         clocks.retain(&registered);
         // While the others have no session the leader would be alone, and agree with whatever clock it has.
         let (voters, _) = membership::list(core);
-        clocks.ahead(beat.session, registered.len().max(voters.len()))
+        clocks.ahead(heartbeat.session, registered.len().max(voters.len()))
     }
 
-    /// Whether the sender is to have a lease; then, how long it runs and whether it shall try the store.
-    fn judge(&self, core: &Core, beat: &Beat) -> Result<(Duration, bool), &'static str> {
+    /// Returns the lease duration and whether the sender should probe the store, or the reason for denial.
+    fn grant_lease(
+        &self,
+        core: &Core,
+        heartbeat: &HeartbeatRequest,
+    ) -> Result<(Duration, bool), &'static str> {
         let now = Moment::now(&core.env);
         let mut term = self.term.lock();
-        let term = term.as_mut().ok_or("this member does not lead, or does so only just now")?;
-        let facts = core.leading().ok_or("this member does not lead")?;
-        if facts.term != term.number {
-            return Err("the leadership is new");
+        let term = term.as_mut().ok_or("not the leader, or only just elected")?;
+        let leader = core.leader_state().ok_or("not the leader")?;
+        if leader.term != term.number {
+            return Err("the leader was only just elected");
         }
-        let evict_after = eviction_time(&core.published.view(), beat.session);
+        let evict_after = eviction_timeout(&core.published.view(), heartbeat.session);
         let length = lease_length(evict_after.ok_or("the session is not registered")?);
-        let fails = beat.store_fails_ms.map(Duration::from_millis);
-        term.stores.insert(beat.session, Store { fails, works: beat.store_works });
-        if term.store_fails(beat.session, now.monotonic()) {
-            return Err("the store refuses this node while it serves the others");
+        let fails = heartbeat.store_fails_ms.map(Duration::from_millis);
+        term.stores.insert(heartbeat.session, Store { fails, works: heartbeat.store_works });
+        if term.store_fails(heartbeat.session, now.monotonic()) {
+            return Err("store writes fail on this node but succeed on others");
         }
-        // Heard, whether or not there is an answer: it is not the session's fault when this leader has
-        // no quorum. Who was not heard was not answered either.
-        term.ledger.heard(beat.session);
-        if core.agreement.standing() != Standing::Sound {
-            return Err("the members' states differ");
+        // Record the heartbeat even if the lease is denied: a lost quorum is not the session's fault. No
+        // lease is granted without this record.
+        term.ledger.record(heartbeat.session);
+        if core.consistency.status() != ConsistencyStatus::Sound {
+            return Err("metadata state has diverged");
         }
         // Everything that it has committed is applied, an entry of its own term included.
-        if !facts.own_term_committed || core.published.applied() < facts.committed {
-            return Err("the leader has not applied everything yet");
+        if !leader.own_term_committed || core.published.applied() < leader.committed {
+            return Err("the leader has not applied all committed entries");
         }
-        // Woken and not ticked yet: whatever was confirmed, was before the sleep.
-        if term.tick.slept(&now) > length / 4 {
-            return Err("the leader slept");
+        // Resumed from suspend and not ticked yet, so any confirmation is stale.
+        if term.tick.suspended_for(&now) > length / 4 {
+            return Err("the leader was suspended");
         }
-        if !term.is_confirmed(&facts, &now, length) {
+        if !term.is_confirmed(&leader, &now, length) {
             return Err(NO_QUORUM);
         }
-        // Again, in the state of now.
-        if eviction_time(&core.published.view(), beat.session).is_none() {
+        // Check again against the latest view.
+        if eviction_timeout(&core.published.view(), heartbeat.session).is_none() {
             return Err("the session is not registered");
         }
-        if term.evicting.contains(&beat.session) {
+        if term.evicting.contains(&heartbeat.session) {
             return Err("the session is being evicted");
         }
         Ok((length, term.stores.values().any(|store| store.fails.is_some())))
     }
 
-    /// Sessions that were not heard at the last tick.
-    pub(crate) fn silent(&self) -> Vec<Silent> {
+    /// Sessions that had missed heartbeats at the last tick.
+    pub(crate) fn silent(&self) -> Vec<UnresponsiveSession> {
         let term = self.term.lock();
         let silent = term.iter().flat_map(|term| term.ledger.silent());
-        silent.map(|(session, silent)| Silent { session, silent }).collect()
+        silent.map(|(session, silent)| UnresponsiveSession { session, silent }).collect()
     }
 
-    /// One tick, `interval` after the one before. Answers who is to be evicted, and whether to hand over;
-    /// nothing while this member does not lead, or may have been deposed without knowing it.
+    /// Advances by `interval` and returns the actions due. Returns `None` unless this member is a leader with
+    /// a recently confirmed quorum.
     fn tick(&self, core: &Core, interval: Duration, evicts: bool) -> Option<Due> {
         let mut term = self.term.lock();
-        let Some(facts) = core.leading() else {
+        let Some(leader) = core.leader_state() else {
             *term = None;
             *self.clocks.lock() = Clocks::default();
             return None;
         };
         let now = Moment::now(&core.env);
-        if term.as_ref().is_none_or(|term| term.number != facts.term) {
+        if term.as_ref().is_none_or(|term| term.number != leader.term) {
             *term = Some(Term {
-                number: facts.term,
+                number: leader.term,
                 ledger: Ledger::default(),
                 tick: now,
-                woke: Duration::ZERO,
+                resumed: Duration::ZERO,
                 evicting: BTreeSet::new(),
                 stores: BTreeMap::new(),
-                most_work: None,
+                majority_healthy: None,
             });
         }
         let term = term.as_mut()?;
         let view = core.published.view();
-        // One that is evicted sooner may have come meanwhile.
+        // A session with a shorter timeout may have registered meanwhile.
         let shortest = shortest(core, &view);
-        let interval = interval.min(beat(shortest));
-        if term.tick.slept(&now) > interval {
-            term.woke = now.monotonic();
+        let interval = interval.min(heartbeat_interval(shortest));
+        if term.tick.suspended_for(&now) > interval {
+            term.resumed = now.monotonic();
         }
-        // A tick counts one interval, however long it took: being late is about fairness to those who
-        // were not heard meanwhile, and a busy machine's hiccup is no reason to begin anew. Nor are others that
-        // are evicted sooner: the leader is as late as its own eviction time says.
-        let late = term.tick.passed(&now) > beat(core.options.evict_after) * LATE;
+        // A tick counts as one interval however long it took. Lateness protects sessions whose heartbeats the
+        // leader could not process, and a brief stall should not restart the count. It is measured against
+        // the leader's own eviction timeout, not the shortest one.
+        let late = term.tick.elapsed(&now) > heartbeat_interval(core.options.evict_after) * LATE_TICK_FACTOR;
         if late {
             count(&core.counters.ticks_late);
         }
@@ -179,10 +188,10 @@ impl Leader {
             view.sessions().map(|live| (live.session, live.info.evict_after)).collect();
         term.stores.retain(|session, _| registered.contains_key(session));
         let works = term.stores.values().filter(|store| store.works).count();
-        // One that it fails for is not among those that say so: half of all are most of the others.
-        let most_work = works > 0 && works * 2 >= term.stores.len();
-        term.most_work = most_work.then(|| term.most_work.unwrap_or(now.monotonic()));
-        if !term.is_confirmed(&facts, &now, lease_length(shortest)) {
+        // A failing node is not counted in `works`, so half of all nodes is a majority of the others.
+        let majority_healthy = works > 0 && works * 2 >= term.stores.len();
+        term.majority_healthy = majority_healthy.then(|| term.majority_healthy.unwrap_or(now.monotonic()));
+        if !term.is_confirmed(&leader, &now, lease_length(shortest)) {
             count(&core.counters.ticks_unconfirmed);
             term.ledger.tick(Tick::Unconfirmed, interval, registered);
             return None;
@@ -197,49 +206,49 @@ impl Leader {
         if evicts {
             term.evicting.extend(&due);
         }
-        Some(Due { term: term.number, sessions: due, starves: term.ledger.starves() })
+        Some(Due { term: term.number, sessions: due, starved: term.ledger.starved() })
     }
 
     /// An eviction that was decided in this term has an outcome.
-    fn settled(&self, number: u64, session: Session) {
+    fn finish_eviction(&self, number: u64, session: Session) {
         if let Some(term) = self.term.lock().as_mut().filter(|term| term.number == number) {
             term.evicting.remove(&session);
         }
     }
 }
 
-/// The eviction time that a session is registered with.
-fn eviction_time(view: &View, session: Session) -> Option<Duration> {
+/// The eviction timeout that a session registered with.
+fn eviction_timeout(view: &View, session: Session) -> Option<Duration> {
     view.sessions().find(|live| live.session == session).map(|live| live.info.evict_after)
 }
 
-/// The shortest eviction time of all: the leader looks as often as that needs.
+/// The shortest eviction timeout, which sets the tick rate.
 fn shortest(core: &Core, view: &View) -> Duration {
     let registered = view.sessions().map(|live| live.info.evict_after);
     registered.chain([core.options.evict_after]).min().unwrap_or_default()
 }
 
-/// What a tick comes to.
+/// Actions due after a tick.
 struct Due {
     term: u64,
     /// To be evicted.
     sessions: Vec<Session>,
-    /// The leader is late too often to judge others.
-    starves: bool,
+    /// Whether the leader is late too often to detect failures.
+    starved: bool,
 }
 
 impl Term {
-    /// Whether a quorum has followed this leader within a lease, and since it woke. Raft has a leader that is
-    /// cut off go on as one.
-    fn is_confirmed(&self, facts: &Leading, now: &Moment, length: Duration) -> bool {
-        let since_woke = |ago| now.monotonic().saturating_sub(ago) >= self.woke;
-        facts.alone || facts.quorum_acked.is_some_and(|ago| ago < length && since_woke(ago))
+    /// Whether a quorum confirmed this leader within one lease and since its last suspend. A partitioned Raft
+    /// leader does not step down by itself.
+    fn is_confirmed(&self, leader: &LeaderState, now: &Moment, length: Duration) -> bool {
+        let since_woke = |ago| now.monotonic().saturating_sub(ago) >= self.resumed;
+        leader.alone || leader.quorum_acked.is_some_and(|ago| ago < length && since_woke(ago))
     }
 
     /// Whether a session's store has failed for long while most others' worked.
     fn store_fails(&self, session: Session, now: Duration) -> bool {
         let fails = |store: &Store| store.fails.is_some_and(|lasts| lasts >= STORE_FAILS);
-        let others_work = self.most_work.is_some_and(|since| now.saturating_sub(since) >= STORE_FAILS);
+        let others_work = self.majority_healthy.is_some_and(|since| now.saturating_sub(since) >= STORE_FAILS);
         others_work && self.stores.get(&session).is_some_and(fails)
     }
 }
@@ -248,43 +257,43 @@ impl Term {
 pub(crate) async fn watch(core: Arc<Core>) {
     let mut stop = core.stop.subscribe();
     loop {
-        let interval = beat(shortest(&core, &core.published.view()));
+        let interval = heartbeat_interval(shortest(&core, &core.published.view()));
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,
             () = core.env.clock.sleep(interval) => {}
         }
         headwater_env::fail_point!(&format!("raft.tick.{}", core.me.node));
-        // While the states differ nobody knows whose session it is.
-        let evicts = core.options.evict && core.agreement.standing() == Standing::Sound;
+        // Session state cannot be trusted during a divergence.
+        let evicts = core.options.evict && core.consistency.status() == ConsistencyStatus::Sound;
         let Some(due) = core.liveness.tick(&core, interval, evicts).filter(|_| evicts) else { continue };
-        if due.starves {
-            tracing::warn!("this leader is late too often to judge others; it hands over");
-            membership::hand_over(&core).await;
+        if due.starved {
+            tracing::warn!("leader ticks are late too often to detect failures; transferring leadership");
+            membership::transfer_leadership(&core).await;
         }
         for session in due.sessions {
             count(&core.counters.evictions_proposed);
-            tracing::warn!(%session, "evicting a silent session");
+            tracing::warn!(%session, "evicting session after missed heartbeats");
             tokio::spawn(evict(core.clone(), due.term, session));
         }
     }
 }
 
-/// Puts an eviction into the log if this member still leads in the term in which it was decided. The next
-/// leader may have renewed the session's lease; so the entry is not repeated, and brought to nobody else.
+/// Proposes an eviction, but only in the term that decided it. A later leader may have renewed the lease, so
+/// the entry is never retried or forwarded.
 async fn evict(core: Arc<Core>, term: u64, session: Session) {
     headwater_env::fail_point!(&format!("raft.evict.{}", session.node));
     let leader = LeaderId { term, node_id: core.me.member };
     let (responder, written) = ProgressResponder::complete_only();
     let entry = Proposal(Arc::new(Entry::Silent(session)));
     if let Err(error) = core.raft.write(entry).with_leader(leader).responder(responder).await {
-        return tracing::warn!(%session, %error, "not evicted");
+        return tracing::warn!(%session, %error, "eviction failed");
     }
-    // No answer: raft has stopped.
+    // The channel closes when Raft stops.
     let Ok(written) = written.await else { return };
     if let Err(error) = written {
-        // It is not in the log, or this term is over: either way the session may be judged anew.
-        tracing::warn!(%session, %error, "not evicted");
+        // Not in the log, or the term ended. Either way the session can be evaluated again.
+        tracing::warn!(%session, %error, "eviction failed");
     }
-    core.liveness.settled(term, session);
+    core.liveness.finish_eviction(term, session);
 }

@@ -1,45 +1,44 @@
-//! The leader's ledger: for how long each session has been silent, in the leader's own on-time ticks. Pure.
+//! Failure detector: time since each session's last heartbeat, counted in on-time leader ticks. Pure.
 //!
-//! Each session is judged by the eviction time that it registered with, since its leases follow from that.
-//! A tick counts as the time between two of them, however long it took.
+//! Each session uses the eviction timeout that it registered with, because its lease duration L derives from
+//! that. A tick counts as one interval however long it took.
 //!
-//! A tick of a leader that no quorum confirms says that the leader is cut off, or that another one leads. A
-//! late tick says that the leader slept or starved, not that the others are silent: it counts for
-//! nothing, and after it everybody has 2 L to be heard. A leader that is late in three of ten ticks is
-//! no judge: it hands over. One that is late now and then, but so often that no 2 L pass in between,
-//! judges by all on-time ticks together, of which a session gets twice as many.
+//! An unconfirmed tick means that the leader is partitioned or deposed, and a late tick that it was suspended
+//! or starved. Neither counts, and afterwards every session has 2 L to send a heartbeat. A leader that is
+//! late in three of ten ticks transfers leadership. If late ticks are rarer but less than 2 L apart, a
+//! session is evicted once its on-time ticks add up to twice its timeout.
 
-use super::{beat, lease_length};
+use super::{heartbeat_interval, lease_length};
 use headwater_metadata::Session;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Eviction times of silence, late ticks in between, after which a session is evicted all the same.
-const PATIENCE: u32 = 2;
+/// A session is evicted after this many timeouts, regardless of late ticks in between.
+const HARD_TIMEOUT_FACTOR: u32 = 2;
 
-/// What a tick says of who was silent.
+/// Whether a tick counts towards eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tick {
-    /// That it was silent.
+    /// Counts.
     OnTime,
-    /// Nothing: the leader slept or starved.
+    /// Ignored: the leader was suspended or starved.
     Late,
-    /// Nothing: no quorum has confirmed the leader lately.
+    /// Ignored: no quorum has confirmed the leader recently.
     Unconfirmed,
 }
 
-/// What a leader has heard since it leads.
+/// Missed heartbeats in the current term.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    silent: BTreeMap<Session, Silence>,
+    silent: BTreeMap<Session, Missed>,
     late: VecDeque<bool>,
 }
 
-/// Time in on-time ticks since a session was heard.
+/// Time in on-time ticks since a session's last heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
-struct Silence {
-    /// The session's eviction time.
-    allowed: Duration,
+struct Missed {
+    /// The session's eviction timeout.
+    timeout: Duration,
     /// What counts towards eviction: a late tick takes some back.
     counted: Duration,
     /// All of it.
@@ -47,15 +46,15 @@ struct Silence {
 }
 
 impl Ledger {
-    /// A session was heard.
-    pub(crate) fn heard(&mut self, session: Session) {
-        if let Some(silence) = self.silent.get_mut(&session) {
-            *silence = Silence { allowed: silence.allowed, ..Silence::default() };
+    /// Records a heartbeat.
+    pub(crate) fn record(&mut self, session: Session) {
+        if let Some(missed) = self.silent.get_mut(&session) {
+            *missed = Missed { timeout: missed.timeout, ..Missed::default() };
         }
     }
 
-    /// One tick has passed, `interval` after the one before; `registered` are the sessions of now with their
-    /// eviction times. One that is new begins at nothing.
+    /// Advances by `interval`. `registered` lists the current sessions with their timeouts; new ones start at
+    /// zero.
     pub(crate) fn tick(
         &mut self,
         tick: Tick,
@@ -63,16 +62,16 @@ impl Ledger {
         registered: impl IntoIterator<Item = (Session, Duration)>,
     ) {
         let before = std::mem::take(&mut self.silent);
-        for (session, allowed) in registered {
-            let silence = match before.get(&session) {
-                None => Silence { allowed, ..Silence::default() },
+        for (session, timeout) in registered {
+            let missed = match before.get(&session) {
+                None => Missed { timeout, ..Missed::default() },
                 Some(it) if tick == Tick::OnTime => {
-                    Silence { counted: it.counted + interval, total: it.total + interval, ..*it }
+                    Missed { counted: it.counted + interval, total: it.total + interval, ..*it }
                 }
                 // Two leases are left.
-                Some(it) => Silence { counted: it.counted.min(lease_length(allowed)), ..*it },
+                Some(it) => Missed { counted: it.counted.min(lease_length(timeout)), ..*it },
             };
-            self.silent.insert(session, silence);
+            self.silent.insert(session, missed);
         }
         self.late.push_back(tick == Tick::Late);
         if self.late.len() > 10 {
@@ -80,27 +79,27 @@ impl Ledger {
         }
     }
 
-    /// Sessions that have been silent for the eviction time.
+    /// Sessions whose eviction timeout has passed.
     pub(crate) fn due(&self) -> Vec<Session> {
-        let due = |it: &Silence| it.counted > it.allowed || it.total > it.allowed * PATIENCE;
+        let due = |it: &Missed| it.counted > it.timeout || it.total > it.timeout * HARD_TIMEOUT_FACTOR;
         self.silent.iter().filter(|(_, it)| due(it)).map(|(session, _)| *session).collect()
     }
 
-    /// Sessions of which more than a heartbeat is missing, and for how long they have been silent.
+    /// Sessions that have missed more than one heartbeat, and for how long.
     pub(crate) fn silent(&self) -> impl Iterator<Item = (Session, Duration)> + '_ {
-        let silent = self.silent.iter().filter(|(_, it)| it.counted > beat(it.allowed));
+        let silent = self.silent.iter().filter(|(_, it)| it.counted > heartbeat_interval(it.timeout));
         silent.map(|(session, it)| (*session, it.counted))
     }
 
-    /// Whether this leader is late too often to judge others.
-    pub(crate) fn starves(&self) -> bool {
+    /// Whether the leader is late too often to detect failures.
+    pub(crate) fn starved(&self) -> bool {
         self.late.iter().filter(|late| **late).count() >= 3
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{BEATS, LEASES};
+    use super::super::{HEARTBEATS_PER_LEASE, LEASES_PER_TIMEOUT};
     use super::*;
     use headwater_metadata::{Epoch, NodeId};
 
@@ -110,12 +109,16 @@ mod tests {
 
     const EVICT_AFTER: Duration = Duration::from_secs(5);
     /// So many ticks fill that.
-    const EVICT_TICKS: u32 = BEATS * LEASES;
+    const EVICT_TICKS: u32 = HEARTBEATS_PER_LEASE * LEASES_PER_TIMEOUT;
     /// So many fill two leases.
-    const GRACE_TICKS: u32 = BEATS * 2;
+    const GRACE_TICKS: u32 = HEARTBEATS_PER_LEASE * 2;
 
     fn tick(ledger: &mut Ledger, tick: Tick, sessions: &[Session]) {
-        ledger.tick(tick, beat(EVICT_AFTER), sessions.iter().map(|session| (*session, EVICT_AFTER)));
+        ledger.tick(
+            tick,
+            heartbeat_interval(EVICT_AFTER),
+            sessions.iter().map(|session| (*session, EVICT_AFTER)),
+        );
     }
 
     fn ticks(ledger: &mut Ledger, n: u32, kind: Tick) {
@@ -130,7 +133,11 @@ mod tests {
         let mut ledger = Ledger::default();
         let long = EVICT_AFTER * 6;
         let mut tick = || {
-            ledger.tick(Tick::OnTime, beat(EVICT_AFTER), [(session(1), EVICT_AFTER), (session(2), long)]);
+            ledger.tick(
+                Tick::OnTime,
+                heartbeat_interval(EVICT_AFTER),
+                [(session(1), EVICT_AFTER), (session(2), long)],
+            );
             ledger.due()
         };
         for n in 0..=EVICT_TICKS * 6 {
@@ -146,7 +153,7 @@ mod tests {
         ticks(&mut ledger, EVICT_TICKS + 1, Tick::OnTime);
         // The first tick is the one that the sessions were first seen at.
         assert_eq!(ledger.due(), []);
-        ledger.heard(session(1));
+        ledger.record(session(1));
         ticks(&mut ledger, 1, Tick::OnTime);
         assert_eq!(ledger.due(), [session(2)]);
         ticks(&mut ledger, EVICT_TICKS - 1, Tick::OnTime);
@@ -172,7 +179,7 @@ mod tests {
     fn a_leader_that_is_cut_off_is_not_late() {
         let mut ledger = Ledger::default();
         ticks(&mut ledger, 10, Tick::Unconfirmed);
-        assert!(!ledger.starves());
+        assert!(!ledger.starved());
     }
 
     #[test]
@@ -180,14 +187,14 @@ mod tests {
         let mut ledger = Ledger::default();
         ticks(&mut ledger, 2, Tick::Late);
         ticks(&mut ledger, 8, Tick::OnTime);
-        assert!(!ledger.starves());
+        assert!(!ledger.starved());
         let mut ledger = Ledger::default();
         ticks(&mut ledger, 2, Tick::Late);
         ticks(&mut ledger, 7, Tick::OnTime);
         ticks(&mut ledger, 1, Tick::Late);
-        assert!(ledger.starves());
+        assert!(ledger.starved());
         ticks(&mut ledger, 3, Tick::OnTime);
-        assert!(!ledger.starves());
+        assert!(!ledger.starved());
     }
 
     /// Late every few ticks: too seldom to hand over, too often for 2 L to pass in between.
@@ -197,10 +204,10 @@ mod tests {
             let (mut ledger, mut starved) = (Ledger::default(), false);
             let mut needed = None;
             for tick in 1..=100 {
-                ledger.heard(session(1));
+                ledger.record(session(1));
                 let late = if tick % every == 0 { Tick::Late } else { Tick::OnTime };
                 self::tick(&mut ledger, late, &[session(1), session(2)]);
-                starved |= ledger.starves();
+                starved |= ledger.starved();
                 if needed.is_none() && ledger.due() == [session(2)] {
                     needed = Some(tick);
                 }

@@ -1,20 +1,19 @@
-//! Who is alive: heartbeats of sessions to the leader, and the leases that their answers give.
+//! Session heartbeats, leases and eviction.
 //!
-//! A session's lease runs L from the moment its heartbeat was *sent*, if it was answered. The leader
-//! answers only a registered session, in a state with everything applied that it has committed (an
-//! entry of its own term included), and only while a quorum confirmed it within L. It evicts for
-//! silence after evict-after, at least 3 L of its own on-time ticks, each with a quorum behind it, and
-//! answers nobody whom it is about to evict. What it decided goes into the log in its own term or never:
-//! so when an eviction for silence applies, the lease is over, whoever leads.
+//! A lease lasts L from the moment its heartbeat was *sent*. The leader grants one only to a registered
+//! session, only after applying everything it has committed (including an entry of its own term), and only if
+//! a quorum confirmed it within L. It evicts after the eviction timeout, at least 3 L of on-time,
+//! quorum-confirmed ticks, and grants no lease to a session that it is evicting. An eviction is appended in
+//! the term that decided it or never. The lease has therefore expired when the eviction applies, whichever
+//! member leads.
 //!
-//! The eviction time, and so L, is each session's own: it is in its registration, and every leader and
-//! whoever recovers the session goes by that, never by what it was itself started with.
+//! The timeout, and so L, is part of each session's registration. Leaders and recovering nodes use that
+//! value, never their own setting.
 //!
-//! With the heartbeats the nodes compare their wall clocks (`clocks.rs`): a stream must not end because one
-//! of them is wrong.
+//! Heartbeats also compare wall clocks (`clocks.rs`), so that one wrong clock cannot expire a stream.
 //!
-//! `ledger.rs` counts and is pure, `leader.rs` answers and evicts, `lease.rs` is the node's side,
-//! `moment.rs` compares clocks.
+//! `ledger.rs` is the failure detector, `leader.rs` and `lease.rs` are the two sides, and `moment.rs`
+//! measures time across suspends.
 
 mod clocks;
 mod leader;
@@ -25,85 +24,86 @@ mod moment;
 pub(crate) use leader::{Leader, watch};
 pub use lease::Lease;
 
-use clocks::Ahead;
+use clocks::ClockSkew;
 use headwater_metadata::{RetiredBy, Session};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A heartbeat.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Beat {
+pub(crate) struct HeartbeatRequest {
     pub session: Session,
-    /// How long the shared store has refused this node, milliseconds.
+    /// How long store writes have been failing on this node, in milliseconds.
     pub store_fails_ms: Option<u64>,
     /// The sender's wall clock.
     pub wall_ms: u64,
-    /// It took something from this node a moment ago.
+    /// A store write succeeded recently.
     pub store_works: bool,
 }
 
-/// What a node has seen of the shared store lately.
+/// A node's recent observation of the shared store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StoreSeen {
-    /// Nothing: it had nothing to put.
+pub enum StoreHealth {
+    /// Unknown: no recent writes.
     #[default]
     Nothing,
-    /// The store took what this node put, less than [`STORE_FAILS`] ago.
+    /// A write succeeded less than [`STORE_FAILS`] ago.
     Works,
-    /// The store refuses what this node puts.
+    /// Writes are failing.
     Fails,
 }
 
-/// The answer to a heartbeat.
+/// Response to a [`HeartbeatRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answered {
+pub(crate) enum HeartbeatResponse {
     /// The lease runs from when the heartbeat was sent.
-    Held {
-        /// For so long.
+    Granted {
+        /// Lease duration.
         length: Duration,
-        /// How far the sender's wall clock is ahead; `None` while too few were heard.
-        ahead: Option<Ahead>,
-        /// A node says that the store fails: is it the store, or the node? Whoever had nothing to put shall
-        /// try.
+        /// The sender's clock skew; `None` until enough nodes have reported.
+        ahead: Option<ClockSkew>,
+        /// Some node reports store failures. Idle nodes should probe the store, to tell a node fault from an
+        /// outage.
         try_store: bool,
     },
-    /// The session has ended, in the state of whoever answers.
+    /// The session has ended according to the responder's state.
     Ended(RetiredBy),
     /// No lease.
-    No {
-        /// Why.
+    Denied {
+        /// The cause.
         why: String,
-        /// As above: whoever gets no lease still has to know what time it is.
-        ahead: Option<Ahead>,
+        /// The sender's clock skew, which it needs even without a lease.
+        ahead: Option<ClockSkew>,
     },
 }
 
-/// A session that the leader has not heard for a while.
+/// A session that has missed heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Silent {
-    /// Which.
+pub struct UnresponsiveSession {
+    /// The session.
     pub session: Session,
     /// For how long, in the leader's on-time ticks.
     pub silent: Duration,
 }
 
-/// A node whose store fails for so long, while that of most others works for as long, is heard no more. What a node
-/// says of a store that works has to be younger: one word from before an outage of all would evict the other of two.
+/// Heartbeats are ignored from a node whose store writes fail for this long while most other nodes' succeed.
+/// A success report must be more recent than this, or one from before a global outage would evict the other
+/// node of two.
 pub const STORE_FAILS: Duration = Duration::from_secs(10);
 
-/// A heartbeat is sent, and the leader looks, so many times in a lease.
-const BEATS: u32 = 4;
-/// Why a leader gives no lease that nobody follows any more.
+/// Heartbeats, and leader ticks, per lease duration.
+const HEARTBEATS_PER_LEASE: u32 = 4;
+/// Denial reason of a leader without a quorum. Peers match on this text, so it is part of the wire format.
 const NO_QUORUM: &str = "no quorum has confirmed the leader lately";
-/// Leases in the eviction time.
-const LEASES: u32 = 3;
+/// Lease durations per eviction timeout.
+const LEASES_PER_TIMEOUT: u32 = 3;
 
 /// L: how long a lease runs.
 pub(crate) fn lease_length(evict_after: Duration) -> Duration {
-    evict_after / LEASES
+    evict_after / LEASES_PER_TIMEOUT
 }
 
 /// Time between two heartbeats, and between two ticks of the leader.
-pub(crate) fn beat(evict_after: Duration) -> Duration {
-    lease_length(evict_after) / BEATS
+pub(crate) fn heartbeat_interval(evict_after: Duration) -> Duration {
+    lease_length(evict_after) / HEARTBEATS_PER_LEASE
 }

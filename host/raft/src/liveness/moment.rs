@@ -1,10 +1,10 @@
-//! A moment on the clocks that count suspend. Of the boot-time clock and the wall clock, whichever says
-//! that more has passed is believed: a paused virtual machine shows on the wall clock alone.
+//! Timestamps that account for suspend. Elapsed time is the larger of the boot clock's and the wall clock's,
+//! because only the wall clock shows a paused virtual machine.
 
 use headwater_env::Env;
 use std::time::Duration;
 
-/// When something was.
+/// A reading of all three clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
     boot: Duration,
@@ -19,19 +19,19 @@ impl Moment {
     }
 
     /// How much has passed until `now`.
-    pub(crate) fn passed(&self, now: &Moment) -> Duration {
+    pub(crate) fn elapsed(&self, now: &Moment) -> Duration {
         let boot = now.boot.saturating_sub(self.boot);
         boot.max(Duration::from_millis(now.wall_ms.saturating_sub(self.wall_ms)))
     }
 
     /// How much of what has passed until `now` the monotonic clock missed: time asleep, or a wall
     /// clock that was set forward.
-    pub(crate) fn slept(&self, now: &Moment) -> Duration {
-        self.passed(now).saturating_sub(now.monotonic.saturating_sub(self.monotonic))
+    pub(crate) fn suspended_for(&self, now: &Moment) -> Duration {
+        self.elapsed(now).saturating_sub(now.monotonic.saturating_sub(self.monotonic))
     }
 
-    /// How far the wall clock was set between then and `now`, forward or back.
-    pub(crate) fn was_set(&self, now: &Moment) -> Duration {
+    /// How far the wall clock was stepped before `now`, in either direction.
+    pub(crate) fn wall_step(&self, now: &Moment) -> Duration {
         let boot = now.boot.saturating_sub(self.boot).as_millis();
         let expected = u128::from(self.wall_ms) + boot;
         let by_ms = u128::from(now.wall_ms).abs_diff(expected);

@@ -1,9 +1,8 @@
-//! redb's file over the disk of the environment. The first write or flush that fails is the last one:
-//! after it everything fails, because pages that a failed flush left behind count as clean and a second
-//! flush would claim what is not so.
+//! redb storage backend on the `Env` disk. After one failed write or fsync all later ones fail: the kernel
+//! marks the affected pages clean, so a second fsync would falsely report success.
 
 use crate::counters::Counters;
-use crate::dir::has_room;
+use crate::dir::check_disk_full;
 use headwater_env::{DiskFile, count};
 use std::fmt;
 use std::io;
@@ -45,7 +44,7 @@ impl redb::StorageBackend for Backend {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.guard(|| has_room().and_then(|()| self.file.set_len(len)))
+        self.guard(|| check_disk_full().and_then(|()| self.file.set_len(len)))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -59,6 +58,6 @@ impl redb::StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.guard(|| has_room().and_then(|()| self.file.write_at(offset, data)))
+        self.guard(|| check_disk_full().and_then(|()| self.file.write_at(offset, data)))
     }
 }

@@ -1,7 +1,7 @@
-//! Rows of the log's database. Every value carries a CRC-32C over its key and its bytes, because redb
-//! gives back damaged bytes without a word.
+//! Row format of the log database. Each value has a CRC-32C over its key and contents, because redb does not
+//! detect corruption on reads.
 
-use crate::error::Unread;
+use crate::error::DecodeError;
 use crate::wire;
 use headwater_metadata::snapshot::VERSION as METADATA;
 use serde::Serialize;
@@ -20,7 +20,7 @@ pub(super) const PURGED: &str = "purged";
 pub(super) const COMMITTED: &str = "committed";
 
 /// Encodes a row.
-pub(super) fn seal<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
+pub(super) fn encode<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
     let body = wire::encode(value);
     let mut bytes = Vec::with_capacity(body.len() + 4);
     bytes.extend_from_slice(&checksum(key, &body).to_le_bytes());
@@ -29,13 +29,13 @@ pub(super) fn seal<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
 }
 
 /// Decodes a row, or says what is wrong with it.
-pub(super) fn open<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<T, Unread> {
-    let (crc, body) = bytes.split_first_chunk::<4>().ok_or("a row is cut short")?;
+pub(super) fn decode<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<T, DecodeError> {
+    let (crc, body) = bytes.split_first_chunk::<4>().ok_or("row is truncated")?;
     if checksum(key, body) != u32::from_le_bytes(*crc) {
-        return Err("the checksum of a row does not match".into());
+        return Err("row checksum mismatch".into());
     }
-    let other = |why| format!("a whole row is not of version {METADATA}, which this program reads ({why})");
-    wire::decode(body).map_err(|why| Unread::OtherVersion(other(why)))
+    let other = |why| format!("intact row is not in version {METADATA}, which this program reads ({why})");
+    wire::decode(body).map_err(|why| DecodeError::OtherVersion(other(why)))
 }
 
 fn checksum(key: &[u8], body: &[u8]) -> u32 {

@@ -1,8 +1,8 @@
-//! Log, vote and purge point on disk, in one redb file that this member alone writes.
+//! The Raft log, vote and purge point, in one redb file.
 //!
-//! `append` makes entries readable from memory at once and reports them flushed only after the flush
-//! (`writer.rs`). Everything is verified at the start (`open.rs`) and again when it is read. The purge
-//! point is stored in the same transaction that deletes the entries. Never retries a failed flush.
+//! `append` makes entries readable from memory immediately and reports them durable only after fsync
+//! (`writer.rs`). Entries are verified at startup (`open.rs`) and on each read. The purge point is stored in
+//! the transaction that deletes the entries. A failed fsync is never retried.
 
 mod backend;
 mod format;
@@ -31,11 +31,11 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use writer::Write;
 
-/// Recent entries kept in memory for replication and apply: so many, and so many bytes.
+/// Limits of the in-memory cache of recent entries, used for replication and apply.
 const RECENT_ENTRIES: usize = 1_024;
 const RECENT_BYTES: usize = 8 << 20;
-/// So many writes wait at most.
-const QUEUE: usize = 1_024;
+/// Maximum number of queued writes.
+const QUEUE_CAPACITY: usize = 1_024;
 /// Bytes of entries that are read from the log at a time, to be sent or to be applied.
 const READ_BYTES: usize = 1 << 20;
 
@@ -55,14 +55,14 @@ struct Shared {
     fatal: FatalCell,
 }
 
-/// The truth for everything that is not flushed yet, and a cache of the rest.
+/// Holds all unflushed data and caches the rest.
 #[derive(Default)]
 struct Memory {
     vote: Option<Vote>,
     purged: Option<LogId>,
     committed: Option<LogId>,
     last: Option<LogId>,
-    entries: BTreeMap<u64, Kept>,
+    entries: BTreeMap<u64, SizedEntry>,
     bytes: usize,
     /// Entries up to here are on disk and may be dropped from memory.
     flushed: u64,
@@ -71,7 +71,7 @@ struct Memory {
 }
 
 /// An entry with the length of its row.
-type Kept = (Entry, usize);
+type SizedEntry = (Entry, usize);
 
 impl Memory {
     fn insert(&mut self, entry: Entry, size: usize) {
@@ -127,7 +127,7 @@ impl LogStore {
             counters,
             fatal,
         });
-        let (queue, receiver) = mpsc::channel(QUEUE);
+        let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(writer::run(shared.clone(), receiver));
         Ok(LogStore { shared, queue })
     }
@@ -142,12 +142,12 @@ impl LogStore {
         self.shared.memory.lock().last
     }
 
-    /// Bytes of the entries behind `from`, up to `to`.
+    /// Size in bytes of the entries in `(from, to]`.
     pub(crate) fn bytes_between(&self, from: u64, to: u64) -> u64 {
         self.shared.memory.lock().sizes.between(from, to)
     }
 
-    /// The last entry that has to go so that those behind it, up to `upto`, take no more than `bytes`.
+    /// The last index to purge so that the remaining entries up to `upto` fit in `bytes`.
     pub(crate) fn beyond(&self, upto: u64, bytes: u64) -> u64 {
         self.shared.memory.lock().sizes.beyond(upto, bytes)
     }
@@ -168,12 +168,12 @@ impl LogStore {
         self.shared.env.blocking(move || drop(shared.db.lock().take())).await;
     }
 
-    /// Waits for room: raft slows down when the disk does.
+    /// Waits for queue space, so that a slow disk applies backpressure to Raft.
     async fn send(&self, write: Write) -> io::Result<()> {
-        self.queue.send(write).await.map_err(|_| io::Error::other("the log's writer is gone"))
+        self.queue.send(write).await.map_err(|_| io::Error::other("raft log writer has stopped"))
     }
 
-    async fn read(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<Kept>> {
+    async fn read(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
         headwater_env::fail_point!("raft.log.read", {
             return Err(io::Error::other("fail point raft.log.read"));
         });
@@ -183,7 +183,7 @@ impl LogStore {
             if range.is_empty() {
                 return Ok(Vec::new());
             }
-            let mut found: BTreeMap<u64, Kept> =
+            let mut found: BTreeMap<u64, SizedEntry> =
                 memory.entries.range(range.clone()).map(|(index, sized)| (*index, sized.clone())).collect();
             // Memory holds the newest: what is missing is one stretch at the front.
             let missing = range.start..found.first_key_value().map_or(range.end, |(index, _)| *index);
@@ -203,7 +203,7 @@ impl LogStore {
 }
 
 impl Shared {
-    fn load(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<Kept>> {
+    fn load(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
         let other = |e: &dyn std::fmt::Display| io::Error::other(format!("raft log: {e}"));
         let db = self.db.lock().clone().ok_or_else(|| io::Error::other("the log is closed"))?;
         let transaction = db.begin_read().map_err(|e| other(&e))?;
@@ -224,7 +224,7 @@ impl Shared {
     }
 }
 
-fn plain(range: &impl RangeBounds<u64>) -> Range<u64> {
+fn to_range(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start + 1,
@@ -239,12 +239,12 @@ fn plain(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 impl RaftLogReader<Config> for LogStore {
-    /// Reads on as entries are taken: what waits to be applied may be more than there is memory for.
+    /// Reads lazily, because the unapplied entries may not fit in memory.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
-        let range = plain(&range);
+        let range = to_range(&range);
         let pieces = stream::try_unfold((self.clone(), range.start), move |(mut log, at)| async move {
             let piece = log.limited_get_log_entries(at, range.end).await?;
             let next = piece.last().map(|entry| entry.log_id().index + 1);
@@ -257,7 +257,7 @@ impl RaftLogReader<Config> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let entries = self.read(plain(&range), usize::MAX).await?;
+        let entries = self.read(to_range(&range), usize::MAX).await?;
         Ok(entries.into_iter().map(|(entry, _)| entry).collect())
     }
 
@@ -292,7 +292,7 @@ impl RaftLogStorage<Config> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, written) = oneshot::channel();
         self.send(Write::Vote { vote: *vote, done }).await?;
-        written.await.map_err(|_| io::Error::other("the log's writer is gone"))??;
+        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))??;
         self.shared.memory.lock().vote = Some(*vote);
         Ok(())
     }
@@ -317,7 +317,7 @@ impl RaftLogStorage<Config> for LogStore {
             let mut memory = self.shared.memory.lock();
             for entry in entries {
                 let id = entry.log_id();
-                let row = format::seal(&format::index_key(id.index), &entry);
+                let row = format::encode(&format::index_key(id.index), &entry);
                 memory.insert(entry, row.len());
                 rows.push((id.index, row));
             }
@@ -335,7 +335,7 @@ impl RaftLogStorage<Config> for LogStore {
         }
         let (done, written) = oneshot::channel();
         self.send(Write::Truncate { from, done }).await?;
-        written.await.map_err(|_| io::Error::other("the log's writer is gone"))??;
+        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))??;
         // Not before: what was appended last may have been flushed only now, to be dropped at once.
         let mut memory = self.shared.memory.lock();
         memory.flushed = memory.flushed.min(from.saturating_sub(1));

@@ -1,12 +1,12 @@
-//! Opening the log: everything in it is read and verified before raft sees any of it. A member whose
-//! log is damaged or missing must not vote, so each finding is an error that names the file.
+//! Opens the log and verifies all of it before Raft starts. A member with a corrupt or missing log must not
+//! vote, so every problem is an error that names the file.
 
 use super::Memory;
 use super::backend::Backend;
 use super::format::{self, COMMITTED, LOG, META, OWNER, PURGED, VERSION, VOTE};
 use crate::counters::Counters;
 use crate::dir::DataDir;
-use crate::error::{DirError, Unread};
+use crate::error::{DecodeError, DirError};
 use crate::types::{Entry, LogId, Vote};
 use headwater_metadata::snapshot::VERSION as METADATA;
 use openraft::entry::RaftEntry;
@@ -20,22 +20,22 @@ use std::sync::Arc;
 pub(super) fn open(dir: &mut DataDir, counters: &Arc<Counters>) -> Result<(Database, Memory), DirError> {
     let path = dir.paths.log();
     let disk = dir.env.disk.clone();
-    if !dir.identity.log_made {
+    if !dir.identity.log_created {
         // Nothing in a file from a first start that was broken off has been acknowledged.
         disk.remove(&path).map_err(|e| DirError::io(&path, e))?;
     }
-    let file = match disk.open(&path, !dir.identity.log_made) {
+    let file = match disk.open(&path, !dir.identity.log_created) {
         Ok(file) => file,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            return Err(DirError::damaged(path, "the raft log is gone"));
+            return Err(DirError::damaged(path, "raft log is missing"));
         }
         Err(e) => return Err(DirError::io(path, e)),
     };
-    if dir.identity.log_made && file.is_empty().map_err(|e| DirError::io(&path, e))? {
+    if dir.identity.log_created && file.is_empty().map_err(|e| DirError::io(&path, e))? {
         return Err(DirError::damaged(path, "the raft log is empty"));
     }
     let backend = Backend::new(file, counters.clone());
-    let fresh = !dir.identity.log_made;
+    let fresh = !dir.identity.log_created;
     let member = dir.identity.member;
     // redb's own code may panic on bytes that it did not write.
     let opened = catch_unwind(AssertUnwindSafe(|| {
@@ -43,17 +43,17 @@ pub(super) fn open(dir: &mut DataDir, counters: &Arc<Counters>) -> Result<(Datab
         if fresh {
             claim(&db, member).map_err(|why| DirError::damaged(&path, why))?;
         }
-        verify(db, member).map_err(|why| DirError::unread(&path, why))
+        verify(db, member).map_err(|why| DirError::decode(&path, why))
     }));
     let opened = opened.unwrap_or_else(|_| Err(DirError::damaged(&path, "the raft log is damaged")))?;
-    dir.mark_log_made()?;
+    dir.mark_log_created()?;
     Ok(opened)
 }
 
 fn database(backend: Backend, path: &Path) -> Result<Database, DirError> {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(16 << 20).set_check_integrity_on_open(true).set_repair_callback(|_| {
-        tracing::debug!("checks the raft log, from its last complete flush");
+        tracing::debug!("verifying the raft log from its last complete flush");
     });
     builder.create_with_backend(backend).map_err(|error| match error {
         redb::DatabaseError::Storage(redb::StorageError::Io(error))
@@ -72,25 +72,25 @@ fn claim(db: &Database, member: u64) -> Result<(), String> {
         transaction.open_table(LOG).map_err(|e| text(&e))?;
         let mut meta = transaction.open_table(META).map_err(|e| text(&e))?;
         let (owner, version) =
-            (format::seal(OWNER.as_bytes(), &member), format::seal(VERSION.as_bytes(), &METADATA));
+            (format::encode(OWNER.as_bytes(), &member), format::encode(VERSION.as_bytes(), &METADATA));
         meta.insert(OWNER, owner.as_slice()).map_err(|e| text(&e))?;
         meta.insert(VERSION, version.as_slice()).map_err(|e| text(&e))?;
     }
     transaction.commit().map_err(|e| text(&e))
 }
 
-fn verify(db: Database, member: u64) -> Result<(Database, Memory), Unread> {
+fn verify(db: Database, member: u64) -> Result<(Database, Memory), DecodeError> {
     let text = |e: &dyn std::fmt::Display| e.to_string();
     let transaction = db.begin_read().map_err(|e| text(&e))?;
     let meta = transaction.open_table(META).map_err(|e| text(&e))?;
     // Before anything that another version may write otherwise.
     if let Some(found) = row::<u32>(&meta, VERSION)?.filter(|found| *found != METADATA) {
         let both = format!("the raft log has version {found}, this program reads version {METADATA}");
-        return Err(Unread::OtherVersion(both));
+        return Err(DecodeError::OtherVersion(both));
     }
-    let owner: u64 = row(&meta, OWNER)?.ok_or("the log names no member")?;
+    let owner: u64 = row(&meta, OWNER)?.ok_or("raft log has no member id")?;
     if owner != member {
-        return Err("the raft log is another member's".into());
+        return Err("raft log belongs to another member".into());
     }
     let vote: Option<Vote> = row(&meta, VOTE)?;
     let purged: Option<LogId> = row(&meta, PURGED)?;
@@ -106,7 +106,7 @@ fn verify(db: Database, member: u64) -> Result<(Database, Memory), Unread> {
         memory.insert(decode(index, value.value())?, value.value().len());
         memory.flushed(index);
     }
-    // Entry 0 founds a cluster and comes before the first vote; the founder may have died in between.
+    // Entry 0 bootstraps the cluster and precedes the first vote; the node may have crashed in between.
     if memory.last.is_some_and(|last| last.index > 0) && vote.is_none() {
         return Err("the vote is missing".into());
     }
@@ -119,17 +119,17 @@ fn verify(db: Database, member: u64) -> Result<(Database, Memory), Unread> {
 fn row<T: serde::de::DeserializeOwned>(
     meta: &redb::ReadOnlyTable<&'static str, &'static [u8]>,
     key: &str,
-) -> Result<Option<T>, Unread> {
+) -> Result<Option<T>, DecodeError> {
     let value = meta.get(key).map_err(|e| e.to_string())?;
-    value.map(|v| format::open(key.as_bytes(), v.value()).map_err(|why| why.of(key))).transpose()
+    value.map(|v| format::decode(key.as_bytes(), v.value()).map_err(|why| why.of(key))).transpose()
 }
 
 /// Decodes and verifies an entry.
-pub(super) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, Unread> {
+pub(super) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
     let entry: Entry =
-        format::open(&format::index_key(index), bytes).map_err(|why| why.of(format!("entry {index}")))?;
+        format::decode(&format::index_key(index), bytes).map_err(|why| why.of(format!("entry {index}")))?;
     if entry.log_id().index != index {
-        return Err(format!("entry {index} is stored in the wrong place").into());
+        return Err(format!("entry {index} is stored under the wrong index").into());
     }
     Ok(entry)
 }
@@ -150,7 +150,7 @@ mod tests {
             let (db, _) = open(&mut dir, &Arc::default()).expect("no vote is missing");
             let transaction = db.begin_write().expect("to write");
             let entry = Entry::new_blank(log_id::<Config>(index, 1, index));
-            let row = format::seal(&format::index_key(index), &entry);
+            let row = format::encode(&format::index_key(index), &entry);
             transaction.open_table(LOG).expect("it is there").insert(index, row.as_slice()).expect("a row");
             transaction.commit().expect("to commit");
             drop(db);
@@ -164,7 +164,7 @@ mod tests {
         let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
         let (db, _) = open(&mut dir, &Arc::default()).expect("a new log");
         let transaction = db.begin_write().expect("to write");
-        let row = format::seal(VERSION.as_bytes(), &(METADATA + 1));
+        let row = format::encode(VERSION.as_bytes(), &(METADATA + 1));
         transaction.open_table(META).expect("it is there").insert(VERSION, row.as_slice()).expect("a row");
         transaction.commit().expect("to commit");
         drop(db);

@@ -1,55 +1,55 @@
-//! How long the log is between any two of its entries, in bytes. Pure.
+//! Byte size of any range of the log. Pure.
 
 use std::collections::VecDeque;
 
-/// For each entry, how much the log had grown with it.
+/// Cumulative log size at each entry.
 #[derive(Default)]
 pub(super) struct Sizes {
     /// Index of the first one: an entry of the log, or the last that was deleted.
     first: u64,
-    grown: VecDeque<u64>,
+    cumulative: VecDeque<u64>,
 }
 
 impl Sizes {
     /// An entry is appended. Those that it takes the place of are gone.
     pub(super) fn push(&mut self, index: u64, size: usize) {
         self.truncate(index);
-        if self.grown.is_empty() {
+        if self.cumulative.is_empty() {
             self.first = index;
         }
-        let before = self.grown.back().copied().unwrap_or(0);
-        self.grown.push_back(before + size as u64);
+        let before = self.cumulative.back().copied().unwrap_or(0);
+        self.cumulative.push_back(before + size as u64);
     }
 
     /// Entries from this one on are gone.
     pub(super) fn truncate(&mut self, from: u64) {
-        self.grown.truncate(usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX));
+        self.cumulative.truncate(usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX));
     }
 
     /// Entries up to this one are gone.
     pub(super) fn purge(&mut self, upto: u64) {
-        while self.first < upto && self.grown.pop_front().is_some() {
+        while self.first < upto && self.cumulative.pop_front().is_some() {
             self.first += 1;
         }
     }
 
-    /// Bytes of the entries behind `from`, up to `to`.
+    /// Size in bytes of the entries in `(from, to]`.
     pub(super) fn between(&self, from: u64, to: u64) -> u64 {
-        self.grown_with(to).saturating_sub(self.grown_with(from))
+        self.cumulative_at(to).saturating_sub(self.cumulative_at(from))
     }
 
-    /// The last entry that has to go so that those behind it, up to `upto`, take no more than `bytes`.
+    /// The last index to purge so that the remaining entries up to `upto` fit in `bytes`.
     pub(super) fn beyond(&self, upto: u64, bytes: u64) -> u64 {
-        let end = self.grown_with(upto);
-        match self.grown.partition_point(|grown| end.saturating_sub(*grown) > bytes) {
+        let end = self.cumulative_at(upto);
+        match self.cumulative.partition_point(|cumulative| end.saturating_sub(*cumulative) > bytes) {
             0 => 0,
             many => self.first + many as u64,
         }
     }
 
-    fn grown_with(&self, index: u64) -> u64 {
+    fn cumulative_at(&self, index: u64) -> u64 {
         let at = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        self.grown.get(at).or(self.grown.back()).copied().unwrap_or(0)
+        self.cumulative.get(at).or(self.cumulative.back()).copied().unwrap_or(0)
     }
 }
 

@@ -1,6 +1,5 @@
-//! The one writer of the log: takes everything that waits, writes it in one transaction, flushes once,
-//! and only then says so. The first failure is the last: raft is told, and the node stops. How long the
-//! disk takes is counted, and a slow one is named in the log.
+//! The log's single writer. Commits all queued writes in one transaction with one fsync, then acknowledges
+//! them. Any failure is reported to Raft and stops the node. Disk latency is counted, and logged when high.
 
 use super::format::{self, COMMITTED, LOG, META, PURGED, VOTE};
 use super::{Shared, index_of};
@@ -33,23 +32,23 @@ pub(super) enum Write {
     Purge {
         upto: LogId,
     },
-    /// Answers when everything before it is written.
+    /// Completes when all earlier writes have.
     Close {
         done: oneshot::Sender<()>,
     },
 }
 
-/// So many bytes go into one transaction at most.
+/// Size limit of one transaction.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// A batch that takes so long is slow: elections and proposals begin to feel it.
-const SLOW: Duration = Duration::from_millis(200);
-/// A slow disk is complained of once in this time.
-const COMPLAIN: Duration = Duration::from_secs(10);
+/// Latency at which elections and proposals start to suffer.
+const SLOW_BATCH: Duration = Duration::from_millis(200);
+/// Minimum interval between slow disk warnings.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
-    let mut dead: Option<String> = None;
-    let mut pace = Pace::default();
+    let mut failure: Option<String> = None;
+    let mut latency = LatencyMonitor::default();
     while let Some(first) = queue.recv().await {
         let mut batch = vec![first];
         let mut bytes = 0;
@@ -61,55 +60,55 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
             }
             batch.push(next);
         }
-        let result = match &dead {
+        let result = match &failure {
             Some(why) => Err(io::Error::other(why.clone())),
             None => {
                 let begun = shared.env.clock.monotonic();
                 let (back, result) = write(&shared, batch).await;
                 batch = back;
                 let now = shared.env.clock.monotonic();
-                pace.took(&shared, now.saturating_sub(begun), now);
+                latency.record(&shared, now.saturating_sub(begun), now);
                 result
             }
         };
         if let Err(error) = &result
-            && dead.is_none()
+            && failure.is_none()
         {
-            // Never tried again: what the failed flush left behind counts as written.
+            // Never retry: the kernel treats the pages of a failed fsync as written.
             let (votes, entries) = contents(&batch);
-            tracing::error!(%error, votes, entries, "writing the raft log failed; this member stops");
-            dead = Some(error.to_string());
+            tracing::error!(%error, votes, entries, "raft log write failed; stopping this member");
+            failure = Some(error.to_string());
             shared.fatal.report(Fatal::Disk(format!("raft log: {error}")));
         }
-        answer(&shared, batch, &result);
+        complete(&shared, batch, &result);
     }
 }
 
-/// How long the disk takes.
+/// Tracks disk latency.
 #[derive(Default)]
-struct Pace {
-    complained: Option<Duration>,
+struct LatencyMonitor {
+    last_warning: Option<Duration>,
     slowest: Duration,
 }
 
-impl Pace {
-    /// A batch took so long and ended `now`, on the monotonic clock.
-    fn took(&mut self, shared: &Shared, took: Duration, now: Duration) {
+impl LatencyMonitor {
+    /// Records a batch that ended at monotonic time `now`.
+    fn record(&mut self, shared: &Shared, took: Duration, now: Duration) {
         count(&shared.counters.log_batches);
         add(&shared.counters.log_batch_micros, u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-        if took < SLOW {
+        if took < SLOW_BATCH {
             return;
         }
         count(&shared.counters.log_batches_slow);
         self.slowest = self.slowest.max(took);
-        if self.complained.is_none_or(|last| now.saturating_sub(last) >= COMPLAIN) {
+        if self.last_warning.is_none_or(|last| now.saturating_sub(last) >= WARN_INTERVAL) {
             let (slowest_ms, slow) = (self.slowest.as_millis(), shared.counters.snapshot().log_batches_slow);
             tracing::warn!(
                 slowest_ms,
                 slow,
-                "the disk of the raft log is slow: elections, creates and placements wait for it"
+                "slow disk: raft log writes are delaying elections, creates and placements"
             );
-            self.complained = Some(now);
+            self.last_warning = Some(now);
             self.slowest = Duration::ZERO;
         }
     }
@@ -156,7 +155,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
                     }
                 }
                 Write::Vote { vote, .. } => {
-                    meta.insert(VOTE, format::seal(VOTE.as_bytes(), vote).as_slice())?;
+                    meta.insert(VOTE, format::encode(VOTE.as_bytes(), vote).as_slice())?;
                 }
                 Write::Truncate { from, .. } => {
                     log.retain_in(*from.., |_, _| false)?;
@@ -164,7 +163,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
                 Write::Purge { upto } => {
                     headwater_env::fail_point_blocking!("raft.log.purge");
                     log.retain_in(..=upto.index, |_, _| false)?;
-                    meta.insert(PURGED, format::seal(PURGED.as_bytes(), upto).as_slice())?;
+                    meta.insert(PURGED, format::encode(PURGED.as_bytes(), upto).as_slice())?;
                 }
                 Write::Close { .. } => {}
             }
@@ -173,7 +172,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
             // Only what the log or the purge point covers: a point beyond both could not be replayed.
             let last = log.last()?.map(|(key, _)| key.value());
             if last >= Some(committed.index) {
-                meta.insert(COMMITTED, format::seal(COMMITTED.as_bytes(), &committed).as_slice())?;
+                meta.insert(COMMITTED, format::encode(COMMITTED.as_bytes(), &committed).as_slice())?;
             }
         }
     }
@@ -181,7 +180,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
     Ok(())
 }
 
-fn answer(shared: &Shared, batch: Vec<Write>, result: &io::Result<()>) {
+fn complete(shared: &Shared, batch: Vec<Write>, result: &io::Result<()>) {
     let copy = || match result {
         Ok(()) => Ok(()),
         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),

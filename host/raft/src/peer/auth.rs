@@ -1,8 +1,6 @@
-//! How members prove to each other that they belong together. Every request carries the protocol's
-//! version, the cluster and a token that only who knows the cluster's secret can make; a request for
-//! another member (an address that changed hands) is refused too. It also says which process of which
-//! member sends it, so that one whose place another has taken is heard no more. Nothing is encrypted: the peer
-//! network is the operator's.
+//! Peer authentication. Each request carries the protocol version, the cluster id and a token derived from
+//! the cluster secret. It names its target member, to detect reused addresses, and its sending process, to
+//! fence replaced ones. Traffic is not encrypted: the operator must secure the peer network.
 
 use crate::dir::ClusterId;
 use crate::wire::PROTOCOL;
@@ -33,9 +31,9 @@ pub(crate) struct Sender {
     pub process: u64,
 }
 
-/// Why a request is refused.
+/// Why a peer request was rejected.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct AuthError {
     pub status: StatusCode,
     pub text: String,
 }
@@ -51,7 +49,7 @@ impl Auth {
         Auth { cluster, token, me, from: format!("{me}.{process}") }
     }
 
-    /// Adds the proof to a request. `to`: the member that it is meant for, when known.
+    /// Adds the authentication headers. `to` is the target member, if known.
     pub(crate) fn sign(&self, headers: &mut HeaderMap, to: Option<u64>) {
         let mut put = |name: &'static str, text: String| {
             if let Ok(value) = HeaderValue::from_str(&text) {
@@ -67,43 +65,43 @@ impl Auth {
         }
     }
 
-    /// Checks the proof, and takes it off the request. Who sends it.
-    pub(crate) fn check(&self, headers: &mut HeaderMap) -> Result<Sender, Refusal> {
+    /// Verifies and removes the authentication headers, and returns the sender.
+    pub(crate) fn check(&self, headers: &mut HeaderMap) -> Result<Sender, AuthError> {
         let mut take = |name| {
             let value = headers.remove(name)?;
             value.to_str().ok().map(str::to_owned)
         };
-        let refuse = |status, text| Err(Refusal { status, text });
+        let reject = |status, text| Err(AuthError { status, text });
         let (version, cluster, token, to) = (take(VERSION), take(CLUSTER), take(TOKEN), take(TO));
         let from = take(FROM).as_deref().and_then(sender);
         match version {
             Some(version) if version == PROTOCOL.to_string() => {}
             Some(version) => {
                 let text = format!("peer protocol {version}, this node speaks {PROTOCOL}");
-                return refuse(StatusCode::UPGRADE_REQUIRED, text);
+                return reject(StatusCode::UPGRADE_REQUIRED, text);
             }
-            None => return refuse(StatusCode::BAD_REQUEST, "this is a peer listener".to_owned()),
+            None => return reject(StatusCode::BAD_REQUEST, "this is a peer listener".to_owned()),
         }
         match cluster {
             Some(cluster) if cluster == self.cluster.to_string() => {}
             other => {
                 let other = other.unwrap_or_default();
                 let text = format!("this node is in cluster {}, not in {other}", self.cluster);
-                return refuse(StatusCode::FORBIDDEN, text);
+                return reject(StatusCode::FORBIDDEN, text);
             }
         }
         let token = token.unwrap_or_default();
         if !bool::from(token.as_bytes().ct_eq(self.token.as_bytes())) {
-            return refuse(StatusCode::UNAUTHORIZED, "the cluster secret is another one".to_owned());
+            return reject(StatusCode::UNAUTHORIZED, "cluster secret mismatch".to_owned());
         }
         match to {
             Some(to) if to != self.me.to_string() => {
                 let text = format!("this is member {}, not {to}", self.me);
-                refuse(StatusCode::MISDIRECTED_REQUEST, text)
+                reject(StatusCode::MISDIRECTED_REQUEST, text)
             }
-            _ => from.ok_or_else(|| Refusal {
+            _ => from.ok_or_else(|| AuthError {
                 status: StatusCode::BAD_REQUEST,
-                text: "the request does not say who sends it".to_owned(),
+                text: "missing or invalid sender header".to_owned(),
             }),
         }
     }
@@ -121,7 +119,7 @@ mod tests {
     fn check(from: &Auth, to: Option<u64>, at: &Auth) -> Result<(), StatusCode> {
         let mut headers = HeaderMap::new();
         from.sign(&mut headers, to);
-        at.check(&mut headers).map(drop).map_err(|refusal| refusal.status)
+        at.check(&mut headers).map(drop).map_err(|error| error.status)
     }
 
     #[test]

@@ -1,9 +1,8 @@
-//! The address book: where each member's peer listener is. Hints outside of raft's membership, on
-//! disk, so that a cluster that restarts finds itself; of two addresses of a member the one with the
-//! higher epoch is right.
+//! Peer addresses by member. They are hints kept outside the Raft membership, and persisted so that a
+//! restarted cluster can reconnect. The address with the higher epoch wins.
 
 use crate::counters::Counters;
-use crate::dir::{Paths, has_room};
+use crate::dir::{Paths, check_disk_full};
 use crate::status::Peer;
 use crate::wire;
 use headwater_env::{Env, count};
@@ -17,7 +16,7 @@ use tokio::sync::watch;
 const MAGIC: &[u8; 8] = b"hwpeers1";
 
 /// The address book of one member.
-pub(crate) struct Book {
+pub(crate) struct AddressBook {
     path: PathBuf,
     env: Env,
     counters: Arc<Counters>,
@@ -26,21 +25,24 @@ pub(crate) struct Book {
     changed: watch::Sender<u64>,
 }
 
-impl Book {
+impl AddressBook {
     /// Reads the book. Blocks. A damaged book is an empty one: it holds hints alone.
-    pub(crate) fn open(env: &Env, paths: &Paths, counters: Arc<Counters>) -> Book {
+    pub(crate) fn open(env: &Env, paths: &Paths, counters: Arc<Counters>) -> AddressBook {
         let path = paths.book();
         let read = match env.disk.read(&path) {
-            Ok(bytes) => wire::open_file::<Vec<Peer>>(MAGIC, &bytes).map_err(|why| why.to_string()),
+            Ok(bytes) => wire::decode_file::<Vec<Peer>>(MAGIC, &bytes).map_err(|why| why.to_string()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error.to_string()),
         };
         let peers = read.unwrap_or_else(|why| {
-            tracing::warn!(path = %path.display(), %why, "the address book is unreadable; starting an empty one");
+            tracing::warn!(
+                path = %path.display(), %why,
+                "the address book is unreadable; starting an empty one"
+            );
             Vec::new()
         });
         let peers = peers.into_iter().map(|peer| (peer.member, peer)).collect();
-        Book {
+        AddressBook {
             path,
             env: env.clone(),
             counters,
@@ -50,7 +52,7 @@ impl Book {
         }
     }
 
-    /// Takes in what others say, and keeps what is newer. True when something changed.
+    /// Merges entries, keeping the newer ones. Returns whether anything changed.
     pub(crate) async fn learn(&self, news: impl IntoIterator<Item = Peer>) -> bool {
         let mut changed = false;
         {
@@ -58,7 +60,10 @@ impl Book {
             for peer in news {
                 if peers.get(&peer.member).is_none_or(|known| known.epoch < peer.epoch) {
                     count(&self.counters.addresses_learned);
-                    tracing::debug!(member = peer.member, node = %peer.node, address = peer.address, "peer address");
+                    tracing::debug!(
+                        member = peer.member, node = %peer.node, address = peer.address,
+                        "peer address"
+                    );
                     peers.insert(peer.member, peer);
                     changed = true;
                 }
@@ -71,7 +76,7 @@ impl Book {
     }
 
     /// Forgets members that are no longer in the membership while a later one of their node is.
-    pub(crate) async fn forget_succeeded(&self, has_member: impl Fn(u64) -> bool) {
+    pub(crate) async fn remove_replaced(&self, has_member: impl Fn(u64) -> bool) {
         let gone: Vec<u64> = {
             let peers = self.peers.lock();
             let succeeded = |old: &Peer| {
@@ -88,11 +93,11 @@ impl Book {
 
     async fn save(&self) {
         let _one_at_a_time = self.saving.lock().await;
-        let bytes = wire::seal_file(MAGIC, &self.all());
+        let bytes = wire::encode_file(MAGIC, &self.all());
         let (env, path) = (self.env.clone(), self.path.clone());
-        let work = move || has_room().and_then(|()| env.disk.write_atomic(&path, &bytes));
+        let work = move || check_disk_full().and_then(|()| env.disk.write_atomic(&path, &bytes));
         if let Err(error) = self.env.blocking(work).await {
-            tracing::warn!(%error, path = %self.path.display(), "the address book cannot be written");
+            tracing::warn!(%error, path = %self.path.display(), "failed to write the address book");
         }
         self.changed.send_modify(|version| *version += 1);
     }

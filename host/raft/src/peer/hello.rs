@@ -1,15 +1,15 @@
-//! Telling the own address, learning the others', and joining: one message, at every start, to every
-//! address that is known or named, until each was reached. A leader that hears from a member outside
-//! the membership makes it a learner.
+//! Address exchange and joining. At each start a member sends a hello to every known or configured address
+//! until all have responded. A leader adds an unknown sender as a learner.
 
 use crate::core::Core;
 use crate::error::{Fatal, PeerError, StartError};
-use crate::peer::book::Book;
+use crate::peer::book::AddressBook;
 use crate::peer::pool::{Lane, Pool};
 use crate::status::Peer;
 use crate::types::MemberInfo;
 use crate::wire;
 use futures_util::future::join_all;
+use headwater_env::Backoff;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,117 +17,128 @@ use std::time::Duration;
 
 /// A member introduces itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Hello {
+pub(crate) struct HelloRequest {
     pub me: Peer,
 }
 
-/// The answer.
+/// Response to a [`HelloRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Welcome {
-    /// Everything that the other knows, itself included.
+pub(crate) struct HelloResponse {
+    /// The responder's address book, including itself.
     pub book: Vec<Peer>,
-    /// The one who says hello is in the membership, as the other knows it.
+    /// Whether the responder sees the sender in the membership.
     pub member: bool,
-    /// Why it is not, when the other is the leader.
-    pub trouble: Option<String>,
+    /// Why the leader did not add the member.
+    pub last_error: Option<String>,
 }
 
-const ASK: Duration = Duration::from_secs(5);
-/// So many rounds without a leader are an election.
-const PATIENT: u32 = 2;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(400);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// Leaderless rounds that an ordinary election can explain.
+const ELECTION_ROUNDS: u32 = 2;
 
-/// Where a starting process asks whether another one is its member already.
-pub(crate) const SAME: &str = "/same";
-/// So long it waits for the answer: a process that lives may get no time for a moment on a busy machine.
-/// Where it hangs, the copy is to take its place before its session is evicted.
-const SAME_ASK: Duration = Duration::from_secs(3);
+/// Route on which a starting process checks whether its member is already running.
+pub(crate) const DUPLICATE_PROBE_PATH: &str = "/same";
+/// Long enough for a live process on a busy machine, and short enough for the copy to replace a hung process
+/// before its session is evicted.
+const DUPLICATE_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fails when another process answers as this member: the data directory is a copy of one that is in use.
-/// Two that vote as one could make two leaders of one term.
-pub(crate) async fn refuse_copy(pool: &Pool, book: &Book, me: &Peer) -> Result<(), StartError> {
+/// Fails if another process responds as this member, which means that the directory is a copy. Two processes
+/// voting as one member could elect two leaders in one term.
+pub(crate) async fn check_not_copy(pool: &Pool, book: &AddressBook, me: &Peer) -> Result<(), StartError> {
     let Some(before) = book.get(me.member).filter(|before| before.address != me.address) else {
         return Ok(());
     };
     let message = wire::message(me);
-    let asked = pool.ask_at(&before.address, Some(me.member), Lane::Control, SAME, message, SAME_ASK);
-    match asked.await {
+    let call = pool.request_at(
+        &before.address,
+        Some(me.member),
+        Lane::Control,
+        DUPLICATE_PROBE_PATH,
+        message,
+        DUPLICATE_PROBE_TIMEOUT,
+    );
+    match call.await {
         Ok(_) => Err(StartError::Copied(before.address)),
         Err(_) => Ok(()),
     }
 }
 
-/// Whoever is asked this is the member, and says so by answering.
-pub(crate) fn is_in_use(core: &Core, copy: &Peer) -> Result<(), String> {
+/// Any successful response tells the caller that this member is running.
+pub(crate) fn handle_duplicate_probe(core: &Core, copy: &Peer) -> Result<(), String> {
     headwater_env::count(&core.counters.duplicates);
     tracing::warn!(address = copy.address, "a process was started with a copy of this data directory");
     Ok(())
 }
 
-/// Takes in a hello.
-pub(crate) async fn greet(core: &Arc<Core>, hello: Hello) -> Result<Welcome, String> {
+/// Records the sender's address and, on the leader, adds it as a learner.
+pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Result<HelloResponse, String> {
     if hello.me.member == core.me.member && hello.me.epoch != core.epoch {
         if hello.me.epoch > core.epoch {
             core.fatal.report(Fatal::PlaceTaken);
         }
-        return Err("this process is that member".to_owned());
+        return Err("member id is already in use".to_owned());
     }
     let (member, node) = (hello.me.member, hello.me.node);
     core.book.learn([hello.me]).await;
-    let mut trouble = None;
+    let mut last_error = None;
     if core.is_leader() && !core.has_member(member) {
-        tracing::info!(member, %node, "a new member joins as a learner");
+        tracing::info!(member, %node, "adding new member as a learner");
         match core.raft.add_learner(member, MemberInfo { node }, false).await {
             Ok(_) => headwater_env::count(&core.counters.membership_changes),
-            Err(error) => trouble = Some(error.to_string()),
+            Err(error) => last_error = Some(error.to_string()),
         }
     }
-    Ok(Welcome { book: core.book.all(), member: core.has_member(member), trouble })
+    Ok(HelloResponse { book: core.book.all(), member: core.has_member(member), last_error })
 }
 
-/// What came of one round of hellos.
+/// Result of one round of hellos.
 #[derive(Default)]
 pub(crate) struct Round {
-    /// Why this member was refused, by the last that did.
-    pub refused: Option<String>,
+    /// The last rejection.
+    pub rejected: Option<String>,
     /// Somebody says that this member is in the membership.
     pub member: bool,
-    /// Why the leader did not take it in.
-    trouble: Option<String>,
+    /// Why the leader did not add the member.
+    last_error: Option<String>,
     reached: BTreeSet<String>,
-    /// Why somebody else gave no answer, the last of them.
+    /// The last error other than a rejection.
     missed: Option<String>,
 }
 
 impl Round {
-    /// Why this member will not be taken in, if everybody who is known has refused it. One address of several
-    /// may be another cluster's by now, while those who have the others restart.
-    pub fn refused_by_all(&self) -> Option<&String> {
-        self.refused.as_ref().filter(|_| self.reached.is_empty() && self.missed.is_none())
+    /// The reason, if every known peer rejected this member. One rejection is not enough: that address may
+    /// now belong to another cluster while the real peers restart.
+    pub fn rejected_by_all(&self) -> Option<&String> {
+        self.rejected.as_ref().filter(|_| self.reached.is_empty() && self.missed.is_none())
     }
 
     /// Why this member has not joined yet; `None` when there was nobody to ask.
-    pub fn trouble(&self, address: &str) -> Option<String> {
-        if self.trouble.is_some() {
-            return self.trouble.clone();
+    pub fn last_error(&self, address: &str) -> Option<String> {
+        if self.last_error.is_some() {
+            return self.last_error.clone();
         }
         if self.member {
             return Some(format!(
-                "it took this node in, and sends nothing to {address}: can the others reach that address?"
+                "this node was admitted but receives nothing at {address}: can the other nodes reach that \
+                 address?"
             ));
         }
         let leaderless =
-            "none of the nodes that answer leads: do most voters run, and can this node reach them?";
+            "no leader among the responding nodes: is a majority of voters running and reachable?";
         let leaderless = (!self.reached.is_empty()).then(|| leaderless.to_owned());
         let why: Vec<String> =
-            leaderless.into_iter().chain(self.refused.clone()).chain(self.missed.clone()).collect();
+            leaderless.into_iter().chain(self.rejected.clone()).chain(self.missed.clone()).collect();
         (!why.is_empty()).then(|| why.join("; "))
     }
 }
 
-/// Says hello to everybody once. After some rounds without a leader whoever is known elsewhere is asked too.
+/// Sends one hello to each peer. After several leaderless rounds, includes externally discovered addresses.
 pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderless: u32) -> Round {
-    let elsewhere = match leaderless > PATIENT {
-        true => core.env.timeout(ASK, core.hooks.addresses()).await.unwrap_or_default(),
+    let elsewhere = match leaderless > ELECTION_ROUNDS {
+        true => core.env.timeout(HELLO_TIMEOUT, core.hooks.addresses()).await.unwrap_or_default(),
         false => Vec::new(),
     };
     let addresses: BTreeSet<String> = core
@@ -140,20 +151,23 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         .chain(elsewhere)
         .filter(|address| *address != core.address && !already.contains(address))
         .collect();
-    let hello = Hello { me: core.my_peer() };
-    let asked = addresses.into_iter().map(|address| {
+    let hello = HelloRequest { me: core.my_peer() };
+    let call = addresses.into_iter().map(|address| {
         let message = wire::message(&hello);
         async move {
-            let answer = core.pool.ask_at(&address, None, Lane::Control, "/hello", message, ASK).await;
-            (address, answer)
+            let response =
+                core.pool.request_at(&address, None, Lane::Control, "/hello", message, HELLO_TIMEOUT).await;
+            (address, response)
         }
     });
     let mut round = Round::default();
-    for (address, answer) in join_all(asked).await {
-        let welcome = match answer {
-            Ok(bytes) => wire::read_message::<Result<Welcome, String>>(&bytes).and_then(|answer| answer),
+    for (address, response) in join_all(call).await {
+        let welcome = match response {
+            Ok(bytes) => {
+                wire::read_message::<Result<HelloResponse, String>>(&bytes).and_then(|response| response)
+            }
             Err(PeerError::Refused { peer, why }) => {
-                round.refused = Some(format!("{peer}: {why}"));
+                round.rejected = Some(format!("{peer}: {why}"));
                 continue;
             }
             Err(error) => Err(error.to_string()),
@@ -161,7 +175,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         match welcome {
             Ok(welcome) => {
                 round.member |= welcome.member;
-                round.trouble = welcome.trouble.or(round.trouble.take());
+                round.last_error = welcome.last_error.or(round.last_error.take());
                 core.book.learn(welcome.book).await;
                 round.reached.insert(address);
             }
@@ -171,32 +185,38 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
     round
 }
 
-/// Says hello until everybody was reached, and again when the book changes or no leader is heard: all may
-/// have moved, or this member was taken out of the membership while nothing reached it.
-pub(crate) async fn keep_saying(core: Arc<Core>) {
-    let mut told = BTreeSet::new();
+/// Sends hellos until every peer has responded, and again when the address book changes or the leader is
+/// lost: all peers may have moved, or this member may have been removed during a partition.
+pub(crate) async fn announce_loop(core: Arc<Core>) {
+    let mut notified = BTreeSet::new();
     let mut changes = core.book.changes();
-    let (mut pause, mut leaderless) = (Duration::from_millis(200), 0);
+    let (mut backoff, mut leaderless) = (Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY), 0);
     loop {
-        let lost = !core.is_led();
+        let lost = !core.has_leader();
         leaderless = if lost { leaderless + 1 } else { 0 };
         if lost || !core.has_member(core.me.member) {
-            told.clear();
+            notified.clear();
         }
         changes.mark_unchanged();
-        let round = round(&core, &told, leaderless).await;
-        if let Some(why) = round.refused {
-            tracing::warn!(%why, "a peer refuses this node");
+        let round = round(&core, &notified, leaderless).await;
+        if let Some(why) = round.rejected {
+            tracing::warn!(%why, "a peer rejected this node");
         }
-        told.extend(round.reached);
-        core.book.forget_succeeded(|member| core.has_member(member)).await;
+        notified.extend(round.reached);
+        core.book.remove_replaced(|member| core.has_member(member)).await;
         let settled = round.missed.is_none() && !lost && core.has_member(core.me.member);
-        pause = if settled { Duration::from_secs(5) } else { (pause * 2).min(Duration::from_secs(3)) };
+        let delay = if settled {
+            // Retries stay slow until the address book changes.
+            backoff = Backoff::new(MAX_RETRY_DELAY, MAX_RETRY_DELAY);
+            ANNOUNCE_INTERVAL
+        } else {
+            backoff.next_delay()
+        };
         let mut stop = core.stop.subscribe();
         tokio::select! {
             biased;
-            () = core.env.clock.sleep(pause) => {}
-            _ = changes.changed() => pause = Duration::from_millis(200),
+            () = core.env.clock.sleep(delay) => {}
+            _ = changes.changed() => backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY),
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }

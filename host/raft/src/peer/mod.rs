@@ -1,7 +1,8 @@
-//! Talking to the other members: one listener, authenticated HTTP/2, a version byte on each message.
+//! Peer transport: one listener, authenticated HTTP/2, and a version byte on each message.
 //!
-//! `auth` who may · `book` where they are · `pool` asking · `network` raft's messages out ·
-//! `server` everything in · `receive` snapshots in · `hello` telling the own address, joining.
+//! - `auth`, `book`, `hello`: authentication, addresses and joining
+//! - `pool`, `network`: outgoing requests and Raft RPCs
+//! - `server`, `receive`: incoming requests and snapshots
 
 pub(crate) mod auth;
 pub(crate) mod book;

@@ -1,7 +1,7 @@
-//! Raft's own messages to one member, for openraft.
+//! openraft's network traits, implemented on the connection pool.
 
 use super::pool::{Lane, Pool};
-use super::receive::{Part, PartAnswer};
+use super::receive::{InstallChunkRequest, InstallChunkResponse};
 use crate::counters::Counters;
 use crate::error::PeerError;
 use crate::state_machine::snapshot::SnapshotFile;
@@ -23,12 +23,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Entries must reach the peer's disk before it answers, and a slow disk is no reason to repeat them.
-const APPEND: Duration = Duration::from_secs(4);
-const PART_BYTES: usize = 1 << 20;
-const PART: Duration = Duration::from_secs(10);
-/// The last part is answered when the snapshot is installed.
-const INSTALL: Duration = Duration::from_secs(120);
+/// The peer syncs entries before responding, and a slow disk should not cause retries.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(4);
+const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The last chunk gets its response only after the snapshot is installed.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes links.
 pub(crate) struct Network {
@@ -45,7 +45,7 @@ impl RaftNetworkFactory<Config> for Network {
     }
 }
 
-/// The way to one member.
+/// Raft RPC client for one member.
 pub(crate) struct Link {
     target: u64,
     pool: Arc<Pool>,
@@ -63,8 +63,8 @@ fn rpc_error(error: &PeerError) -> RPCError<Config> {
     }
 }
 
-/// What a message of so many bytes has more time for than a small one: a second for each 256 KiB.
-pub(crate) fn time_for(bytes: usize) -> Duration {
+/// Extra timeout for a large message: one second per 256 KiB.
+pub(crate) fn size_timeout(bytes: usize) -> Duration {
     Duration::from_secs(u64::try_from(bytes).unwrap_or(u64::MAX) >> 18)
 }
 
@@ -74,44 +74,51 @@ impl Link {
         lane: Lane,
         path: &str,
         request: &Q,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<A, RPCError<Config>> {
         let message = wire::message(request);
-        let limit = limit + time_for(message.len());
-        let answer = self.pool.ask(self.target, lane, path, message, limit).await;
-        let answer = answer.map_err(|error| rpc_error(&error))?;
-        let answer: Result<A, String> = wire::read_message(&answer)
+        let timeout = timeout + size_timeout(message.len());
+        let response = self.pool.request(self.target, lane, path, message, timeout).await;
+        let response = response.map_err(|error| rpc_error(&error))?;
+        let response: Result<A, String> = wire::read_message(&response)
             .map_err(|why| RPCError::Unreachable(Unreachable::from_string(why)))?;
-        answer.map_err(|why| RPCError::Unreachable(Unreachable::from_string(why)))
+        response.map_err(|why| RPCError::Unreachable(Unreachable::from_string(why)))
     }
 
-    async fn send_parts(
+    async fn send_chunks(
         &self,
         vote: Vote,
         file: &SnapshotFile,
     ) -> Result<SnapshotResponse<Config>, RPCError<Config>> {
-        let mut part = Part { vote, meta: file.meta.clone(), len: file.len, offset: 0, data: Bytes::new() };
+        let mut chunk = InstallChunkRequest {
+            vote,
+            meta: file.meta.clone(),
+            len: file.len,
+            offset: 0,
+            data: Bytes::new(),
+        };
         let mut progress = (0, 0);
         loop {
-            // The first, empty part asks how much of this snapshot is there already.
-            let last = part.offset + part.data.len() as u64 == file.len;
-            let limit = if last { INSTALL } else { PART };
-            let answer: PartAnswer = self.call(Lane::Bulk, "/raft/snapshot", &part, limit).await?;
+            // The first chunk is empty and queries how much the peer already has.
+            let last = chunk.offset + chunk.data.len() as u64 == file.len;
+            let timeout = if last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
+            let response: InstallChunkResponse =
+                self.call(Lane::Bulk, "/raft/snapshot", &chunk, timeout).await?;
             count(&self.counters.snapshot_chunks_sent);
-            let have = match answer {
-                PartAnswer::Done { vote } => {
+            let have = match response {
+                InstallChunkResponse::Done { vote } => {
                     count(&self.counters.snapshots_sent);
                     return Ok(SnapshotResponse::new(vote));
                 }
-                PartAnswer::Have(have) => have.min(file.len),
+                InstallChunkResponse::Received(have) => have.min(file.len),
             };
             progress = if have > progress.0 { (have, 0) } else { (progress.0, progress.1 + 1) };
             if progress.1 > 8 {
-                let why = "the snapshot makes no progress";
+                let why = "snapshot transfer stalled";
                 return Err(RPCError::Unreachable(Unreachable::from_string(why)));
             }
             headwater_env::fail_point!("raft.snapshot.send");
-            let size = usize::try_from(file.len - have).map_or(PART_BYTES, |left| left.min(PART_BYTES));
+            let size = usize::try_from(file.len - have).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             let from = file.file.clone();
             let read = move || {
                 let mut data = vec![0; size];
@@ -119,8 +126,8 @@ impl Link {
             };
             let data = self.env.blocking(read).await;
             let data = data.map_err(|e| RPCError::Unreachable(Unreachable::from_string(e)))?;
-            part.offset = have;
-            part.data = data.into();
+            chunk.offset = have;
+            chunk.data = data.into();
         }
     }
 }
@@ -133,8 +140,8 @@ impl RaftNetworkV2<Config> for Link {
         rpc: AppendEntriesRequest<Config>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Config>, RPCError<Config>> {
-        let limit = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND };
-        self.call(Lane::Control, "/raft/append", &rpc, limit).await
+        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
+        self.call(Lane::Control, "/raft/append", &rpc, timeout).await
     }
 
     async fn vote(
@@ -163,7 +170,7 @@ impl RaftNetworkV2<Config> for Link {
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = self.send_parts(vote, &snapshot.snapshot) => Ok(sent?),
+            sent = self.send_chunks(vote, &snapshot.snapshot) => Ok(sent?),
         }
     }
 

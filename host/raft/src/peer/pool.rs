@@ -1,10 +1,9 @@
-//! Requests to other members: one HTTP/2 connection per address and lane, kept open, dialled anew when
-//! it broke. The bulk lane carries snapshots and relayed client requests, so that they never stand
-//! before a vote or a heartbeat.
+//! Peer connection pool: one persistent HTTP/2 connection per address and lane. Snapshots and forwarded
+//! client requests use the bulk lane, so that they never delay votes or heartbeats.
 
 use super::auth::Auth;
-use super::book::Book;
-use super::server::{CONNECTION_WINDOW, MAX_HEAD, PLACE_TAKEN, STREAM_WINDOW};
+use super::book::AddressBook;
+use super::server::{CONNECTION_WINDOW, MAX_HEADER_BYTES, MEMBER_REPLACED, STREAM_WINDOW};
 use crate::counters::Counters;
 use crate::error::{Fatal, PeerError};
 use crate::fatal::FatalCell;
@@ -31,50 +30,50 @@ pub(crate) enum Lane {
     Bulk,
 }
 
-/// Answers of members are never larger.
-const ANSWER_LIMIT: usize = 64 << 20;
-const CONNECT: Duration = Duration::from_secs(2);
-const NO_CONNECTION: &str = "no connection in time";
-/// A peer that does not answer a ping for so long is gone: a relayed request must not hang on it.
-const ALIVE: Duration = Duration::from_secs(4);
-/// A connection on which nothing was answered for so long, while something was asked, is given up.
-const STALE: Duration = Duration::from_millis(1_500);
+/// Size limit of a buffered response.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMED_OUT: &str = "connection timed out";
+/// Ping interval and timeout, so that forwarded requests do not hang on a dead peer.
+const KEEP_ALIVE: Duration = Duration::from_secs(4);
+/// A connection is discarded if a request fails after this long without any response.
+const STALE_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Connections to other members.
 pub(crate) struct Pool {
     env: Env,
     auth: Arc<Auth>,
-    book: Arc<Book>,
+    book: Arc<AddressBook>,
     counters: Arc<Counters>,
     fatal: FatalCell,
     slots: Mutex<BTreeMap<(String, Lane), Arc<Slot>>>,
-    /// When each member last answered something, monotonic.
-    heard: Mutex<BTreeMap<u64, Duration>>,
+    /// Monotonic time of each member's last response.
+    last_response: Mutex<BTreeMap<u64, Duration>>,
 }
 
 #[derive(Default)]
 struct Slot {
     open: tokio::sync::Mutex<Option<SendRequest<Body>>>,
-    answered: Mutex<Duration>,
+    responded: Mutex<Duration>,
 }
 
-/// A request on its way. One that ends without an answer speaks against its connection, also when nobody waits any
-/// more: raft drops a vote when its time is over, and the next one would take the same dead connection.
-struct Asked<'a> {
+/// Checks the connection when a request ends without a response, including by cancellation. Raft drops a vote
+/// request on timeout, and the next one would otherwise reuse the dead connection.
+struct RequestGuard<'a> {
     pool: &'a Pool,
     slot: &'a Slot,
-    answered: bool,
+    responded: bool,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        if !self.answered {
-            self.pool.give_up(self.slot);
+        if !self.responded {
+            self.pool.discard_if_stale(self.slot);
         }
     }
 }
 
-/// Why a request got no answer.
+/// Why a request got no response.
 enum Failure {
     NotSent(String),
     Broken(String),
@@ -84,82 +83,83 @@ impl Pool {
     pub(crate) fn new(
         env: Env,
         auth: Arc<Auth>,
-        book: Arc<Book>,
+        book: Arc<AddressBook>,
         counters: Arc<Counters>,
         fatal: FatalCell,
     ) -> Pool {
-        Pool { env, auth, book, counters, fatal, slots: Mutex::default(), heard: Mutex::default() }
+        Pool { env, auth, book, counters, fatal, slots: Mutex::default(), last_response: Mutex::default() }
     }
 
     /// Where the members are.
-    pub(crate) fn book(&self) -> Arc<Book> {
+    pub(crate) fn book(&self) -> Arc<AddressBook> {
         self.book.clone()
     }
 
-    /// Asks a member. The answer's body is read whole.
-    pub(crate) async fn ask(
+    /// Sends a request to a member and buffers the response.
+    pub(crate) async fn request(
         &self,
         member: u64,
         lane: Lane,
         path: &str,
         message: Vec<u8>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, PeerError> {
         let Some(peer) = self.book.get(member) else {
-            let why = "its address is not known".to_owned();
+            let why = "address unknown".to_owned();
             return Err(PeerError::NotSent { peer: format!("member {member}"), why });
         };
-        let answer = self.ask_at(&peer.address, Some(member), lane, path, message, limit).await;
-        if answer.is_ok() {
-            self.heard.lock().insert(member, self.env.clock.monotonic());
+        let response = self.request_at(&peer.address, Some(member), lane, path, message, timeout).await;
+        if response.is_ok() {
+            self.last_response.lock().insert(member, self.env.clock.monotonic());
         }
-        answer
+        response
     }
 
-    /// Whether a member has answered anything in this time. Raft's heartbeats alone do not say: they are answered
-    /// when everything before them is on disk, and a snapshot installed.
-    pub(crate) fn answers(&self, member: u64, within: Duration) -> bool {
-        let heard = self.heard.lock().get(&member).copied();
-        heard.is_some_and(|heard| self.env.clock.monotonic().saturating_sub(heard) < within)
+    /// Whether a member responded to any request recently. Raft heartbeats alone cannot tell, because they
+    /// queue behind disk writes and snapshot installation.
+    pub(crate) fn responded_within(&self, member: u64, within: Duration) -> bool {
+        let last_response = self.last_response.lock().get(&member).copied();
+        last_response
+            .is_some_and(|last_response| self.env.clock.monotonic().saturating_sub(last_response) < within)
     }
 
-    /// Asks whoever listens at an address.
-    pub(crate) async fn ask_at(
+    /// Sends a request to an address.
+    pub(crate) async fn request_at(
         &self,
         address: &str,
         member: Option<u64>,
         lane: Lane,
         path: &str,
         message: Vec<u8>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, PeerError> {
         let slot = self.slot(address, lane);
-        let mut asked = Asked { pool: self, slot: &slot, answered: false };
+        let mut guard = RequestGuard { pool: self, slot: &slot, responded: false };
         let whole = async {
             let body = Full::new(Bytes::from(message)).map_err(|never| match never {}).boxed_unsync();
             let mut request = Request::new(body);
             *request.method_mut() = Method::POST;
             *request.uri_mut() = uri(address, path).map_err(Failure::NotSent)?;
             self.auth.sign(request.headers_mut(), member);
-            let answer = self.send(&slot, address, request).await?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), ANSWER_LIMIT).collect().await;
+            let response = self.send(&slot, address, request).await?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
             let body = body.map_err(|e| Failure::Broken(e.to_string()))?.to_bytes();
             Ok::<_, Failure>((status, body))
         };
-        let outcome = match self.env.timeout(limit, whole).await {
+        let outcome = match self.env.timeout(timeout, whole).await {
             Some(outcome) => outcome,
-            None => Err(Failure::Broken(format!("no answer within {limit:?}"))),
+            None => Err(Failure::Broken(format!("timed out after {timeout:?}"))),
         };
         let peer = address.to_owned();
         let failure = match outcome {
             Ok((StatusCode::OK, body)) => {
-                asked.answered = true;
+                guard.responded = true;
                 return Ok(body);
             }
             Ok((status, body)) => {
-                asked.answered = true;
-                if status == PLACE_TAKEN {
+                guard.responded = true;
+                if status == MEMBER_REPLACED {
                     self.fatal.report(Fatal::PlaceTaken);
                 }
                 count(&self.counters.peer_failures);
@@ -175,7 +175,7 @@ impl Pool {
         })
     }
 
-    /// Relays a request to a node. Its body and the answer's are streamed.
+    /// Forwards a request to a node, streaming both bodies.
     pub(crate) async fn forward(
         &self,
         node: NodeId,
@@ -190,13 +190,13 @@ impl Pool {
         self.auth.sign(request.headers_mut(), Some(peer.member));
         let slot = self.slot(&address, Lane::Bulk);
         match self.send(&slot, &address, request).await {
-            Ok(answer) if answer.headers().contains_key(super::server::REFUSED) => {
-                Err(PeerError::Refused { peer: address, why: answer.status().to_string() })
+            Ok(response) if response.headers().contains_key(super::server::REJECTED_HEADER) => {
+                Err(PeerError::Refused { peer: address, why: response.status().to_string() })
             }
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(failure) => {
                 count(&self.counters.peer_failures);
-                self.give_up(&slot);
+                self.discard_if_stale(&slot);
                 Err(match failure {
                     Failure::NotSent(why) => PeerError::NotSent { peer: address, why },
                     Failure::Broken(why) => PeerError::Broken { peer: address, why },
@@ -215,15 +215,15 @@ impl Pool {
         address: &str,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, Failure> {
-        // Those who wait for somebody else's dialling wait no longer than who dials.
-        let connection = self.env.timeout(CONNECT, self.connection(slot, address)).await;
-        let connection = connection.unwrap_or_else(|| Err(NO_CONNECTION.to_owned()));
+        // The timeout also covers waiting for another caller's connection attempt.
+        let connection = self.env.timeout(CONNECT_TIMEOUT, self.connection(slot, address)).await;
+        let connection = connection.unwrap_or_else(|| Err(CONNECT_TIMED_OUT.to_owned()));
         let mut connection = connection.map_err(Failure::NotSent)?;
         connection.ready().await.map_err(|e| Failure::NotSent(e.to_string()))?;
         match connection.try_send_request(request).await {
-            Ok(answer) => {
-                *slot.answered.lock() = self.env.clock.monotonic();
-                Ok(answer)
+            Ok(response) => {
+                *slot.responded.lock() = self.env.clock.monotonic();
+                Ok(response)
             }
             Err(mut error) => match error.take_message() {
                 Some(_) => Err(Failure::NotSent(error.error().to_string())),
@@ -245,9 +245,9 @@ impl Pool {
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .max_frame_size(256 << 10)
-                .max_header_list_size(MAX_HEAD)
-                .keep_alive_interval(ALIVE)
-                .keep_alive_timeout(ALIVE)
+                .max_header_list_size(MAX_HEADER_BYTES)
+                .keep_alive_interval(KEEP_ALIVE)
+                .keep_alive_timeout(KEEP_ALIVE)
                 .handshake(TokioIo::new(stream))
                 .await
                 .map_err(|e| e.to_string())
@@ -258,16 +258,15 @@ impl Pool {
                 tracing::debug!(%error, "peer connection ended");
             }
         });
-        *slot.answered.lock() = self.env.clock.monotonic();
+        *slot.responded.lock() = self.env.clock.monotonic();
         *open = Some(sender.clone());
         Ok(sender)
     }
 
-    /// After a failure: a connection that has been silent too long is dialled anew next time, because
-    /// after a partition the old one may hang for minutes.
-    fn give_up(&self, slot: &Slot) {
-        let silent = self.env.clock.monotonic().saturating_sub(*slot.answered.lock());
-        if silent >= STALE
+    /// Drops a stale connection after a failure. It could otherwise hang for minutes after a partition.
+    fn discard_if_stale(&self, slot: &Slot) {
+        let silent = self.env.clock.monotonic().saturating_sub(*slot.responded.lock());
+        if silent >= STALE_AFTER
             && let Ok(mut open) = slot.open.try_lock()
         {
             *open = None;
@@ -282,7 +281,7 @@ impl Pool {
 
 fn uri(address: &str, path: &str) -> Result<Uri, String> {
     let built = Uri::builder().scheme("http").authority(address).path_and_query(path).build();
-    built.map_err(|e| format!("not an address: {e}"))
+    built.map_err(|e| format!("invalid peer address: {e}"))
 }
 
 #[cfg(test)]
@@ -299,7 +298,7 @@ mod tests {
         let (env, peer) = (world.env("n1"), world.env("n2"));
         let dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
         let counters = Arc::<Counters>::default();
-        let book = Arc::new(Book::open(&env, &dir.paths, counters.clone()));
+        let book = Arc::new(AddressBook::open(&env, &dir.paths, counters.clone()));
         let auth = Arc::new(Auth::new(ClusterId(1), b"", 1, 1));
         let pool = Pool::new(env.clone(), auth, book, counters.clone(), FatalCell::new());
         let listener = peer.net.bind("127.0.0.1:7000".parse().expect("an address")).await.expect("listens");
@@ -311,8 +310,8 @@ mod tests {
         });
         // After the third it has been silent for too long.
         for connects in [1, 1, 1, 2] {
-            let vote = pool.ask_at("n2:7000", None, Lane::Control, "/raft/vote", Vec::new(), STALE);
-            assert!(env.timeout(STALE / 3, vote).await.is_none(), "nobody answers");
+            let vote = pool.request_at("n2:7000", None, Lane::Control, "/raft/vote", Vec::new(), STALE_AFTER);
+            assert!(env.timeout(STALE_AFTER / 3, vote).await.is_none(), "no peer responded");
             assert_eq!(counters.snapshot().peer_connects, connects);
         }
     }

@@ -1,11 +1,11 @@
-//! Receiving a snapshot in parts. What has arrived survives a broken connection: the sender asks first
-//! how much is there and goes on from that. Nothing is installed before it is whole and verified.
+//! Receives a snapshot in chunks. A transfer resumes after a broken connection, because the sender first
+//! queries the received length. Only a complete, verified snapshot is installed.
 
-use crate::agreement::ask::{Peers, Question};
-use crate::agreement::refuted;
+use crate::consistency::opposing_majority;
+use crate::consistency::rpc::{DigestRequest, StateClient};
 use crate::core::Core;
-use crate::dir::{Paths, has_room};
-use crate::error::{Fatal, Unread};
+use crate::dir::{Paths, check_disk_full};
+use crate::error::{DecodeError, Fatal};
 use crate::fatal::FatalCell;
 use crate::membership::Members;
 use crate::state_machine::snapshot::{self, SnapshotFile};
@@ -17,9 +17,9 @@ use openraft::storage::Snapshot;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A part of a snapshot. The first one is empty.
+/// One chunk of a snapshot. The first is empty.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct InstallChunkRequest {
     pub vote: Vote,
     pub meta: SnapshotMeta,
     pub len: u64,
@@ -27,11 +27,11 @@ pub(crate) struct Part {
     pub data: Bytes,
 }
 
-/// The answer to a part.
+/// Response to an [`InstallChunkRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum PartAnswer {
-    /// So many bytes are there.
-    Have(u64),
+pub(crate) enum InstallChunkResponse {
+    /// Bytes received so far.
+    Received(u64),
     /// Nothing more is needed: it is installed, or this member knows of a later leader.
     Done {
         /// This member's vote.
@@ -42,7 +42,7 @@ pub(crate) enum PartAnswer {
 /// Receives snapshots, one at a time.
 pub(crate) struct Receiver {
     paths: Paths,
-    peers: Arc<Peers>,
+    peers: Arc<StateClient>,
     fatal: FatalCell,
     current: tokio::sync::Mutex<Option<Receiving>>,
 }
@@ -54,90 +54,91 @@ struct Receiving {
     file: Arc<dyn DiskFile>,
 }
 
-/// Takes a part to the end, also when the connection that brought it breaks meanwhile: raft may be reading the
-/// file by then, and the sender begins again at once. Its next part waits.
-pub(crate) async fn take(core: Arc<Core>, part: Part) -> Result<PartAnswer, String> {
-    let taking = tokio::spawn(async move { core.receiver.receive(&core.raft, part).await });
-    taking.await.unwrap_or_else(|error| Err(error.to_string()))
+/// Runs in its own task to survive a broken connection: Raft may already be reading the file when the sender
+/// retries. The retry waits for this task.
+pub(crate) async fn handle_chunk(
+    core: Arc<Core>,
+    chunk: InstallChunkRequest,
+) -> Result<InstallChunkResponse, String> {
+    let task = tokio::spawn(async move { core.receiver.receive(&core.raft, chunk).await });
+    task.await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
 impl Receiver {
-    pub(crate) fn new(paths: Paths, peers: Arc<Peers>, fatal: FatalCell) -> Receiver {
+    pub(crate) fn new(paths: Paths, peers: Arc<StateClient>, fatal: FatalCell) -> Receiver {
         Receiver { paths, peers, fatal, current: tokio::sync::Mutex::new(None) }
     }
 
-    async fn receive(&self, raft: &Raft, part: Part) -> Result<PartAnswer, String> {
+    async fn receive(&self, raft: &Raft, chunk: InstallChunkRequest) -> Result<InstallChunkResponse, String> {
         let mut current = self.current.lock().await;
         let (vote, applied) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.last_applied)
         };
-        // Also when the answer to the last part was lost: everything in the snapshot is here.
-        if vote > part.vote || applied >= part.meta.last_log_id {
-            return Ok(PartAnswer::Done { vote });
+        // This also covers a lost response to the last chunk.
+        if vote > chunk.vote || applied >= chunk.meta.last_log_id {
+            return Ok(InstallChunkResponse::Done { vote });
         }
-        let same = current.as_ref().is_some_and(|at| at.meta == part.meta && at.len == part.len);
+        let same = current.as_ref().is_some_and(|at| at.meta == chunk.meta && at.len == chunk.len);
         if !same {
-            *current = Some(self.begin(&part).await?);
+            *current = Some(self.begin(&chunk).await?);
         }
-        let Some(receiving) = current.as_mut() else { return Err("no snapshot is coming".to_owned()) };
+        let Some(receiving) = current.as_mut() else {
+            return Err("no snapshot transfer in progress".to_owned());
+        };
         if receiving.have < receiving.len {
-            if part.data.is_empty() || part.offset != receiving.have {
-                return Ok(PartAnswer::Have(receiving.have));
+            if chunk.data.is_empty() || chunk.offset != receiving.have {
+                return Ok(InstallChunkResponse::Received(receiving.have));
             }
-            if part.offset + part.data.len() as u64 > part.len {
-                return Err("the part is beyond the snapshot's end".to_owned());
+            if chunk.offset + chunk.data.len() as u64 > chunk.len {
+                return Err("chunk extends past the end of the snapshot".to_owned());
             }
             count(&self.peers.counters.snapshot_chunks_received);
-            let (file, offset, data) = (receiving.file.clone(), part.offset, part.data.clone());
-            let write = move || has_room().and_then(|()| file.write_at(offset, &data));
+            let (file, offset, data) = (receiving.file.clone(), chunk.offset, chunk.data.clone());
+            let write = move || check_disk_full().and_then(|()| file.write_at(offset, &data));
             self.peers.env.blocking(write).await.map_err(|e| e.to_string())?;
-            receiving.have += part.data.len() as u64;
+            receiving.have += chunk.data.len() as u64;
             if receiving.have < receiving.len {
-                return Ok(PartAnswer::Have(receiving.have));
+                return Ok(InstallChunkResponse::Received(receiving.have));
             }
         }
-        // Whole.
-        let checked = self.check(&part.meta).await;
+        // The snapshot is complete.
+        let checked = self.check(&chunk.meta).await;
         *current = None;
-        if let Err(Unread::OtherVersion(why)) = &checked {
+        if let Err(DecodeError::OtherVersion(why)) = &checked {
             // The own state stays, but nothing that the leader has can follow it.
             self.fatal.report(Fatal::Version(why.clone()));
         }
-        let snapshot = Snapshot { meta: part.meta, snapshot: checked.map_err(|why| why.to_string())? };
-        let answer = raft.install_full_snapshot(part.vote, snapshot).await.map_err(|e| e.to_string())?;
-        Ok(PartAnswer::Done { vote: answer.vote })
+        let snapshot = Snapshot { meta: chunk.meta, snapshot: checked.map_err(|why| why.to_string())? };
+        let response = raft.install_full_snapshot(chunk.vote, snapshot).await.map_err(|e| e.to_string())?;
+        Ok(InstallChunkResponse::Done { vote: response.vote })
     }
 
-    async fn begin(&self, part: &Part) -> Result<Receiving, String> {
+    async fn begin(&self, chunk: &InstallChunkRequest) -> Result<Receiving, String> {
         let (env, path) = (self.peers.env.clone(), self.paths.snapshots().join("receiving.tmp"));
         let open = move || {
             env.disk.remove(&path)?;
             env.disk.open(&path, true)
         };
         let file = self.peers.env.blocking(open).await.map_err(|e| e.to_string())?;
-        Ok(Receiving { meta: part.meta.clone(), len: part.len, have: 0, file: file.into() })
+        Ok(Receiving { meta: chunk.meta.clone(), len: chunk.len, have: 0, file: file.into() })
     }
 
-    async fn check(&self, meta: &SnapshotMeta) -> Result<SnapshotFile, Unread> {
+    async fn check(&self, meta: &SnapshotMeta) -> Result<SnapshotFile, DecodeError> {
         let (env, path) = (self.peers.env.clone(), self.paths.snapshots().join("receiving.tmp"));
         let file = self.peers.env.blocking(move || snapshot::check(&env, &path)).await?;
         if file.meta != *meta {
-            return Err("the snapshot is not the one that was announced".into());
+            return Err("snapshot does not match its announced metadata".into());
         }
-        // The leader itself may be the one whose state is not the cluster's.
+        // The leader itself may have diverged.
         let members = Members::of(&meta.last_membership);
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let heard = self.peers.ask_all(&members, Question::new(index, None)).await;
-        if let Some(majority) = refuted(&file.digests, &heard, &members) {
+        let responses = self.peers.collect_digests(&members, DigestRequest::new(index, None)).await;
+        if let Some(majority) = opposing_majority(&file.digests, &responses, &members) {
             count(&self.peers.counters.states_refused);
-            tracing::error!(
-                index,
-                ?majority,
-                "refused the leader's snapshot: the majority has another state"
-            );
-            return Err(format!("a majority has another state at index {index}").into());
+            tracing::error!(index, ?majority, "rejected the leader's snapshot: it differs from the majority");
+            return Err(format!("state differs from the majority at index {index}").into());
         }
         Ok(file)
     }

@@ -1,10 +1,10 @@
-//! The peer listener. Every request is checked before its body is read; each path has one message in
-//! and one out, but `/forward`, which relays a client's request to the node above.
+//! The peer listener. Requests are authenticated before their body is read. Every route is a unary RPC except
+//! `/forward`, which passes a client request to the node.
 
-use super::auth::{Refusal, Sender};
+use super::auth::{AuthError, Sender};
 use super::hello;
-use super::receive::{self, Part};
-use crate::agreement::{ask, fetch, keep};
+use super::receive::{self, InstallChunkRequest};
+use crate::consistency::{fetch, keep, rpc};
 use crate::core::Core;
 use crate::error::{BoxError, Fatal};
 use crate::hooks::Body;
@@ -25,26 +25,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Marks an answer that comes from the listener itself, not from the node that a request was relayed to.
-pub(crate) const REFUSED: HeaderName = HeaderName::from_static("headwater-refused");
-/// Tells a process that another one is its member by now. It ends.
-pub(crate) const PLACE_TAKEN: StatusCode = StatusCode::CONFLICT;
+/// Distinguishes the listener's own rejection from the response to a forwarded request.
+pub(crate) const REJECTED_HEADER: HeaderName = HeaderName::from_static("headwater-refused");
+/// Tells a process that a later one replaced it. The receiver exits.
+pub(crate) const MEMBER_REPLACED: StatusCode = StatusCode::CONFLICT;
 /// Messages are never larger: an entry has a limit, a snapshot comes in parts.
 const MESSAGE_LIMIT: usize = 64 << 20;
 
-/// A peer that does not answer a ping for so long is gone.
-const ALIVE: Duration = Duration::from_secs(10);
-/// So much of one body is on its way.
+/// Ping interval and timeout.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// HTTP/2 flow control window per stream.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// So much of all bodies of a connection: many clients that read slowly must not stop the others.
+/// Window per connection, large enough that slow readers do not block other streams.
 pub(super) const CONNECTION_WINDOW: u32 = 1 << 30;
-/// More than a client may send, with what is added on the way.
-pub(super) const MAX_HEAD: u32 = 256 << 10;
-/// Relayed live reads last; nobody waits for one of them to end.
+/// Above the client header limit, to allow for headers added by forwarding.
+pub(super) const MAX_HEADER_BYTES: u32 = 256 << 10;
+/// Effectively unlimited, because forwarded live reads are long-lived.
 const MAX_REQUESTS: u32 = 1 << 20;
-/// So many requests may be given up by the peer before this node has looked at them. A node that was busy
-/// or paused finds many; the 20 of the library would cut it off just then.
-const GIVEN_UP: usize = 4096;
+/// Limit on streams reset before they are accepted. A busy or paused node accumulates many, and the library's
+/// default of 20 would disconnect it.
+const MAX_PENDING_RESETS: usize = 4096;
 
 /// Accepts connections until the member stops.
 pub(crate) async fn listen(core: Arc<Core>, listener: Box<dyn Listener>) {
@@ -61,7 +61,7 @@ pub(crate) async fn listen(core: Arc<Core>, listener: Box<dyn Listener>) {
             }
             Err(error) => {
                 // Out of descriptors, say: others may go away.
-                tracing::warn!(%error, "the peer listener cannot accept");
+                tracing::warn!(%error, "failed to accept a peer connection");
                 core.env.clock.sleep(Duration::from_millis(100)).await;
             }
         }
@@ -70,21 +70,21 @@ pub(crate) async fn listen(core: Arc<Core>, listener: Box<dyn Listener>) {
 
 async fn serve(core: Arc<Core>, connection: Box<dyn Connection>) {
     let mut stop = core.stop.subscribe();
-    let known = AtomicBool::new(false);
-    // Who does not prove to be a peer in the time that a silent one is given is sent away.
-    let stranger = async {
+    let authenticated = AtomicBool::new(false);
+    // Close connections that do not authenticate within the eviction timeout.
+    let auth_timeout = async {
         core.env.clock.sleep(core.options.evict_after).await;
-        if known.load(Relaxed) {
+        if authenticated.load(Relaxed) {
             std::future::pending().await
         }
     };
     let service = service_fn(|mut request: Request<Incoming>| {
         let (core, checked) = (core.clone(), core.auth.check(request.headers_mut()));
-        known.fetch_or(checked.is_ok(), Relaxed);
+        authenticated.fetch_or(checked.is_ok(), Relaxed);
         async move {
             Ok::<_, Infallible>(match checked {
                 Ok(sender) => handle(core, sender, request).await,
-                Err(refusal) => turn_away(&core, request.uri().path(), refusal),
+                Err(error) => reject_unauthenticated(&core, request.uri().path(), error),
             })
         }
     });
@@ -93,11 +93,11 @@ async fn serve(core: Arc<Core>, connection: Box<dyn Connection>) {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(256 << 10)
-        .max_header_list_size(MAX_HEAD)
+        .max_header_list_size(MAX_HEADER_BYTES)
         .max_concurrent_streams(MAX_REQUESTS)
-        .max_pending_accept_reset_streams(GIVEN_UP)
-        .keep_alive_interval(ALIVE)
-        .keep_alive_timeout(ALIVE)
+        .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
         .auto_date_header(false)
         .serve_connection(TokioIo::new(connection), service);
     tokio::select! {
@@ -105,74 +105,79 @@ async fn serve(core: Arc<Core>, connection: Box<dyn Connection>) {
         served = serving => if let Err(error) = served {
             tracing::debug!(%error, "peer connection ended");
         },
-        () = stranger => count(&core.counters.strangers),
+        () = auth_timeout => count(&core.counters.strangers),
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
-fn turn_away(core: &Core, path: &str, refusal: Refusal) -> Response<Body> {
+fn reject_unauthenticated(core: &Core, path: &str, error: AuthError) -> Response<Body> {
     count(&core.counters.peer_refusals);
-    tracing::warn!(path, why = refusal.text, "refused a peer request");
-    refuse(refusal.status, refusal.text)
+    tracing::warn!(path, why = error.text, "rejected a peer request");
+    reject(error.status, error.text)
 }
 
 async fn handle(core: Arc<Core>, sender: Sender, mut request: Request<Incoming>) -> Response<Body> {
-    // Of two processes of a member, as with a copied data directory, only the later one is heard: as one
-    // member they could vote twice, or lead twice in one term.
-    let place_taken = core.book.get(sender.member).is_some_and(|peer| peer.epoch > sender.process);
-    if place_taken && request.uri().path().starts_with("/raft/") {
+    // Accept only a member's latest process. With a copied data directory, two processes could vote or lead
+    // twice in one term.
+    let replaced = core.book.get(sender.member).is_some_and(|peer| peer.epoch > sender.process);
+    if replaced && request.uri().path().starts_with("/raft/") {
         count(&core.counters.peer_refusals);
         count(&core.counters.duplicates);
-        return refuse(PLACE_TAKEN, "a later process has the place of this member".to_owned());
+        return reject(MEMBER_REPLACED, "this member was replaced by a later process".to_owned());
     }
     match request.uri().path() {
         "/raft/append" => {
-            core.hear();
+            core.record_leader_contact();
             let unreadable = |why: String| core.fatal.report(Fatal::Version(why));
             let append = async |rpc| core.raft.append_entries(rpc).await.map_err(|e| e.to_string());
-            answer_or(request, append, unreadable).await
+            respond_or(request, append, unreadable).await
         }
         "/raft/vote" => {
-            answer(request, async |rpc| core.raft.vote(rpc).await.map_err(|e| e.to_string())).await
+            respond(request, async |rpc| core.raft.vote(rpc).await.map_err(|e| e.to_string())).await
         }
         "/raft/prevote" => {
-            answer(request, async |rpc| core.raft.pre_vote(rpc).await.map_err(|e| e.to_string())).await
+            respond(request, async |rpc| core.raft.pre_vote(rpc).await.map_err(|e| e.to_string())).await
         }
         "/raft/snapshot" => {
-            core.hear();
-            answer(request, async |part: Part| receive::take(core, part).await).await
+            core.record_leader_contact();
+            respond(request, async |chunk: InstallChunkRequest| receive::handle_chunk(core, chunk).await)
+                .await
         }
         "/raft/transfer" => {
-            let take = async |rpc| core.raft.handle_transfer_leader(rpc).await.map_err(|e| e.to_string());
-            answer(request, take).await
+            let handler = async |rpc| core.raft.handle_transfer_leader(rpc).await.map_err(|e| e.to_string());
+            respond(request, handler).await
         }
         "/propose" => {
-            let take = async |brought: propose::Brought| {
+            let handler = async |forwarded: propose::ForwardedEntry| {
                 count(&core.counters.forwards_served);
-                Ok::<_, String>(propose::on_leader(&core, brought).await)
+                Ok::<_, String>(propose::on_leader(&core, forwarded).await)
             };
-            answer(request, take).await
+            respond(request, handler).await
         }
-        "/barrier" => answer(request, async |()| Ok::<_, String>(barrier::for_another(&core).await)).await,
+        "/barrier" => {
+            respond(request, async |()| Ok::<_, String>(barrier::handle_read_index(&core).await)).await
+        }
         "/heartbeat" => {
-            answer(request, async |beat| Ok::<_, String>(core.liveness.answer(&core, &beat))).await
+            respond(request, async |beat| Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat))).await
         }
         "/state" => {
-            answer(request, async |question| Ok::<_, String>(ask::answer(&core, question).await)).await
+            respond(request, async |message| Ok::<_, String>(rpc::handle(&core, message).await)).await
         }
-        "/state/snapshot" => answer(request, async |wanted| fetch::give(&core, wanted).await).await,
-        "/state/keep" => answer(request, async |word| keep::heed(&core, word).await).await,
-        hello::SAME => answer(request, async |me| hello::is_in_use(&core, &me)).await,
-        "/hello" => answer(request, async |hello| hello::greet(&core, hello).await).await,
+        "/state/snapshot" => respond(request, async |message| fetch::serve_chunk(&core, message).await).await,
+        "/state/keep" => respond(request, async |message| keep::handle_keep(&core, message).await).await,
+        hello::DUPLICATE_PROBE_PATH => {
+            respond(request, async |me| hello::handle_duplicate_probe(&core, &me)).await
+        }
+        "/hello" => respond(request, async |hello| hello::handle_hello(&core, hello).await).await,
         path if path.starts_with("/forward/") => match client_uri(request.uri()) {
             Some(uri) => {
                 count(&core.counters.requests_forwarded);
                 *request.uri_mut() = uri;
                 core.hooks.serve_forward(request).await
             }
-            None => refuse(StatusCode::BAD_REQUEST, "not a client's request".to_owned()),
+            None => reject(StatusCode::BAD_REQUEST, "invalid forwarded request URI".to_owned()),
         },
-        _ => refuse(StatusCode::NOT_FOUND, "no such peer request".to_owned()),
+        _ => reject(StatusCode::NOT_FOUND, "unknown peer route".to_owned()),
     }
 }
 
@@ -181,19 +186,19 @@ fn client_uri(uri: &Uri) -> Option<Uri> {
     uri.path_and_query()?.as_str().strip_prefix("/forward")?.parse().ok()
 }
 
-async fn answer<Q, A, F>(request: Request<Incoming>, take: impl FnOnce(Q) -> F) -> Response<Body>
+async fn respond<Q, A, F>(request: Request<Incoming>, handler: impl FnOnce(Q) -> F) -> Response<Body>
 where
     Q: DeserializeOwned,
     A: Serialize,
     F: Future<Output = Result<A, String>>,
 {
-    answer_or(request, take, |_| ()).await
+    respond_or(request, handler, |_| ()).await
 }
 
-/// Answers, and tells `unreadable` of a message of this protocol that cannot be decoded.
-async fn answer_or<Q, A, F>(
+/// Serves an RPC. Calls `unreadable` if a message with this protocol version cannot be decoded.
+async fn respond_or<Q, A, F>(
     request: Request<Incoming>,
-    take: impl FnOnce(Q) -> F,
+    handler: impl FnOnce(Q) -> F,
     unreadable: impl FnOnce(String),
 ) -> Response<Body>
 where
@@ -203,19 +208,19 @@ where
 {
     let body = match Limited::new(request.into_body(), MESSAGE_LIMIT).collect().await {
         Ok(body) => body.to_bytes(),
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, error.to_string()),
+        Err(error) => return reject(StatusCode::BAD_REQUEST, error.to_string()),
     };
     match read(&body).await {
         Ok(message) => {
-            let result: Result<A, String> = take(message).await;
+            let result: Result<A, String> = handler(message).await;
             Response::new(full(wire::message(&result).into()))
         }
         Err(why) => {
-            // Another protocol is refused in words; within one, only a later version says new things.
+            // Within one protocol version, only a newer build sends unknown contents.
             if body.first() == Some(&wire::PROTOCOL) {
                 unreadable(why.clone());
             }
-            refuse(StatusCode::BAD_REQUEST, format!("unreadable message: {why}"))
+            reject(StatusCode::BAD_REQUEST, format!("cannot decode message: {why}"))
         }
     }
 }
@@ -231,9 +236,9 @@ fn full(bytes: Bytes) -> Body {
     Full::new(bytes).map_err(|never| -> BoxError { match never {} }).boxed_unsync()
 }
 
-fn refuse(status: StatusCode, text: String) -> Response<Body> {
+fn reject(status: StatusCode, text: String) -> Response<Body> {
     let mut response = Response::new(full(text.into()));
     *response.status_mut() = status;
-    response.headers_mut().insert(REFUSED, http::HeaderValue::from_static("1"));
+    response.headers_mut().insert(REJECTED_HEADER, http::HeaderValue::from_static("1"));
     response
 }

@@ -1,10 +1,10 @@
-//! The one loop that gives commands their numbers.
+//! Batches queued commands into entries and assigns their sequence numbers.
 
 use super::request::{self, Ids};
-use super::send::{self, Tried};
-use super::session::{self, Pause, Sessions};
-use super::{FRAME_BYTES, TAKEN, WAITS};
-use crate::agreement::confirm;
+use super::send::{self, Attempt};
+use super::session::{self, Sessions, retry_backoff};
+use super::{FRAME_BYTES, NUMBERED, QUEUED};
+use crate::consistency::confirm;
 use crate::core::Core;
 use crate::error::{Fatal, ProposeError};
 use headwater_env::{add, count};
@@ -15,37 +15,37 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// A command and who waits for it.
-pub(super) struct Waiting {
+/// A command and its reply channel.
+pub(super) struct QueuedCommand {
     pub command: Command,
     pub size: usize,
     /// The session of the moment it was proposed: it never moves to another one.
     pub session: Session,
     /// The id of the request that it is part of.
     pub request: Option<HeaderValue>,
-    pub fate: Arc<AtomicU8>,
+    pub status: Arc<AtomicU8>,
     pub reply: oneshot::Sender<Result<Outcome, ProposeError>>,
 }
 
-impl Waiting {
+impl QueuedCommand {
     /// Takes the command for an entry, unless its caller has gone.
     fn take(&self) -> bool {
-        let taken = self.fate.compare_exchange(WAITS, TAKEN, Ordering::AcqRel, Ordering::Acquire);
+        let taken = self.status.compare_exchange(QUEUED, NUMBERED, Ordering::AcqRel, Ordering::Acquire);
         taken.is_ok() && !self.reply.is_closed()
     }
 }
 
 type Reply = oneshot::Sender<Result<Outcome, ProposeError>>;
 
-/// Commands of one entry at most.
-const COMMANDS: usize = 256;
-/// Bytes that they take together, unless one alone takes more: entries are read and sent by the dozen.
-const PACKED_BYTES: usize = 1 << 20;
-/// Placements among them: a slow policy takes its time for each, and what is behind them waits, a rollback too.
-const PLACEMENTS: usize = 32;
+/// Maximum commands per entry.
+const MAX_COMMANDS: usize = 256;
+/// Size limit of an entry with several commands, since entries are read and sent in batches.
+const MAX_PACKED_BYTES: usize = 1 << 20;
+/// Maximum placements per entry. A slow policy delays everything behind them, including its own rollback.
+const MAX_PLACEMENTS: usize = 32;
 
-/// So long after an entry shows in the own view its answer may still come.
-const ANSWER: Duration = Duration::from_millis(20);
+/// How long to wait for the leader's response once the entry is in the local view.
+const RESPONSE_GRACE: Duration = Duration::from_millis(20);
 
 /// The contents of one entry, and who waits for them.
 #[derive(Default)]
@@ -55,18 +55,18 @@ struct Packed {
     requests: Vec<String>,
     replies: Vec<Reply>,
     /// What did not fit.
-    left: Option<Waiting>,
+    left: Option<QueuedCommand>,
 }
 
-/// What became of an entry.
-enum Settled {
+/// Final result of proposing an entry.
+enum EntryResult {
     Outcomes(Vec<Outcome>),
     Ended(RetiredBy),
     Stopped(String),
 }
 
-pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mpsc::Receiver<Waiting>) {
-    let mut held: Option<Waiting> = None;
+pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mpsc::Receiver<QueuedCommand>) {
+    let mut held: Option<QueuedCommand> = None;
     let mut last: Option<(Session, u64)> = None;
     let mut stop = core.stop.subscribe();
     loop {
@@ -82,7 +82,7 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
             },
         };
         let session = first.session;
-        if let Some(error) = refusal(&sessions, session) {
+        if let Some(error) = session_error(&sessions, session) {
             let _ = first.reply.send(Err(error));
             continue;
         }
@@ -99,19 +99,22 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
         last = Some((session, number));
         count(&core.counters.entries_proposed);
         add(&core.counters.commands_proposed, commands.len() as u64);
-        tracing::debug!(%session, number, commands = commands.len(), requests = %Ids(&requests), "proposes");
+        tracing::debug!(
+            %session, number, commands = commands.len(), requests = %Ids(&requests),
+            "proposing entry"
+        );
         let at_ms = core.env.now_ms();
         let batch = Batch { session, number, at_ms, commands };
-        let settled = tokio::select! {
+        let result = tokio::select! {
             biased;
-            settled = settle(&core, &sessions, batch, &requests) => settled,
+            result = commit_entry(&core, &sessions, batch, &requests) => result,
             _ = stop.wait_for(|stop| *stop) => return,
         };
-        answer(&core, &sessions, session, settled, replies);
+        respond(&core, &sessions, session, result, replies);
     }
 }
 
-fn refusal(sessions: &Sessions, session: Session) -> Option<ProposeError> {
+fn session_error(sessions: &Sessions, session: Session) -> Option<ProposeError> {
     match sessions.current() {
         Ok(current) if current == session => None,
         // Another session has begun since the command was proposed.
@@ -121,15 +124,15 @@ fn refusal(sessions: &Sessions, session: Session) -> Option<ProposeError> {
 }
 
 /// Packs what waits into one entry, within its limits.
-fn pack(core: &Core, first: Waiting, queue: &mut mpsc::Receiver<Waiting>) -> Packed {
+fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedCommand>) -> Packed {
     let (session, mut bytes) = (first.session, FRAME_BYTES);
     let (mut packed, mut placements) = (Packed::default(), 0);
     let mut next = Some(first);
     while let Some(waiting) = next.take().or_else(|| queue.try_recv().ok()) {
         placements += usize::from(matches!(waiting.command, Command::Place { .. }));
-        let many = packed.commands.len() == COMMANDS || placements > PLACEMENTS;
-        let room = core.options.entry_limit.min(PACKED_BYTES);
-        let full = many || (!packed.commands.is_empty() && bytes + waiting.size > room);
+        let many = packed.commands.len() == MAX_COMMANDS || placements > MAX_PLACEMENTS;
+        let capacity = core.options.entry_limit.min(MAX_PACKED_BYTES);
+        let full = many || (!packed.commands.is_empty() && bytes + waiting.size > capacity);
         if waiting.session != session || full {
             packed.left = Some(waiting);
             return packed;
@@ -144,45 +147,49 @@ fn pack(core: &Core, first: Waiting, queue: &mut mpsc::Receiver<Waiting>) -> Pac
     packed
 }
 
-/// Repeats an entry under its number until its outcome is known or its session has ended.
-async fn settle(core: &Arc<Core>, sessions: &Sessions, batch: Batch, requests: &[String]) -> Settled {
+/// Retries an entry with the same sequence number until its outcome is known or its session ends.
+async fn commit_entry(
+    core: &Arc<Core>,
+    sessions: &Sessions,
+    batch: Batch,
+    requests: &[String],
+) -> EntryResult {
     let (session, number) = (batch.session, batch.number);
     let entry = Arc::new(Entry::Batch(batch));
-    let mut pause = Pause::new();
+    let mut backoff = retry_backoff();
     let mut first = true;
     loop {
         if !std::mem::take(&mut first) {
             count(&core.counters.repeats);
         }
-        let tried = tokio::select! {
+        let attempt = tokio::select! {
             biased;
-            tried = send::once(core, &entry, requests) => tried,
-            settled = confirmed(core, session, number) => return settled,
+            attempt = send::once(core, &entry, requests) => attempt,
+            result = confirmed(core, session, number) => return result,
         };
-        match tried {
-            Tried::Applied { outcomes, .. } => return judge(core, session, outcomes),
-            Tried::Again(why) => sessions.set_trouble(why),
-            Tried::Stopped(why) => return Settled::Stopped(why),
+        match attempt {
+            Attempt::Applied { outcomes, .. } => return classify(core, session, outcomes),
+            Attempt::Retry(why) => sessions.set_last_error(why),
+            Attempt::Stopped(why) => return EntryResult::Stopped(why),
         }
         tokio::select! {
             biased;
-            () = pause.wait(core) => {}
-            settled = confirmed(core, session, number) => return settled,
+            () = backoff.wait(&core.env) => {}
+            result = confirmed(core, session, number) => return result,
         }
     }
 }
 
-/// What the own view shows of an entry whose answer was lost, as soon as another member's state says the
-/// same.
-async fn confirmed(core: &Arc<Core>, session: Session, number: u64) -> Settled {
-    let settled = shown(core, session, number).await;
-    core.env.clock.sleep(ANSWER).await;
+/// Recovers a lost response from the local view, once a peer confirms the state.
+async fn confirmed(core: &Arc<Core>, session: Session, number: u64) -> EntryResult {
+    let result = wait_in_view(core, session, number).await;
+    core.env.clock.sleep(RESPONSE_GRACE).await;
     confirm(core, core.published.applied(), None).await;
-    settled
+    result
 }
 
-/// Waits until the own view shows the entry's answers, or that its session has ended without them.
-async fn shown(core: &Arc<Core>, session: Session, number: u64) -> Settled {
+/// Waits until the local view has the entry's outcomes, or its session has ended without them.
+async fn wait_in_view(core: &Arc<Core>, session: Session, number: u64) -> EntryResult {
     let mut views = core.published.subscribe();
     loop {
         views.mark_unchanged();
@@ -194,11 +201,11 @@ async fn shown(core: &Arc<Core>, session: Session, number: u64) -> Settled {
         };
         let last = progress.filter(|progress| progress.number == number);
         if let Some(last) = last.and_then(|progress| progress.last.as_ref()) {
-            let outcomes = last.answers.iter().map(|answer| answer.outcome().clone());
-            return Settled::Outcomes(outcomes.collect());
+            let outcomes = last.answers.iter().map(|response| response.outcome().clone());
+            return EntryResult::Outcomes(outcomes.collect());
         }
         if let SessionState::Retired(by) = state {
-            return Settled::Ended(by);
+            return EntryResult::Ended(by);
         }
         if views.changed().await.is_err() {
             return std::future::pending().await;
@@ -206,37 +213,37 @@ async fn shown(core: &Arc<Core>, session: Session, number: u64) -> Settled {
     }
 }
 
-/// What the outcomes say of the entry as a whole.
-fn judge(core: &Core, session: Session, outcomes: Vec<Outcome>) -> Settled {
-    match session::turned_away(&outcomes) {
-        Some(Rejection::NotRegistered { why: SessionState::Retired(by), .. }) => Settled::Ended(*by),
+/// Detects rejections that apply to the whole entry.
+fn classify(core: &Core, session: Session, outcomes: Vec<Outcome>) -> EntryResult {
+    match session::entry_rejection(&outcomes) {
+        Some(Rejection::NotRegistered { why: SessionState::Retired(by), .. }) => EntryResult::Ended(*by),
         Some(Rejection::NotRegistered { .. }) => {
-            Settled::Ended(session::retired(core, session).unwrap_or(RetiredBy::Evicted))
+            EntryResult::Ended(session::retired(core, session).unwrap_or(RetiredBy::Evicted))
         }
         Some(rejection @ Rejection::Number { .. }) => {
             let why = format!("session {session}: {rejection}");
             core.fatal.report(Fatal::Cloned(why.clone()));
-            Settled::Stopped(why)
+            EntryResult::Stopped(why)
         }
-        _ => Settled::Outcomes(outcomes),
+        _ => EntryResult::Outcomes(outcomes),
     }
 }
 
-fn answer(core: &Core, sessions: &Sessions, session: Session, settled: Settled, replies: Vec<Reply>) {
-    match settled {
-        Settled::Outcomes(outcomes) => {
+fn respond(core: &Core, sessions: &Sessions, session: Session, result: EntryResult, replies: Vec<Reply>) {
+    match result {
+        EntryResult::Outcomes(outcomes) => {
             debug_assert_eq!(outcomes.len(), replies.len());
             for (outcome, reply) in outcomes.into_iter().zip(replies) {
                 let _ = reply.send(Ok(outcome));
             }
         }
-        Settled::Ended(by) => {
+        EntryResult::Ended(by) => {
             sessions.ended(session, by);
             for reply in replies {
                 let _ = reply.send(Err(ProposeError::SessionEnded(by)));
             }
         }
-        Settled::Stopped(why) => {
+        EntryResult::Stopped(why) => {
             core.fatal.report(Fatal::Raft(why.clone()));
             for reply in replies {
                 let _ = reply.send(Err(ProposeError::Stopped(why.clone())));

@@ -1,9 +1,9 @@
-//! Proposals: many callers, one flusher, entries numbered from 1 and one in flight.
+//! Exactly-once proposals: many callers, one flusher, and one entry in flight, numbered from 1.
 //!
-//! The flusher packs what waits into one entry, repeats it under its number until its outcome is known
-//! or its session has ended, and answers each caller after the own view holds it. A command that got a
-//! number is never taken back, and never moves to another session. `send.rs` brings an entry to the
-//! leader, `flusher.rs` is the loop, `session.rs` the session that numbers belong to.
+//! The flusher (`flusher.rs`) batches queued commands into an entry and retries it with the same sequence
+//! number until its outcome is known or its session ends. Callers get their outcome once the local view
+//! contains it. A numbered command is never withdrawn or moved to another session. `send.rs` submits to the
+//! leader; `session.rs` tracks the session.
 
 mod flusher;
 mod request;
@@ -11,12 +11,12 @@ mod send;
 mod session;
 
 pub use request::{as_request, in_request};
-pub(crate) use send::{Brought, UnderWay, on_leader};
+pub(crate) use send::{ForwardedEntry, InFlight, on_leader};
 
-use crate::agreement::{Standing, UNSETTLED};
+use crate::consistency::{ConsistencyStatus, NO_MAJORITY};
 use crate::core::Core;
 use crate::error::{ProposeError, RegisterError};
-use flusher::Waiting;
+use flusher::QueuedCommand;
 use headwater_metadata::{Command, Outcome, Register, RetiredBy, Session};
 use session::Sessions;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// How long a proposal waits for its outcome, a leader or both.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// So many commands wait at most.
-const QUEUE: usize = 16_384;
-/// An entry has room for this beside its commands.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of queued commands.
+const QUEUE_CAPACITY: usize = 16_384;
+/// Bytes reserved for an entry's framing.
 const FRAME_BYTES: usize = 256;
 
 /// Takes commands from everybody in the process.
@@ -36,13 +36,13 @@ const FRAME_BYTES: usize = 256;
 pub(crate) struct Proposer {
     core: Arc<Core>,
     sessions: Arc<Sessions>,
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedCommand>,
 }
 
 impl Proposer {
     pub(crate) fn start(core: Arc<Core>) -> Proposer {
         let sessions = Arc::new(Sessions::new(core.clone()));
-        let (queue, waiting) = mpsc::channel(QUEUE);
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(flusher::run(core.clone(), sessions.clone(), waiting));
         tokio::spawn(sessions.clone().watch());
         Proposer { core, sessions, queue }
@@ -58,7 +58,7 @@ impl Proposer {
         self.sessions.end()
     }
 
-    /// Takes note that the session has ended, as somebody says whose state has it.
+    /// Records that another member reported the session as ended.
     pub(crate) fn ended(&self, session: Session, by: RetiredBy) {
         self.sessions.ended(session, by);
     }
@@ -82,31 +82,31 @@ impl Proposer {
         if self.core.fatal.get().is_some() {
             return Err(self.stopped());
         }
-        if self.core.agreement.standing() == Standing::Unsettled {
-            // No answer could be believed, and what it changes may be somebody else's.
-            return Err(ProposeError::Unavailable(UNSETTLED.to_owned()));
+        if self.core.consistency.status() == ConsistencyStatus::Unsettled {
+            // The outcome could not be trusted, and the command might modify another node's streams.
+            return Err(ProposeError::Unavailable(NO_MAJORITY.to_owned()));
         }
         let session = self.sessions.current()?;
         if only.is_some_and(|only| only != session) {
             return Err(ProposeError::SessionEnded(RetiredBy::Replaced));
         }
         let (reply, outcome) = oneshot::channel();
-        let fate = Arc::new(AtomicU8::new(WAITS));
+        let status = Arc::new(AtomicU8::new(QUEUED));
         let request = request::current();
-        let waiting = Waiting { command, size, session, request, fate: fate.clone(), reply };
+        let waiting = QueuedCommand { command, size, session, request, status: status.clone(), reply };
         if let Err(error) = self.queue.try_send(waiting) {
             return Err(match error {
                 mpsc::error::TrySendError::Full(_) => {
-                    ProposeError::Unavailable("too many proposals wait".to_owned())
+                    ProposeError::Unavailable("too many pending proposals".to_owned())
                 }
                 mpsc::error::TrySendError::Closed(_) => self.stopped(),
             });
         }
-        match self.core.env.timeout(PATIENCE, outcome).await {
+        match self.core.env.timeout(PROPOSE_TIMEOUT, outcome).await {
             Some(Ok(outcome)) => outcome,
             Some(Err(_)) => Err(self.stopped()),
-            None if fate.swap(GIVEN_UP, Ordering::AcqRel) == WAITS => {
-                Err(ProposeError::Unavailable(self.core.trouble_or(self.sessions.trouble())))
+            None if status.swap(CANCELLED, Ordering::AcqRel) == QUEUED => {
+                Err(ProposeError::Unavailable(self.core.root_cause_or(self.sessions.last_error())))
             }
             None => Err(ProposeError::Unknown),
         }
@@ -118,9 +118,9 @@ impl Proposer {
     }
 }
 
-/// A command waits for a number: it can still be given up.
-const WAITS: u8 = 0;
+/// The command has no sequence number yet and can be cancelled.
+const QUEUED: u8 = 0;
 /// It has a number.
-const TAKEN: u8 = 1;
+const NUMBERED: u8 = 1;
 /// Its caller gave up first.
-const GIVEN_UP: u8 = 2;
+const CANCELLED: u8 = 2;

@@ -1,6 +1,5 @@
-//! The ids of the requests that proposals come from: they go to the leader with the entry, so that one
-//! id is found in the logs of every node that a request had to do with. For people only: an id is no
-//! part of an entry and decides nothing.
+//! Propagates request ids with proposals, so that an id appears in the logs of every node involved. Ids are
+//! diagnostic only and are not stored in entries.
 
 use http::HeaderValue;
 use std::fmt;

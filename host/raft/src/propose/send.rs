@@ -1,10 +1,10 @@
-//! Bringing one entry to the leader, once. Repeating is the caller's business: an entry under its
-//! number, or a registration with its nonce, may be brought any number of times.
+//! One attempt to submit an entry to the leader. The caller retries: numbered entries and registrations are
+//! idempotent.
 
 use super::request::Ids;
-use crate::agreement::confirm;
+use crate::consistency::confirm;
 use crate::core::Core;
-use crate::peer::network::time_for;
+use crate::peer::network::size_timeout;
 use crate::peer::pool::Lane;
 use crate::types::Proposal;
 use crate::wire;
@@ -19,115 +19,114 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What came of one try.
+/// Result of one attempt.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Tried {
-    /// It is in the log at this index, and this is what applying it answered.
+pub(crate) enum Attempt {
+    /// The entry was committed and applied.
     Applied {
-        /// Its place.
+        /// The log index.
         index: u64,
         /// One outcome for each command.
         outcomes: Vec<Outcome>,
-        /// Digest of what fencing rests on, in the state that answered.
+        /// The responder's fencing digest at that index.
         state: Option<Digest>,
     },
-    /// Not applied as far as one knows; it may have been, or may still be.
-    Again(String),
+    /// The outcome is unknown: the entry may have applied, or may still apply.
+    Retry(String),
     /// The member has stopped.
     Stopped(String),
 }
 
-/// A small entry that was forwarded is tried anew after this; a large one has more time on its way to the leader,
-/// and from there to a quorum.
-const FORWARD: Duration = Duration::from_secs(5);
-/// So long one try waits for a leader.
-const LEADERLESS: Duration = Duration::from_millis(500);
+/// Base timeout of a forwarded entry. Large entries get extra time for both hops, to the leader and on to a
+/// quorum.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one attempt waits for a leader.
+const LEADER_WAIT: Duration = Duration::from_millis(500);
 
-/// Brings an entry to the leader, wherever it is. What was applied is in the own view then, and the state
-/// that answered is not the odd one.
-pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Tried {
-    let tried = bring(core, entry, requests).await;
-    if let Tried::Applied { index, state, .. } = tried {
-        core.published.reach(index).await;
+/// Submits an entry to the leader. On success it is in the local view and the responder's state is confirmed.
+pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Attempt {
+    let attempt = submit(core, entry, requests).await;
+    if let Attempt::Applied { index, state, .. } = attempt {
+        core.published.wait_applied(index).await;
         if !confirm(core, index, state).await {
-            return Tried::Again("the leader's state was not the cluster's".to_owned());
+            return Attempt::Retry("the leader's state had diverged".to_owned());
         }
     }
-    tried
+    attempt
 }
 
-async fn bring(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Tried {
+async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Attempt {
     headwater_env::fail_point!("raft.propose.send");
     let leader = core.leader();
     let Some(leader) = leader else {
-        core.env.timeout(LEADERLESS, core.leader_changes(None)).await;
-        return Tried::Again("there is no leader".to_owned());
+        core.env.timeout(LEADER_WAIT, core.leader_changes(None)).await;
+        return Attempt::Retry("there is no leader".to_owned());
     };
     if leader == core.me.member {
         return locally(core, entry.clone()).await;
     }
     count(&core.counters.forwards_sent);
     let message = wire::message(&(&**entry, requests));
-    let limit = FORWARD + 2 * time_for(message.len());
-    let asked = core.pool.ask(leader, Lane::Control, "/propose", message, limit);
-    let answer = tokio::select! {
+    let limit = FORWARD_TIMEOUT + 2 * size_timeout(message.len());
+    let call = core.pool.request(leader, Lane::Control, "/propose", message, limit);
+    let response = tokio::select! {
         biased;
-        answer = asked => answer,
+        response = call => response,
         () = core.leader_changes(Some(leader)) => {
-            return Tried::Again("the leader has changed".to_owned());
+            return Attempt::Retry("the leader has changed".to_owned());
         }
     };
     headwater_env::fail_point!("raft.propose.answer", {
-        return Tried::Again("fail point raft.propose.answer".to_owned());
+        return Attempt::Retry("fail point raft.propose.answer".to_owned());
     });
-    let tried = answer.map_err(|error| error.to_string());
-    let tried = tried.and_then(|bytes| wire::read_message::<Result<Tried, String>>(&bytes)?);
-    match tried {
+    let attempt = response.map_err(|error| error.to_string());
+    let attempt = attempt.and_then(|bytes| wire::read_message::<Result<Attempt, String>>(&bytes)?);
+    match attempt {
         // The other member has stopped; this one goes on.
-        Ok(Tried::Stopped(why)) | Err(why) => Tried::Again(why),
-        Ok(tried) => tried,
+        Ok(Attempt::Stopped(why)) | Err(why) => Attempt::Retry(why),
+        Ok(attempt) => attempt,
     }
 }
 
-/// An entry that a follower brings, with the ids of the requests that it comes from.
-pub(crate) type Brought = (Entry, Vec<String>);
+/// An entry forwarded by a follower, with its request ids.
+pub(crate) type ForwardedEntry = (Entry, Vec<String>);
 
-/// Proposes an entry that a follower brought.
-pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): Brought) -> Tried {
+/// Proposes an entry forwarded by a follower.
+pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntry) -> Attempt {
     if let Entry::Batch(batch) = &entry {
         let (session, number) = (batch.session, batch.number);
-        tracing::debug!(%session, number, requests = %Ids(&requests), "takes a proposal");
+        tracing::debug!(%session, number, requests = %Ids(&requests), "received forwarded proposal");
     }
     if !core.is_leader() {
-        return Tried::Again("this member does not lead".to_owned());
+        return Attempt::Retry("not the leader".to_owned());
     }
     match write_once(core, Arc::new(entry)).await {
-        Tried::Applied { index, outcomes, .. } => {
+        Attempt::Applied { index, outcomes, .. } => {
             let state = core.published.recent.at(index).map(|digests| digests.fencing);
-            Tried::Applied { index, outcomes, state }
+            Attempt::Applied { index, outcomes, state }
         }
-        tried => tried,
+        attempt => attempt,
     }
 }
 
-/// Entries of other members on their way through the log, the last of each session.
+/// The latest uncommitted forwarded entry of each session.
 #[derive(Default)]
-pub(crate) struct UnderWay(Mutex<BTreeMap<Session, (Arc<Entry>, Writing)>>);
+pub(crate) struct InFlight(Mutex<BTreeMap<Session, (Arc<Entry>, Writing)>>);
 
-type Writing = Shared<BoxFuture<'static, Tried>>;
+type Writing = Shared<BoxFuture<'static, Attempt>>;
 
-/// Puts an entry into the log. One that is brought again before it is committed waits for its first copy: a slow
-/// quorum would have the log fill with others.
-async fn write_once(core: &Arc<Core>, entry: Arc<Entry>) -> Tried {
+/// Appends an entry. A retry waits for the copy in flight, so that a slow quorum does not fill the log with
+/// duplicates.
+async fn write_once(core: &Arc<Core>, entry: Arc<Entry>) -> Attempt {
     let Entry::Batch(batch) = &*entry else { return locally(core, entry).await };
     let session = batch.session;
     let writing = {
-        let mut under_way = core.brought.0.lock();
-        match under_way.get(&session) {
+        let mut in_flight = core.forwarded.0.lock();
+        match in_flight.get(&session) {
             Some((same, writing)) if *same == entry => writing.clone(),
             _ => {
                 let writing = write(core.clone(), session, entry.clone());
-                under_way.insert(session, (entry, writing.clone()));
+                in_flight.insert(session, (entry, writing.clone()));
                 writing
             }
         }
@@ -135,29 +134,29 @@ async fn write_once(core: &Arc<Core>, entry: Arc<Entry>) -> Tried {
     writing.await
 }
 
-/// Goes on when who brought the entry has gone, and takes it out at the end.
+/// Writes in a separate task that survives cancellation and clears the in-flight record.
 fn write(core: Arc<Core>, session: Session, entry: Arc<Entry>) -> Writing {
     let writing = tokio::spawn(async move {
-        let tried = locally(&core, entry.clone()).await;
-        let mut under_way = core.brought.0.lock();
-        if under_way.get(&session).is_some_and(|(last, _)| Arc::ptr_eq(last, &entry)) {
-            under_way.remove(&session);
+        let attempt = locally(&core, entry.clone()).await;
+        let mut in_flight = core.forwarded.0.lock();
+        if in_flight.get(&session).is_some_and(|(last, _)| Arc::ptr_eq(last, &entry)) {
+            in_flight.remove(&session);
         }
-        tried
+        attempt
     });
-    writing.map(|tried| tried.unwrap_or_else(|error| Tried::Again(error.to_string()))).boxed().shared()
+    writing.map(|attempt| attempt.unwrap_or_else(|error| Attempt::Retry(error.to_string()))).boxed().shared()
 }
 
-async fn locally(core: &Arc<Core>, entry: Arc<Entry>) -> Tried {
+async fn locally(core: &Arc<Core>, entry: Arc<Entry>) -> Attempt {
     match core.raft.client_write(Proposal(entry)).await {
         Ok(written) => {
-            Tried::Applied { index: written.log_id.index, outcomes: written.data.outcomes, state: None }
+            Attempt::Applied { index: written.log_id.index, outcomes: written.data.outcomes, state: None }
         }
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
             // Also right after an election, until a quorum has confirmed the new leader.
-            Tried::Again(format!("this member does not lead ({:?})", forward.reason))
+            Attempt::Retry(format!("not the leader ({:?})", forward.reason))
         }
-        Err(RaftError::APIError(error)) => Tried::Again(error.to_string()),
-        Err(RaftError::Fatal(error)) => Tried::Stopped(error.to_string()),
+        Err(RaftError::APIError(error)) => Attempt::Retry(error.to_string()),
+        Err(RaftError::Fatal(error)) => Attempt::Stopped(error.to_string()),
     }
 }

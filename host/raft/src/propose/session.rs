@@ -1,9 +1,9 @@
-//! The session that this process proposes under: how it starts, and how the process learns that it
-//! has ended.
+//! Registers this process's session and detects when it ends.
 
-use super::send::{self, Tried};
+use super::send::{self, Attempt};
 use crate::core::Core;
 use crate::error::{ProposeError, RegisterError};
+use headwater_env::Backoff;
 use headwater_metadata::{Entry, Outcome, Register, Rejection, RetiredBy, Session, SessionState};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct Sessions {
     end: watch::Sender<Option<RetiredBy>>,
     /// Held while both change: the end of one session is never taken for that of the next.
     change: Mutex<()>,
-    trouble: Mutex<String>,
+    last_error: Mutex<String>,
 }
 
 impl Sessions {
@@ -27,7 +27,7 @@ impl Sessions {
             session: watch::Sender::new(None),
             end: watch::Sender::new(None),
             change: Mutex::new(()),
-            trouble: Mutex::new("no answer from a leader".to_owned()),
+            last_error: Mutex::new("no response from a leader".to_owned()),
         }
     }
 
@@ -60,13 +60,13 @@ impl Sessions {
         }
     }
 
-    /// Why proposals do not get through at the moment.
-    pub(super) fn trouble(&self) -> String {
-        self.trouble.lock().clone()
+    /// The latest proposal failure.
+    pub(super) fn last_error(&self) -> String {
+        self.last_error.lock().clone()
     }
 
-    pub(super) fn set_trouble(&self, why: String) {
-        *self.trouble.lock() = why;
+    pub(super) fn set_last_error(&self, why: String) {
+        *self.last_error.lock() = why;
     }
 
     /// Proposes the registration until its outcome is known or the deadline has passed.
@@ -74,9 +74,9 @@ impl Sessions {
         let session = register.session;
         let entry = Arc::new(Entry::Register(register));
         let tries = self.try_register(&entry);
-        let answered = self.core.env.timeout(super::PATIENCE, tries).await;
-        match answered
-            .unwrap_or_else(|| Err(RegisterError::Unavailable(self.core.trouble_or(self.trouble()))))?
+        let result = self.core.env.timeout(super::PROPOSE_TIMEOUT, tries).await;
+        match result
+            .unwrap_or_else(|| Err(RegisterError::Unavailable(self.core.root_cause_or(self.last_error()))))?
         {
             Outcome::Applied(_) | Outcome::Redundant(_) => {}
             Outcome::Rejected(rejection) => return Err(RegisterError::Rejected(rejection)),
@@ -88,18 +88,18 @@ impl Sessions {
     }
 
     async fn try_register(&self, entry: &Arc<Entry>) -> Result<Outcome, RegisterError> {
-        let mut pause = Pause::new();
+        let mut backoff = retry_backoff();
         loop {
             match send::once(&self.core, entry, &[]).await {
-                Tried::Applied { outcomes, .. } => {
+                Attempt::Applied { outcomes, .. } => {
                     if let Some(outcome) = outcomes.into_iter().next() {
                         return Ok(outcome);
                     }
                 }
-                Tried::Again(why) => self.set_trouble(why),
-                Tried::Stopped(why) => return Err(RegisterError::Stopped(why)),
+                Attempt::Retry(why) => self.set_last_error(why),
+                Attempt::Stopped(why) => return Err(RegisterError::Stopped(why)),
             }
-            pause.wait(&self.core).await;
+            backoff.wait(&self.core.env).await;
         }
     }
 
@@ -109,7 +109,7 @@ impl Sessions {
         let mut sessions = self.session.subscribe();
         let mut stop = self.core.stop.subscribe();
         loop {
-            // Let go of before `ended` takes its lock: whoever registers holds that one and waits for this one.
+            // Release the borrow before `ended` locks: `register` takes the two locks in the opposite order.
             let session = *sessions.borrow_and_update();
             if let Some(session) = session
                 && let Some(by) = retired(&self.core, session)
@@ -134,8 +134,8 @@ pub(super) fn retired(core: &Core, session: Session) -> Option<RetiredBy> {
     }
 }
 
-/// Why every command of an entry was turned away before it was applied, if so.
-pub(super) fn turned_away(outcomes: &[Outcome]) -> Option<&Rejection> {
+/// The rejection, if the entry was rejected as a whole.
+pub(super) fn entry_rejection(outcomes: &[Outcome]) -> Option<&Rejection> {
     let whole = |rejection: &Rejection| {
         matches!(rejection, Rejection::NotRegistered { .. } | Rejection::Number { .. })
     };
@@ -145,18 +145,7 @@ pub(super) fn turned_away(outcomes: &[Outcome]) -> Option<&Rejection> {
     }
 }
 
-/// Pauses between tries, longer each time.
-pub(super) struct Pause {
-    next: Duration,
-}
-
-impl Pause {
-    pub(super) fn new() -> Pause {
-        Pause { next: Duration::from_millis(10) }
-    }
-
-    pub(super) async fn wait(&mut self, core: &Core) {
-        core.env.clock.sleep(self.next).await;
-        self.next = (self.next * 2).min(Duration::from_millis(250));
-    }
+/// Delays between attempts to propose an entry.
+pub(super) fn retry_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(10), Duration::from_millis(250))
 }

@@ -1,8 +1,7 @@
-//! The replicated state under raft: applies entries, publishes views, builds and installs snapshots.
+//! The Raft state machine: applies entries, publishes views, and builds and installs snapshots.
 //!
-//! Applying is pure (`headwater_metadata`) and in memory; a restart begins at the snapshot and replays
-//! the log. Only an entry that asks a policy may wait, and it waits away from the async workers.
-//! Nothing here decides; `snapshot.rs` has the files, `publish.rs` what readers see.
+//! Apply is pure and in memory (`headwater_metadata`); a restart loads the snapshot and replays the log. Only
+//! entries that call a policy can block, and they run off the async workers.
 
 #[cfg(feature = "faults")]
 mod planted;
@@ -10,7 +9,7 @@ pub(crate) mod publish;
 mod recent;
 pub(crate) mod snapshot;
 
-use crate::agreement::ask::Peers;
+use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::{DataDir, Paths};
 use crate::error::DirError;
@@ -32,52 +31,52 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many entries are applied between two publications at most.
+/// Maximum entries applied between two published views.
 const CHUNK: usize = 64;
-/// After others were asked for their state, nobody is asked for so long.
-const ASKED: Duration = Duration::from_secs(10);
+/// Minimum interval between state fetches.
+const FETCH_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The state machine.
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     env: Env,
     paths: Paths,
     #[cfg(feature = "faults")]
     node: metadata::NodeId,
     placement: Arc<dyn Placement>,
     counters: Arc<Counters>,
-    peers: Arc<Peers>,
+    peers: Arc<StateClient>,
     log: LogStore,
     published: Arc<Published>,
     current: Arc<Mutex<Option<SnapshotFile>>>,
     /// May be ahead of `last_applied`, when it was taken from another member: then it has the entries that
     /// are still to come up to its index.
     state: State,
-    /// One more each time that another member's state took the place of this one's.
-    life: u64,
-    /// When others were last asked for their state, since this one's engine is not the cluster's, monotonic.
-    asked: Option<Duration>,
+    /// Incremented whenever a peer's state replaces the local one.
+    generation: u64,
+    /// Monotonic time of the last state fetch caused by an engine mismatch.
+    last_fetch: Option<Duration>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    /// Time that policies took since a snapshot was asked for; `None` when none was asked anything.
+    /// Time spent in policies since the last snapshot request; `None` if none was called.
     placing: Option<Duration>,
 }
 
-/// A snapshot is asked for once policies took so long: a restart asks them again about everything since the last.
-const COSTLY: Duration = Duration::from_secs(1);
+/// Policy time that triggers a snapshot, because a restart repeats all calls since the last one.
+const MAX_REPLAY_TIME: Duration = Duration::from_secs(1);
 
-impl Machine {
+impl StateMachine {
     /// Opens the snapshot of a data directory. Blocks. It must reach where the log begins.
     pub(crate) fn open(
         dir: &DataDir,
         log: LogStore,
         placement: Arc<dyn Placement>,
-        peers: Arc<Peers>,
-    ) -> Result<Machine, DirError> {
+        peers: Arc<StateClient>,
+    ) -> Result<StateMachine, DirError> {
         let found = snapshot::open_current(&dir.env, &dir.paths)?;
         let covered = found.as_ref().and_then(|(file, _)| file.meta.last_log_id);
         if covered < log.purged() {
             let folder = dir.paths.snapshots();
-            return Err(DirError::damaged(folder, "the snapshot that the purged log needs is gone"));
+            return Err(DirError::damaged(folder, "the snapshot covering the purged log is missing"));
         }
         let (current, state) = match found {
             Some((file, state)) => (Some(file), state),
@@ -85,7 +84,7 @@ impl Machine {
         };
         let meta = current.as_ref().map(|file| file.meta.clone()).unwrap_or_default();
         let published = Published::new(&state, meta.last_log_id);
-        Ok(Machine {
+        Ok(StateMachine {
             env: dir.env.clone(),
             paths: dir.paths.clone(),
             #[cfg(feature = "faults")]
@@ -97,8 +96,8 @@ impl Machine {
             published: Arc::new(published),
             current: Arc::new(Mutex::new(current)),
             state,
-            life: 0,
-            asked: None,
+            generation: 0,
+            last_fetch: None,
             last_applied: meta.last_log_id,
             membership: meta.last_membership,
             placing: None,
@@ -114,20 +113,19 @@ impl Machine {
         self.current.clone()
     }
 
-    /// Puts a state of another member in the place of this one's. Entries that this member has applied
-    /// beyond it are applied to it again. Answers the `life` that begins with it.
+    /// Replaces the state with a peer's and reapplies the later local entries. Returns the new generation.
     pub(crate) async fn adopt(&mut self, state: State) -> io::Result<u64> {
         let (from, end) = (state.index() + 1, self.last_applied.map_or(0, |id| id.index) + 1);
         let entries = self.log.try_get_log_entries(from..end.max(from)).await?;
         if entries.len() as u64 != end.saturating_sub(from) {
-            return Err(io::Error::other("the log begins after the state that was taken"));
+            return Err(io::Error::other("log entries after the fetched state were purged"));
         }
         self.replace(state);
         for entry in entries {
             self.apply_one(entry).await?;
         }
         self.publish(true);
-        Ok(self.life)
+        Ok(self.generation)
     }
 
     fn replace(&mut self, state: State) {
@@ -137,21 +135,21 @@ impl Machine {
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
         self.state = state;
         if replaced {
-            self.published.another_decides();
+            self.published.policy_changed();
         }
-        self.life += 1;
-        self.published.recent.forget();
-        self.published.recent.note(&self.state);
+        self.generation += 1;
+        self.published.recent.clear();
+        self.published.recent.record(&self.state);
     }
 
     async fn apply_entry(&mut self, index: u64, entry: Arc<metadata::Entry>) -> io::Result<Vec<Outcome>> {
         headwater_env::fail_point!("raft.apply", {
             return Err(io::Error::other("fail point raft.apply"));
         });
-        let asks = self.state.asks_policy(&entry);
-        if asks.is_some_and(|engine| engine != self.placement.engine()) {
+        let policy_engine = self.state.asks_policy(&entry);
+        if policy_engine.is_some_and(|engine| engine != self.placement.engine()) {
             count(&self.counters.foreign_engine_entries);
-            if Box::pin(self.take_beyond(index)).await {
+            if Box::pin(self.fetch_covering_state(index)).await {
                 return Ok(self.covered(index, &entry));
             }
         }
@@ -167,7 +165,7 @@ impl Machine {
                 (state, outcomes)
             }))
         };
-        let result = match asks {
+        let result = match policy_engine {
             Some(_) => {
                 let result = self.env.blocking(work).await;
                 let took = self.env.clock.monotonic().saturating_sub(began);
@@ -186,33 +184,34 @@ impl Machine {
         Ok(outcomes)
     }
 
-    /// Asks for a snapshot once policies took long, and when the one that was asked is replaced: a start with
-    /// another build would compile it again only to repeat what it decided.
+    /// Requests a snapshot after slow placements, or when a policy that was called is replaced. A restart
+    /// with another build would recompile it only to replay its decisions.
     fn keep_replay_short(&mut self, index: u64, replaced: bool) {
-        if self.placing.is_some_and(|took| replaced || took > COSTLY) {
+        if self.placing.is_some_and(|took| replaced || took > MAX_REPLAY_TIME) {
             self.placing = None;
             count(&self.counters.snapshots_for_policies);
-            self.published.costly.send_replace(index);
+            self.published.snapshot_due.send_replace(index);
         }
         if replaced {
-            self.published.another_decides();
+            self.published.policy_changed();
         }
     }
 
-    /// Takes a state that has the entry at `index` already, from a member whose engine may run its policy:
-    /// another engine may stop a policy elsewhere. False when nobody is as far, as when all nodes start with
-    /// a new engine at once, and for a while after a state was taken: then this one runs it, and only placement
-    /// could differ. A member that took a state for each placement would never come up with the log while streams
-    /// are placed faster than that, and could not register the engine that ends it.
-    async fn take_beyond(&mut self, index: u64) -> bool {
+    /// Fetches a state that already covers `index` instead of running the policy on a different engine, which
+    /// could stop it at a different point.
+    ///
+    /// Returns false if no peer is that far, as when all nodes upgrade at once, and during the cooldown. The
+    /// policy then runs locally, and only placement can differ. Without the cooldown, a member that fetches
+    /// for each placement might never catch up and register its engine.
+    async fn fetch_covering_state(&mut self, index: u64) -> bool {
         let now = self.env.clock.monotonic();
-        if self.asked.is_some_and(|asked| now.saturating_sub(asked) < ASKED) {
+        if self.last_fetch.is_some_and(|last_fetch| now.saturating_sub(last_fetch) < FETCH_COOLDOWN) {
             return false;
         }
         let members = Members::of(&self.membership);
-        let taken = self.peers.take_state(&members, &BTreeSet::new(), index).await;
-        // From now on, since a large state takes longer than that.
-        self.asked = Some(self.env.clock.monotonic());
+        let taken = self.peers.fetch_state(&members, &BTreeSet::new(), index).await;
+        // Start the cooldown now, since fetching a large state can outlast it.
+        self.last_fetch = Some(self.env.clock.monotonic());
         match taken {
             Ok(state) => {
                 self.replace(state);
@@ -220,13 +219,13 @@ impl Machine {
                 true
             }
             Err(why) => {
-                tracing::info!(index, why, "runs a policy on another engine than the cluster did");
+                tracing::info!(index, why, "running a policy on a different engine than the cluster used");
                 false
             }
         }
     }
 
-    /// The answers of an entry that the state has already, as a repeat of it gets them.
+    /// The outcomes of an entry that the state already contains, as a retry would get them.
     fn covered(&self, index: u64, entry: &metadata::Entry) -> Vec<Outcome> {
         self.state.clone().apply(index, entry, &*self.placement)
     }
@@ -239,7 +238,7 @@ impl Machine {
         self.last_applied = Some(id);
         let EntryPayload::Normal(proposal) = entry.payload else {
             self.state.advance(id.index);
-            self.published.recent.note(&self.state);
+            self.published.recent.record(&self.state);
             return Ok((Applied::default(), false));
         };
         if id.index <= self.state.index() {
@@ -248,7 +247,7 @@ impl Machine {
         let puts = matches!(&*proposal.0, metadata::Entry::Batch(batch)
             if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
         let outcomes = self.apply_entry(id.index, proposal.0).await?;
-        self.published.recent.note(&self.state);
+        self.published.recent.record(&self.state);
         Ok((Applied { outcomes }, puts))
     }
 
@@ -261,7 +260,7 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<Config> for Machine {
+impl RaftStateMachine<Config> for StateMachine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 
@@ -275,7 +274,7 @@ impl RaftStateMachine<Config> for Machine {
     {
         let mut chunks = entries.ready_chunks(CHUNK);
         while let Some(chunk) = chunks.next().await {
-            let mut answers = Vec::with_capacity(chunk.len());
+            let mut responses = Vec::with_capacity(chunk.len());
             for item in chunk {
                 let (entry, responder) = item?;
                 let (applied, puts) = self.apply_one(entry).await?;
@@ -283,11 +282,11 @@ impl RaftStateMachine<Config> for Machine {
                     // At once: a placement later in this very chunk may wait for the component.
                     self.publish(true);
                 }
-                answers.extend(responder.map(|responder| (responder, applied)));
+                responses.extend(responder.map(|responder| (responder, applied)));
             }
-            // First the view, then the answers: who has an answer sees what it speaks of.
+            // Publish before responding, so that callers can read their writes.
             self.publish(false);
-            for (responder, applied) in answers {
+            for (responder, applied) in responses {
                 responder.send(applied);
             }
         }
@@ -307,7 +306,7 @@ impl RaftStateMachine<Config> for Machine {
             counters: self.counters.clone(),
             current: self.current.clone(),
             state: self.state.clone(),
-            life: self.life,
+            generation: self.generation,
             meta: self.meta(),
         }
     }
@@ -319,30 +318,30 @@ impl RaftStateMachine<Config> for Machine {
             let (file, state) = snapshot::load(&env, &received.path).map_err(io::Error::other)?;
             let file = snapshot::adopt(&env, &paths, &file)?;
             headwater_env::fail_point_blocking!("raft.snapshot.installed");
-            snapshot::tidy(&env, &paths, &file.path)?;
+            snapshot::remove_older(&env, &paths, &file.path)?;
             Ok::<_, io::Error>((file, state))
         };
         let (file, state) = self.env.blocking(work).await?;
         if &file.meta != meta {
-            return Err(io::Error::other("the snapshot is not the one that was announced"));
+            return Err(io::Error::other("snapshot does not match its announced metadata"));
         }
         self.replace(state);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        *self.current.lock() = Some(SnapshotFile { life: self.life, ..file });
+        *self.current.lock() = Some(SnapshotFile { generation: self.generation, ..file });
         count(&self.counters.snapshots_installed);
         self.publish(true);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot2>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         Ok(self.current.lock().clone().map(offer))
     }
 }
 
-type Snapshot2 = openraft::alias::SnapshotOf<Config, SnapshotFile>;
+type RaftSnapshot = openraft::alias::SnapshotOf<Config, SnapshotFile>;
 
-fn offer(file: SnapshotFile) -> Snapshot2 {
+fn offer(file: SnapshotFile) -> RaftSnapshot {
     Snapshot { meta: file.meta.clone(), snapshot: file }
 }
 
@@ -353,25 +352,25 @@ pub(crate) struct Builder {
     counters: Arc<Counters>,
     current: Arc<Mutex<Option<SnapshotFile>>>,
     state: State,
-    life: u64,
+    generation: u64,
     meta: SnapshotMeta,
 }
 
 impl RaftSnapshotBuilder<Config> for Builder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot2> {
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let (env, paths, meta) = (self.env.clone(), self.paths.clone(), self.meta.clone());
-        let (state, current, life) = (self.state.clone(), self.current.clone(), self.life);
+        let (state, current, generation) = (self.state.clone(), self.current.clone(), self.generation);
         let work = move || {
-            let file = SnapshotFile { life, ..snapshot::build(&env, &paths, meta, &state)? };
+            let file = SnapshotFile { generation, ..snapshot::build(&env, &paths, meta, &state)? };
             let mut current = current.lock();
             // One that was installed meanwhile may reach further.
             if current.as_ref().is_none_or(|old| old.meta.last_log_id <= file.meta.last_log_id) {
                 *current = Some(file.clone());
             }
             if let Some(current) = current.as_ref() {
-                snapshot::tidy(&env, &paths, &current.path)?;
+                snapshot::remove_older(&env, &paths, &current.path)?;
             }
             Ok::<_, io::Error>(file)
         };

@@ -1,7 +1,7 @@
-//! Planted divergence: apply that goes wrong on one node, for tests of what becomes of such a node.
+//! Fault injection that makes one node's state diverge.
 //!
-//! The fail point `raft.apply.fencing.N` has node N miss the streams that an entry creates,
-//! `raft.apply.placement.N` has it place a stream on another candidate than the rest of the cluster.
+//! `raft.apply.fencing.N` makes node N skip stream creations. `raft.apply.placement.N` makes it choose a
+//! different candidate than the other nodes.
 
 use bytes::Bytes;
 use headwater_metadata::{

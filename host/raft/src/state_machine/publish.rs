@@ -1,4 +1,4 @@
-//! What the rest of the node sees of the state: the newest view, and a number that moves with it.
+//! Publishes the latest view and applied index to readers.
 
 use arc_swap::ArcSwap;
 use headwater_env::Env;
@@ -20,9 +20,9 @@ pub(crate) struct Published {
     last: Mutex<Option<LogId>>,
     applied: watch::Sender<u64>,
     policies: Notify,
-    /// A snapshot should reach this entry: applying again what came before it may take long.
-    pub(crate) costly: watch::Sender<u64>,
-    /// All that was asked of policies before the active one came up to this entry.
+    /// A snapshot should cover this index, because replaying up to it may be slow.
+    pub(crate) snapshot_due: watch::Sender<u64>,
+    /// All calls to previously active policies are at or below this index.
     superseded: AtomicU64,
     /// Digests after the last entries.
     pub(crate) recent: Recent,
@@ -31,14 +31,14 @@ pub(crate) struct Published {
 impl Published {
     pub(crate) fn new(state: &State, last: Option<LogId>) -> Published {
         let recent = Recent::default();
-        recent.note(state);
+        recent.record(state);
         Published {
             recent,
             view: ArcSwap::from_pointee(state.view()),
             last: Mutex::new(last),
             applied: watch::Sender::new(last.map_or(0, |id| id.index)),
             policies: Notify::new(),
-            costly: watch::Sender::new(0),
+            snapshot_due: watch::Sender::new(0),
             superseded: AtomicU64::new(0),
         }
     }
@@ -48,10 +48,10 @@ impl Published {
         self.view.load_full()
     }
 
-    /// Another policy decides, which no view shows yet. What the one before decided is to be in the snapshot that
-    /// is asked for by now.
-    pub(super) fn another_decides(&self) {
-        self.superseded.store(*self.costly.borrow(), Ordering::Release);
+    /// Called before a policy change is published. The snapshot already requested covers the old policy's
+    /// decisions.
+    pub(super) fn policy_changed(&self) {
+        self.superseded.store(*self.snapshot_due.borrow(), Ordering::Release);
     }
 
     /// A start from a snapshot that reaches this entry asks the active policy alone.
@@ -76,7 +76,7 @@ impl Published {
     }
 
     /// Waits until the view contains the entry at `index`.
-    pub(crate) async fn reach(&self, index: u64) {
+    pub(crate) async fn wait_applied(&self, index: u64) {
         // The sender lives in `self`: it cannot be gone.
         let _ = self.applied.subscribe().wait_for(|applied| *applied >= index).await;
     }

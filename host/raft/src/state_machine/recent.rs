@@ -1,41 +1,39 @@
-//! The digests of the state after each of the last entries, so that members can compare theirs at one
-//! index although none is ever exactly as far as another.
+//! Digests of recent log indexes, so that members with different applied indexes can compare at a common one.
 
 use headwater_metadata::{Digests, State};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// So many entries back; more than a snapshot lags behind the state that it was made of.
-const KEPT: usize = 8_192;
+/// Number of indexes retained; more than a snapshot lags behind the state.
+const CAPACITY: usize = 8_192;
 
 /// Digests by index, in order.
 #[derive(Default)]
 pub(crate) struct Recent(Mutex<VecDeque<(u64, Digests)>>);
 
 impl Recent {
-    /// Notes the state after its last entry. A state at an earlier or the same index takes the place of
-    /// what was noted from there on.
-    pub(super) fn note(&self, state: &State) {
-        let mut kept = self.0.lock();
-        while kept.back().is_some_and(|(index, _)| *index >= state.index()) {
-            kept.pop_back();
+    /// Records the state's digests, replacing any at the same or a later index.
+    pub(super) fn record(&self, state: &State) {
+        let mut history = self.0.lock();
+        while history.back().is_some_and(|(index, _)| *index >= state.index()) {
+            history.pop_back();
         }
-        if kept.len() == KEPT {
-            kept.pop_front();
+        if history.len() == CAPACITY {
+            history.pop_front();
         }
-        kept.push_back((state.index(), state.digests()));
+        history.push_back((state.index(), state.digests()));
     }
 
-    /// Forgets everything: the state is another one from now on.
-    pub(super) fn forget(&self) {
+    /// Clears the history when the state is replaced.
+    pub(super) fn clear(&self) {
         self.0.lock().clear();
     }
 
     /// The digests right after an entry, unless that is too long ago or still to come.
     pub(crate) fn at(&self, index: u64) -> Option<Digests> {
-        let kept = self.0.lock();
-        let place = kept.binary_search_by_key(&index, |(index, _)| *index).ok()?;
-        kept.get(place).map(|(_, digests)| *digests)
+        let history = self.0.lock();
+        let place = history.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        history.get(place).map(|(_, digests)| *digests)
     }
 
     /// The last entry and the digests after it.

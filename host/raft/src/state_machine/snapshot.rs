@@ -1,9 +1,9 @@
-//! Snapshots as files: `snapshots/{index}-{term}.snap`, a checked head (what it covers, the
-//! membership) and the checked form of the state. One is current; a new one takes its place only when
-//! it is whole and flushed. The same bytes go over the wire to a member that lags.
+//! Snapshot files, `snapshots/{index}-{term}.snap`: a header (log id and membership) and the encoded state,
+//! each with a checksum. A new snapshot becomes current only when complete and synced. Lagging members
+//! receive the same bytes.
 
-use crate::dir::{Paths, has_room};
-use crate::error::{DirError, Unread};
+use crate::dir::{Paths, check_disk_full};
+use crate::error::{DecodeError, DirError};
 use crate::types::SnapshotMeta;
 use crate::wire;
 use headwater_env::{DiskFile, Env};
@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"hwsnap01";
-/// Magic, length and checksum of the head.
+/// Size of the magic number, header length and header checksum.
 const FIXED: usize = 16;
 const WRITE_BYTES: usize = 1 << 20;
 
-/// What a snapshot says of itself.
+/// The snapshot file header.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Head {
+struct Header {
     meta: SnapshotMeta,
     body_len: u64,
     body_crc: u32,
@@ -35,8 +35,8 @@ pub(crate) struct SnapshotFile {
     pub meta: SnapshotMeta,
     /// Of the state in it.
     pub digests: Digests,
-    /// Which state of this process it was made of: see `Machine`.
-    pub life: u64,
+    /// The state machine generation that it was built from.
+    pub generation: u64,
 }
 
 fn name(meta: &SnapshotMeta) -> String {
@@ -47,18 +47,18 @@ fn name(meta: &SnapshotMeta) -> String {
 /// Encodes a state and writes it as the current snapshot. Blocks.
 pub(crate) fn build(env: &Env, paths: &Paths, meta: SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
     let body = snapshot::encode(state);
-    let head = Head { meta: meta.clone(), body_len: body.len() as u64, body_crc: crc32c::crc32c(&body) };
-    let head = wire::encode(&head);
-    let mut bytes = Vec::with_capacity(FIXED + head.len());
+    let header = Header { meta: meta.clone(), body_len: body.len() as u64, body_crc: crc32c::crc32c(&body) };
+    let header = wire::encode(&header);
+    let mut bytes = Vec::with_capacity(FIXED + header.len());
     bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&u32::try_from(head.len()).unwrap_or(u32::MAX).to_le_bytes());
-    bytes.extend_from_slice(&crc32c::crc32c(&head).to_le_bytes());
-    bytes.extend_from_slice(&head);
+    bytes.extend_from_slice(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes());
+    bytes.extend_from_slice(&crc32c::crc32c(&header).to_le_bytes());
+    bytes.extend_from_slice(&header);
 
-    let aside = paths.snapshots().join("building.tmp");
-    env.disk.remove(&aside)?;
-    has_room()?;
-    let file = env.disk.open(&aside, true)?;
+    let temp = paths.snapshots().join("building.tmp");
+    env.disk.remove(&temp)?;
+    check_disk_full()?;
+    let file = env.disk.open(&temp, true)?;
     file.write_at(0, &bytes)?;
     let mut at = bytes.len() as u64;
     for piece in body.chunks(WRITE_BYTES) {
@@ -70,61 +70,67 @@ pub(crate) fn build(env: &Env, paths: &Paths, meta: SnapshotMeta, state: &State)
         return Err(io::Error::other("fail point raft.snapshot.written"));
     });
     let path = paths.snapshots().join(name(&meta));
-    env.disk.rename(&aside, &path)?;
-    Ok(SnapshotFile { path, file: file.into(), len: at, meta, digests: state.digests(), life: 0 })
+    env.disk.rename(&temp, &path)?;
+    Ok(SnapshotFile { path, file: file.into(), len: at, meta, digests: state.digests(), generation: 0 })
 }
 
 /// Opens and verifies a snapshot file, and decodes its state. Blocks.
-pub(crate) fn load(env: &Env, path: &Path) -> Result<(SnapshotFile, State), Unread> {
+pub(crate) fn load(env: &Env, path: &Path) -> Result<(SnapshotFile, State), DecodeError> {
     let (file, bytes) = read(env, path)?;
     Ok((file, decode(&bytes)?))
 }
 
 /// Verifies the bytes of a snapshot and decodes its state.
-pub(crate) fn decode(bytes: &[u8]) -> Result<State, Unread> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
     let (_, body) = verify(bytes)?;
     Ok(snapshot::decode(body)?)
 }
 
 /// Opens and verifies a snapshot file. Blocks.
-pub(crate) fn check(env: &Env, path: &Path) -> Result<SnapshotFile, Unread> {
+pub(crate) fn check(env: &Env, path: &Path) -> Result<SnapshotFile, DecodeError> {
     Ok(read(env, path)?.0)
 }
 
-fn read(env: &Env, path: &Path) -> Result<(SnapshotFile, Vec<u8>), Unread> {
+fn read(env: &Env, path: &Path) -> Result<(SnapshotFile, Vec<u8>), DecodeError> {
     let file = env.disk.open(path, false).map_err(|e| e.to_string())?;
     let len = file.len().map_err(|e| e.to_string())?;
     let mut bytes = vec![0; usize::try_from(len).map_err(|_| "too large")?];
     file.read_at(0, &mut bytes).map_err(|e| e.to_string())?;
-    let (head, body) = verify(&bytes)?;
+    let (header, body) = verify(&bytes)?;
     let (digests, _) = snapshot::peek(body)?;
-    let file =
-        SnapshotFile { path: path.to_owned(), file: file.into(), len, meta: head.meta, digests, life: 0 };
+    let file = SnapshotFile {
+        path: path.to_owned(),
+        file: file.into(),
+        len,
+        meta: header.meta,
+        digests,
+        generation: 0,
+    };
     Ok((file, bytes))
 }
 
-fn verify(bytes: &[u8]) -> Result<(Head, &[u8]), Unread> {
-    let (head, body) = split(bytes)?;
-    if head.body_len != body.len() as u64 {
-        return Err(format!("the snapshot has {} bytes instead of {}", body.len(), head.body_len).into());
+fn verify(bytes: &[u8]) -> Result<(Header, &[u8]), DecodeError> {
+    let (header, body) = split(bytes)?;
+    if header.body_len != body.len() as u64 {
+        return Err(format!("the snapshot has {} bytes instead of {}", body.len(), header.body_len).into());
     }
-    if crc32c::crc32c(body) != head.body_crc {
-        return Err("the checksum of the snapshot does not match".into());
+    if crc32c::crc32c(body) != header.body_crc {
+        return Err("snapshot checksum mismatch".into());
     }
-    Ok((head, body))
+    Ok((header, body))
 }
 
-fn split(bytes: &[u8]) -> Result<(Head, &[u8]), Unread> {
-    let cut = "the snapshot is cut short";
+fn split(bytes: &[u8]) -> Result<(Header, &[u8]), DecodeError> {
+    let cut = "snapshot is truncated";
     let rest = wire::strip_magic(MAGIC, bytes)?;
     let (len, rest) = rest.split_first_chunk::<4>().ok_or(cut)?;
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or(cut)?;
     let len = usize::try_from(u32::from_le_bytes(*len)).map_err(|_| cut)?;
-    let (head, body) = rest.split_at_checked(len).ok_or(cut)?;
-    if crc32c::crc32c(head) != u32::from_le_bytes(*crc) {
-        return Err("the checksum of the snapshot's head does not match".into());
+    let (header, body) = rest.split_at_checked(len).ok_or(cut)?;
+    if crc32c::crc32c(header) != u32::from_le_bytes(*crc) {
+        return Err("snapshot header checksum mismatch".into());
     }
-    Ok((wire::decode(head)?, body))
+    Ok((wire::decode(header)?, body))
 }
 
 /// Makes a received file, already verified, the current snapshot. Blocks.
@@ -137,8 +143,8 @@ pub(crate) fn adopt(env: &Env, paths: &Paths, received: &SnapshotFile) -> io::Re
     Ok(SnapshotFile { path, ..received.clone() })
 }
 
-/// Removes snapshots older than `current`, and what was left half-made. Blocks.
-pub(crate) fn tidy(env: &Env, paths: &Paths, current: &Path) -> io::Result<()> {
+/// Removes snapshots older than `current`. Blocks.
+pub(crate) fn remove_older(env: &Env, paths: &Paths, current: &Path) -> io::Result<()> {
     for path in env.disk.list(&paths.snapshots())? {
         let older = path.extension().is_some_and(|e| e == "snap") && path.as_path() < current;
         if older {
@@ -159,10 +165,10 @@ pub(crate) fn open_current(env: &Env, paths: &Paths) -> Result<Option<(SnapshotF
     let Some(newest) = files.iter().rfind(|path| path.extension().is_some_and(|e| e == "snap")) else {
         return Ok(None);
     };
-    let (file, state) = load(env, newest).map_err(|why| DirError::unread(newest, why))?;
+    let (file, state) = load(env, newest).map_err(|why| DirError::decode(newest, why))?;
     if newest.file_name() != Some(name(&file.meta).as_ref()) {
-        return Err(DirError::damaged(newest, "the snapshot is not the one that its name says"));
+        return Err(DirError::damaged(newest, "snapshot does not match its file name"));
     }
-    tidy(env, paths, newest).map_err(|e| DirError::io(folder, e))?;
+    remove_older(env, paths, newest).map_err(|e| DirError::io(folder, e))?;
     Ok(Some((file, state)))
 }
