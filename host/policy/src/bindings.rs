@@ -1,4 +1,4 @@
-//! What `wit/policy.wit` gives on the host's side, and the way from and to the metadata's types.
+//! Host bindings for `wit/policy.wit`, and conversions to and from the metadata types.
 
 #[allow(missing_docs, clippy::all)]
 mod generated {

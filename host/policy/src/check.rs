@@ -1,20 +1,19 @@
-//! May this component become a policy of the cluster? Asked once, when it is pushed.
+//! Validates a component when it is pushed.
 //!
-//! It must be a component that exports the world and imports nothing, and it must stand a battery of
-//! inputs (`battery.rs`) with half of the fuel and a quarter of the memory and stack, so that no policy in use comes near
-//! one. That is a help for people who write policies, not a wall: a policy that gets past this and fails
-//! later only falls back.
+//! It must export the policy world, import nothing, and pass the inputs in `validation.rs` with half the fuel
+//! and a quarter of the memory and stack, which leaves headroom in production. This helps policy authors and
+//! is not a security boundary: a policy that fails later just falls back.
 
-use crate::battery::{self, Used};
 use crate::bindings::{self, PolicyPre};
-use crate::code::{Budget, Code, Failed, compile};
-use crate::engine::{self, Guest, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_affair};
-use crate::parts::shown;
+use crate::code::{Budget, Code, CompileError, compile};
+use crate::engine::{self, Guest, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
+use crate::metering::escaped;
+use crate::validation::{self, FuelUsed};
 use headwater_metadata::Needs;
 use wasmtime::Engine;
 use wasmtime::component::{Component, Linker};
 
-/// What a policy says of itself.
+/// The policy's self-description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// Its name.
@@ -30,49 +29,50 @@ pub struct Description {
 /// What the check found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What the policy says of itself.
+    /// The policy's self-description.
     pub description: Description,
     /// Names of what it exports.
     pub exports: Vec<String>,
     /// Size of the component in bytes.
     pub size: usize,
-    /// Most fuel that a placement of the battery used.
+    /// Peak fuel used by a placement during validation.
     pub place_fuel: u64,
-    /// Most fuel that a route of the battery used.
+    /// Peak fuel used by a route during validation.
     pub route_fuel: u64,
 }
 
-/// Why a component is refused.
+/// Why a component was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum CheckError {
     /// Too large.
     #[error("the component has {0} bytes, the limit is {MAX_COMPONENT_BYTES}")]
     TooLarge(usize),
     /// A core module.
     #[error(
-        "this is a core WebAssembly module, not a component: `headwater policy build FILE` makes one of it"
+        "this is a core WebAssembly module, not a component: convert it with `headwater policy build FILE`"
     )]
     CoreModule,
     /// Not WebAssembly, or damaged.
-    #[error("this is not a WebAssembly component that can be compiled: {0}")]
+    #[error("invalid WebAssembly component: {0}")]
     Malformed(String),
     /// It cannot be compiled within the budget.
     #[error("{0}")]
     TooCostly(String),
     /// It imports something.
-    #[error("a policy imports nothing, but this component imports: {}", .0.join(", "))]
+    #[error("a policy must have no imports, but this component imports: {}", .0.join(", "))]
     Imports(Vec<String>),
     /// Fuel does not bound what its parts do to each other.
     #[error(
-        "this component is made of parts that call each other or share resources (`canon {0}`): the host does \
-         that work, which no fuel pays for, so a hostile one could hold up every node. If you trust its source, \
-         say --trusted"
+        "this component has parts that call each other or share resources (`canon {0}`). Fuel does not \
+         meter that work, so a malicious component could stall every node. If you trust its source, pass \
+         --trusted"
     )]
     Parts(String),
     /// Fuel does not bound what it takes to start it.
     #[error(
-        "this component lists {0} functions (element segments), which the host goes through for each placement and \
-         no fuel pays for: a hostile one could hold up every node. If you trust its source, say --trusted"
+        "this component lists {0} functions (element segments), which are initialized for each placement. \
+         Fuel does not meter that work, so a malicious component could stall every node. If you trust its \
+         source, pass --trusted"
     )]
     Listed(u64),
     /// Made for another version of the world.
@@ -87,81 +87,81 @@ pub enum Refused {
     #[error("this component does not export the world headwater:policy/policy: {0}")]
     Exports(String),
     /// `describe` fails or says something that cannot be shown.
-    #[error("the description is not acceptable: {0}")]
+    #[error("invalid policy description: {0}")]
     Description(String),
-    /// It failed on the battery of inputs.
+    /// It failed on the validation inputs.
     #[error("{0}")]
     Battery(String),
-    /// Nothing that the component did: this machine cannot try it now.
-    #[error("this machine cannot try the component now: {0}")]
+    /// A host error prevented validation. The component is not at fault.
+    #[error("host error while validating the component: {0}")]
     Host(String),
 }
 
 /// Checks a component as it is pushed, for a cluster of this many nodes. Blocks: it compiles.
-pub fn check(component: &[u8], nodes: usize) -> Result<Report, Refused> {
-    tried(component, &made(component)?, nodes, &|| true)
+pub fn check(component: &[u8], nodes: usize) -> Result<Report, CheckError> {
+    validate(component, &compile_pushed(component)?, nodes, &|| true)
 }
 
-/// The first half of [`check`]: the code.
-pub(crate) fn made(component: &[u8]) -> Result<Code, Refused> {
-    looks_like_a_component(component)?;
+/// The first step of [`check`]: compiles the component.
+pub(crate) fn compile_pushed(component: &[u8]) -> Result<Code, CheckError> {
+    check_header(component)?;
     Ok(compile(component, Budget::PUSHED)?)
 }
 
-/// The second half: what the code does.
-pub(crate) fn tried(
+/// The second step of [`check`]: runs the compiled code.
+pub(crate) fn validate(
     component: &[u8],
     code: &Code,
     nodes: usize,
     time: &dyn Fn() -> bool,
-) -> Result<Report, Refused> {
+) -> Result<Report, CheckError> {
     let (strict, standard) = (load(code, Limits::STRICT)?, load(code, Limits::STANDARD)?);
     let description = describe(&strict)?;
-    let Used { place_fuel, route_fuel } = battery::stand(&strict, &standard, nodes, description.needs, time)?;
+    let FuelUsed { place_fuel, route_fuel } =
+        validation::run(&strict, &standard, nodes, description.needs, time)?;
     let exports = exports(&strict);
     Ok(Report { description, exports, size: component.len(), place_fuel, route_fuel })
 }
 
-impl From<Failed> for Refused {
-    fn from(failed: Failed) -> Refused {
+impl From<CompileError> for CheckError {
+    fn from(failed: CompileError) -> CheckError {
         match failed {
-            Failed::Refused(why) => Refused::Malformed(why),
-            Failed::TooCostly(why) => Refused::TooCostly(why),
-            Failed::Host(why) => Refused::Host(why),
+            CompileError::Invalid(why) => CheckError::Malformed(why),
+            CompileError::TooCostly(why) => CheckError::TooCostly(why),
+            CompileError::Host(why) => CheckError::Host(why),
         }
     }
 }
 
-/// What can be said before anything is compiled.
-pub(crate) fn looks_like_a_component(component: &[u8]) -> Result<(), Refused> {
+/// Checks the size and header before compiling.
+pub(crate) fn check_header(component: &[u8]) -> Result<(), CheckError> {
     if component.len() > MAX_COMPONENT_BYTES {
-        return Err(Refused::TooLarge(component.len()));
+        return Err(CheckError::TooLarge(component.len()));
     }
     match component.get(..8) {
-        Some(b"\0asm\x01\0\0\0") => Err(Refused::CoreModule),
+        Some(b"\0asm\x01\0\0\0") => Err(CheckError::CoreModule),
         Some(b"\0asm\x0d\0\x01\0") => Ok(()),
-        _ => Err(Refused::Malformed("it does not begin like one".to_owned())),
+        _ => Err(CheckError::Malformed("missing component header".to_owned())),
     }
 }
 
-/// A component ready to run under the limits that a cluster gives it, and what it says of itself. Without
-/// the battery: for trying things out.
-pub(crate) fn load_for_trial(component: &[u8]) -> Result<(PolicyPre<Guest>, Description), Refused> {
-    looks_like_a_component(component)?;
+/// Loads a component with the standard limits, without running the validation inputs.
+pub(crate) fn load_for_trial(component: &[u8]) -> Result<(PolicyPre<Guest>, Description), CheckError> {
+    check_header(component)?;
     let pre = load(&compile(component, Budget::PUSHED)?, Limits::STANDARD)?;
     let description = describe(&pre)?;
     Ok((pre, description))
 }
 
-fn load(code: &Code, limits: Limits) -> Result<PolicyPre<Guest>, Refused> {
-    let engine = engine::placement(limits).map_err(|error| Refused::Host(error.to_string()))?;
-    let component = code.load(&engine).map_err(|error| match is_host_affair(&error) {
-        true => Refused::Host(format!("{error:#}")),
-        false => Refused::Malformed(format!("{error:#}")),
+fn load(code: &Code, limits: Limits) -> Result<PolicyPre<Guest>, CheckError> {
+    let engine = engine::placement(limits).map_err(|error| CheckError::Host(error.to_string()))?;
+    let component = code.load(&engine).map_err(|error| match is_host_error(&error) {
+        true => CheckError::Host(format!("{error:#}")),
+        false => CheckError::Malformed(format!("{error:#}")),
     })?;
-    imports_nothing(&engine, &component)?;
+    check_no_imports(&engine, &component)?;
     let exports = |error: wasmtime::Error| {
-        other_version(&engine, &component).unwrap_or_else(|| Refused::Exports(format!("{error:#}")))
+        other_version(&engine, &component).unwrap_or_else(|| CheckError::Exports(format!("{error:#}")))
     };
     let linker = Linker::new(&engine);
     let pre = linker.instantiate_pre(&component).and_then(PolicyPre::new).map_err(exports)?;
@@ -169,27 +169,27 @@ fn load(code: &Code, limits: Limits) -> Result<PolicyPre<Guest>, Refused> {
     let mut store = Guest::store(&engine, limits.memory, limits.place_fuel);
     match pre.instantiate(&mut store) {
         Ok(_) => Ok(pre),
-        Err(error) if is_host_affair(&error) => Err(Refused::Host(format!("{error:#}"))),
+        Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}"))),
         Err(error) if error.is::<wasmtime::Trap>() => {
-            Err(Refused::Battery(format!("it fails when it is started: {}", cause_of(&error).as_str())))
+            Err(CheckError::Battery(format!("instantiation failed: {}", cause_of(&error).as_str())))
         }
         Err(error) => Err(exports(error)),
     }
 }
 
-fn imports_nothing(engine: &Engine, component: &Component) -> Result<(), Refused> {
+fn check_no_imports(engine: &Engine, component: &Component) -> Result<(), CheckError> {
     let kind = component.component_type();
-    let imports: Vec<_> = kind.imports(engine).map(|(name, _)| shown(name)).collect();
-    if imports.is_empty() { Ok(()) } else { Err(Refused::Imports(imports)) }
+    let imports: Vec<_> = kind.imports(engine).map(|(name, _)| escaped(name)).collect();
+    if imports.is_empty() { Ok(()) } else { Err(CheckError::Imports(imports)) }
 }
 
 fn exports(pre: &PolicyPre<Guest>) -> Vec<String> {
     let kind = pre.instance_pre().component().component_type();
-    kind.exports(pre.engine()).map(|(name, _)| shown(name)).collect()
+    kind.exports(pre.engine()).map(|(name, _)| escaped(name)).collect()
 }
 
 /// The component exports our interfaces, of another version.
-pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<Refused> {
+pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<CheckError> {
     let kind = component.component_type();
     let ours = format!("{}/", bindings::PACKAGE);
     let version =
@@ -198,37 +198,41 @@ pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<Re
         kind.exports(engine).find_map(|(name, _)| version(name))?.unwrap_or("no version".to_owned());
     let named = |version: &str| format!("{}@{version}", bindings::PACKAGE);
     (offered != bindings::VERSION)
-        .then(|| Refused::OtherVersion { offered: named(&offered), wanted: named(bindings::VERSION) })
+        .then(|| CheckError::OtherVersion { offered: named(&offered), wanted: named(bindings::VERSION) })
 }
 
-pub(crate) fn describe(pre: &PolicyPre<Guest>) -> Result<Description, Refused> {
+pub(crate) fn describe(pre: &PolicyPre<Guest>) -> Result<Description, CheckError> {
     let mut store = Guest::store(pre.engine(), Limits::STRICT.memory, Limits::STRICT.place_fuel);
-    let said = pre
+    let about = pre
         .instantiate(&mut store)
         .and_then(|policy| policy.headwater_policy_about().call_describe(&mut store))
-        .map_err(|error| Refused::Description(format!("describe failed: {}", cause_of(&error).as_str())))?;
-    let word = |text: &str, most: usize| {
+        .map_err(|error| {
+            CheckError::Description(format!("describe failed: {}", cause_of(&error).as_str()))
+        })?;
+    let word = |text: &str, max: usize| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
-        !text.is_empty() && text.len() <= most && text.chars().all(allowed)
+        !text.is_empty() && text.len() <= max && text.chars().all(allowed)
     };
-    if !word(&said.name, 64) {
-        return Err(Refused::Description("the name must be 1 to 64 of letters, digits, - _ . +".to_owned()));
-    }
-    if !word(&said.version, 32) {
-        return Err(Refused::Description(
-            "the version must be 1 to 32 of letters, digits, - _ . +".to_owned(),
+    if !word(&about.name, 64) {
+        return Err(CheckError::Description(
+            "the name must be 1 to 64 letters, digits or - _ . +".to_owned(),
         ));
     }
-    if said.summary.len() > 500 || said.summary.chars().any(char::is_control) {
-        return Err(Refused::Description("the summary must be one line of up to 500 bytes".to_owned()));
+    if !word(&about.version, 32) {
+        return Err(CheckError::Description(
+            "the version must be 1 to 32 letters, digits or - _ . +".to_owned(),
+        ));
+    }
+    if about.summary.len() > 500 || about.summary.chars().any(char::is_control) {
+        return Err(CheckError::Description("the summary must be one line of up to 500 bytes".to_owned()));
     }
     Ok(Description {
-        name: said.name,
-        version: said.version,
-        summary: said.summary,
+        name: about.name,
+        version: about.version,
+        summary: about.summary,
         needs: Needs {
-            labels: said.needs.contains(bindings::about::Needs::LABELS),
-            load: said.needs.contains(bindings::about::Needs::LOAD),
+            labels: about.needs.contains(bindings::about::Needs::LABELS),
+            load: about.needs.contains(bindings::about::Needs::LOAD),
         },
     })
 }

@@ -1,4 +1,4 @@
-//! What policies did on this node. Numbers of a node, never state of the cluster.
+//! Node-local policy counters. They are never replicated.
 
 use headwater_env::add;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -21,9 +21,9 @@ pub enum Cause {
     Nonsense,
     /// The component does not compile or does not export what it must.
     Broken,
-    /// The policy answers, and took too long for it on average.
+    /// The policy exceeded its average time budget.
     Slow,
-    /// The policy failed so often in a row that it is asked only now and then.
+    /// The policy is suspended after repeated faults, and only probed.
     Suspended,
     /// The machine had no memory for an instance: nothing that the policy did.
     Host,
@@ -116,12 +116,12 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Counts; answers how often that has happened now.
+    /// Increments the counter and returns its new value.
     pub(crate) fn placement_fell_back(&self, cause: Cause) -> u64 {
         self.placement_fallbacks[cause as usize].fetch_add(1, Relaxed) + 1
     }
 
-    /// Counts; answers how often that has happened now.
+    /// Increments the counter and returns its new value.
     pub(crate) fn route_fell_back(&self, cause: Cause) -> u64 {
         self.route_fallbacks[cause as usize].fetch_add(1, Relaxed) + 1
     }

@@ -1,8 +1,8 @@
-//! The two engines, one for placement and one for routing, and what bounds a guest in them.
+//! The placement and routing engines, and guest resource limits.
 //!
-//! Everything that can make two nodes differ is fixed here: no threads, no relaxed SIMD, canonical NaNs,
-//! costs of operators of our own, code for the baseline of the architecture and never for the processor
-//! that happens to be there. Neither engine looks at a clock.
+//! Every source of nondeterminism is disabled or pinned: no threads, no relaxed SIMD, canonical NaNs, fixed
+//! operator costs, and code for the architecture's baseline instead of the host CPU. Neither engine reads a
+//! clock.
 
 use crate::code;
 use crate::counters::Cause;
@@ -74,9 +74,9 @@ impl Limits {
     }
 }
 
-/// An engine could not be made: the host's affair, and the end of the start.
+/// The engine could not be created. Fatal at startup.
 #[derive(Debug, thiserror::Error)]
-#[error("the WebAssembly engine does not start on this machine: {0}")]
+#[error("failed to start the WebAssembly engine: {0}")]
 pub struct EngineError(String);
 
 /// Engine of placement: pooled memory, so that a fresh instance is cheap.
@@ -166,7 +166,7 @@ pub(crate) fn fingerprint(engine: &Engine, limits: Limits) -> Digest {
             self.0.update(bytes);
         }
         fn finish(&self) -> u64 {
-            unreachable!("only the whole digest is asked for")
+            unreachable!("only the full SHA-256 digest is read")
         }
     }
     let mut sha = Sha(Sha256::new_with_prefix(b"headwater engine 1"));
@@ -260,18 +260,17 @@ impl ResourceLimiter for Guest {
     }
 }
 
-/// The host had no instance or no memory to give: nothing that the guest did, and nothing that another node need
-/// have seen.
-pub(crate) fn is_host_affair(error: &wasmtime::Error) -> bool {
+/// Whether the host ran out of instances or memory. Such errors are node-local and not the guest's fault.
+pub(crate) fn is_host_error(error: &wasmtime::Error) -> bool {
     let of_the_system = |cause: &(dyn std::error::Error + 'static)| {
         cause.is::<io::Error>() || cause.is::<Errno>() || cause.is::<OutOfMemory>()
     };
     error.is::<PoolConcurrencyLimitError>() || error.chain().any(of_the_system)
 }
 
-/// Fails when a guest that has answered had no fuel left. The engine looks at the fuel at calls and loops alone:
-/// code without either runs on to its end.
-pub(crate) fn in_time(store: &Store<Guest>) -> wasmtime::Result<()> {
+/// Fails if the guest returned with no fuel left. The engine checks fuel only at calls and loops, so
+/// straight-line code runs to completion.
+pub(crate) fn check_fuel(store: &Store<Guest>) -> wasmtime::Result<()> {
     if store.get_fuel()? == 0 { Err(Trap::OutOfFuel.into()) } else { Ok(()) }
 }
 
@@ -290,10 +289,10 @@ mod tests {
     #[test]
     fn att_12_what_the_machine_lacks_is_no_fault_of_a_policy() {
         let refused = wasmtime::Error::from(Errno::NOMEM).context("mmap failed to allocate");
-        assert!(is_host_affair(&refused));
-        assert!(is_host_affair(&wasmtime::Error::from(io::Error::from(io::ErrorKind::OutOfMemory))));
+        assert!(is_host_error(&refused));
+        assert!(is_host_error(&wasmtime::Error::from(io::Error::from(io::ErrorKind::OutOfMemory))));
         for trap in [Trap::MemoryOutOfBounds, Trap::StackOverflow, Trap::OutOfFuel] {
-            assert!(!is_host_affair(&wasmtime::Error::from(trap).context("while it placed")), "{trap}");
+            assert!(!is_host_error(&wasmtime::Error::from(trap).context("while it placed")), "{trap}");
         }
     }
 

@@ -1,7 +1,6 @@
-//! The placements that this node has applied last, whoever decided them: what a policy can be tried on.
+//! Recent placements applied on this node, for replay against another policy.
 //!
-//! Kept in memory and bounded. After a start it goes back to where the log that was replayed begins, which
-//! is the last snapshot. Never part of the state.
+//! The history is bounded, in memory and not replicated. After a restart it begins at the last snapshot.
 
 use headwater_metadata::{Candidate, Chosen, Digest, NodeId, Stream};
 use parking_lot::Mutex;
@@ -9,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Most placements that are kept.
-const PLACEMENTS: usize = 10_000;
+const MAX_PLACEMENTS: usize = 10_000;
 /// Most candidates that are kept with them, all placements together.
-const CANDIDATES: usize = 200_000;
+const MAX_CANDIDATES: usize = 200_000;
 
 /// A cluster's last placements, and its nodes. What is exported, and what `simulate/replay.rs` reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,12 +18,12 @@ pub struct History {
     /// Labels of the nodes, by id, as they are now.
     pub labels: BTreeMap<u64, BTreeMap<String, String>>,
     /// The placements, the oldest first.
-    pub placements: Vec<Past>,
+    pub placements: Vec<PlacementRecord>,
 }
 
-/// One placement, with what could be chosen from.
+/// One placement and its candidates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Past {
+pub struct PlacementRecord {
     /// Id of the stream.
     pub id: u64,
     /// Its name.
@@ -48,13 +47,13 @@ pub(crate) struct Recorder(Mutex<Recorded>);
 
 #[derive(Default)]
 struct Recorded {
-    placements: VecDeque<Past>,
+    placements: VecDeque<PlacementRecord>,
     candidates: usize,
 }
 
 impl Recorder {
     pub(crate) fn record(&self, stream: &Stream, proposer: NodeId, candidates: &[Candidate], chosen: Chosen) {
-        let past = Past {
+        let record = PlacementRecord {
             id: stream.id.0,
             stream: stream.name.to_string(),
             content_type: stream.content_type.to_string(),
@@ -64,15 +63,15 @@ impl Recorder {
             candidates: candidates.iter().map(|c| (c.id.0, c.slots, c.assigned)).collect(),
         };
         let mut recorded = self.0.lock();
-        recorded.candidates += past.candidates.len();
-        recorded.placements.push_back(past);
-        while recorded.placements.len() > PLACEMENTS || recorded.candidates > CANDIDATES {
-            let gone = recorded.placements.pop_front().map_or(0, |past| past.candidates.len());
+        recorded.candidates += record.candidates.len();
+        recorded.placements.push_back(record);
+        while recorded.placements.len() > MAX_PLACEMENTS || recorded.candidates > MAX_CANDIDATES {
+            let gone = recorded.placements.pop_front().map_or(0, |record| record.candidates.len());
             recorded.candidates -= gone;
         }
     }
 
-    pub(crate) fn placements(&self) -> Vec<Past> {
+    pub(crate) fn placements(&self) -> Vec<PlacementRecord> {
         self.0.lock().placements.iter().cloned().collect()
     }
 }

@@ -1,49 +1,54 @@
-//! Runs policies: WebAssembly components that choose owners and routes.
+//! Runs policies: WebAssembly components that decide placement and routing.
 //!
-//! A policy can be slow, stupid or broken; nothing here lets it be more than that. It imports nothing, its
-//! fuel, memory and stack are bounded, and when it fails the native rule decides and a counter rises.
-//! This crate never touches the network, a clock only to see how long policies take, and the disk only to keep what
-//! it has compiled.
+//! A policy has no imports, and its fuel, memory and stack are bounded. When it fails, the native rule
+//! decides and a counter is incremented. This crate never uses the network, reads a clock only to time
+//! policies, and uses the disk only for the compilation cache.
 //!
-//! - `engine.rs`: the two engines, their limits, the fingerprint
-//! - `bindings.rs`: what `wit/policy.wit` gives, and the translation from and to the metadata's types
-//! - `policies.rs`: the policies of this node, compiled; which one routes. Start here
-//! - `code/`: machine code of components, compiled within a budget and kept on disk
-//! - `placement.rs`: one decision of placement inside apply
-//! - `routing.rs`: one decision of routing on the path of a request
-//! - `allowance.rs`: how long a policy may take on average
-//! - `shadow.rs`: a candidate that judges both without effect
-//! - `check.rs`, `parts.rs`, `battery.rs`: may this component become a policy of the cluster?
-//! - `counters.rs`: what happened; `history.rs`: which placements
-//! - `trial.rs`: a policy without a cluster; `scenario/` and `simulate/` try it out on described ones
+//! - `policies.rs`: the node's policy registry. Start here
+//! - `engine.rs`, `bindings.rs`: engines, limits, fingerprint and WIT bindings
+//! - `code/`: bounded compilation and its cache
+//! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
+//! - `shadow.rs`: evaluates a candidate policy without effect
+//! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
+//! - `counters.rs`, `history.rs`: metrics and recent placements
+//! - `trial.rs`, `scenario/`, `simulate/`: run a policy without a cluster
 
-mod allowance;
-mod battery;
 mod bindings;
 mod check;
 mod code;
 mod counters;
 mod engine;
 mod history;
-mod parts;
+mod metering;
 mod placement;
 mod policies;
 mod routing;
 pub mod scenario;
 mod shadow;
 pub mod simulate;
+mod time_budget;
 mod trial;
+mod validation;
 
-pub use check::{Description, Refused, Report, check};
-pub use code::{Kept, compiler};
+pub use check::{CheckError, Description, Report, check};
+pub use code::{CompilationCache, compiler};
 pub use counters::{Cause, Counts};
 pub use engine::{EngineError, Limits, MAX_COMPONENT_BYTES};
-pub use history::{History, Past};
-pub use parts::all_is_metered;
+pub use history::{History, PlacementRecord};
+pub use metering::all_is_metered;
 pub use policies::{HostFailure, NotReady, Options, Planner, Policies, Routed};
 pub use routing::{Decision, Memory, Operation, Ownership, native_route};
 pub use shadow::{Differences, Example, Findings, Tally};
-pub use trial::{Lacking, Node, NodeLoad, Placed, Trial};
+pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
+
+/// Alias of [`CheckError`].
+pub use check::CheckError as Refused;
+/// Alias of [`CompilationCache`].
+pub use code::CompilationCache as Kept;
+/// Alias of [`PlacementRecord`].
+pub use history::PlacementRecord as Past;
+/// Alias of [`ResourceError`].
+pub use trial::ResourceError as Lacking;
 
 use headwater_metadata::Digest;
 use sha2::{Digest as _, Sha256};

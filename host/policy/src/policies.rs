@@ -1,25 +1,26 @@
-//! The policies of this node: which have arrived, which are compiled, which one routes.
+//! The node's policy registry: received components, compiled code and the active routing policy.
 //!
-//! Placement is asked by digest, from inside apply; routing goes to the one that was set active. What a
-//! guest does wrong ends in the native rule and a counter; what takes it too long in placement in a counter alone,
-//! since time is another on each node. What the host lacks makes placement wait, and
-//! ends the node if that lasts, since answering otherwise than the other nodes would fork the state.
+//! Apply calls placement by digest; routing uses the active policy. A guest fault is counted and falls back
+//! to the native rule. A slow placement is only counted, because timing differs between nodes. A host error
+//! makes placement retry and eventually stops the node, because a different result would fork the state.
 
-use crate::allowance::Allowance;
 use crate::bindings::PolicyPre;
-use crate::check::{Refused, Report, describe, made, other_version, tried};
-use crate::code::{Budget, Code, Failed, Kept, compile, compile_here};
+use crate::check::{CheckError, Report, compile_pushed, describe, other_version, validate};
+use crate::code::{Budget, Code, CompilationCache, CompileError, compile, compile_in_process};
 use crate::counters::{Cause, Counters, Counts};
 use crate::engine::{self, EngineError, Guest, Limits};
-use crate::history::{Past, Recorder};
+use crate::history::{PlacementRecord, Recorder};
 use crate::placement::{self, PlaceError};
-use crate::routing::{Decision, Memory, Operation, Ownership, Pool, Question, native_route, sensible};
+use crate::routing::{
+    Decision, Memory, Operation, Ownership, Pool, RouteRequest, native_route, validate_decision,
+};
 use crate::shadow::{Findings, Shadow};
+use crate::time_budget::TimeBudget;
 use crate::trial::Trial;
 use crate::{builtin, digest_of};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use headwater_env::{Clock, Env, count};
+use headwater_env::{Backoff, Clock, Env, count};
 use headwater_metadata::{Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, Subject};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
@@ -29,9 +30,9 @@ use std::time::Duration;
 use wasmtime::Engine;
 use wasmtime::component::Linker;
 
-/// What the host lacked although apply had waited for it.
+/// Apply timed out waiting for a host resource.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("placement by policy {policy} needs {missing}, and waiting did not help")]
+#[error("placement by policy {policy} timed out waiting for {missing}")]
 pub struct HostFailure {
     /// The policy that was asked.
     pub policy: Digest,
@@ -43,7 +44,7 @@ pub struct HostFailure {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReady {
     /// It has not arrived here.
-    #[error("policy {0} has not arrived at this node")]
+    #[error("policy {0} has not been replicated to this node")]
     NotArrived(Digest),
     /// It is not compiled yet.
     #[error("policy {0} is not compiled yet")]
@@ -59,17 +60,16 @@ pub enum NotReady {
 /// How a node runs its policies.
 #[derive(Clone)]
 pub struct Options {
-    /// How long apply waits for what the host lacks.
+    /// How long apply waits for a host resource.
     pub patience: Duration,
-    /// Told when that did not help. It is expected not to return: the node must stop. If it does
-    /// return, apply panics.
+    /// Called when that wait times out. It should stop the node; if it returns, apply panics.
     pub on_host_failure: Arc<dyn Fn(&HostFailure) + Send + Sync>,
     /// Warm instances kept for routing, for each policy.
     pub routing_instances: usize,
     /// Sees how long policies take.
     pub clock: Arc<dyn Clock>,
-    /// Where compiled code is kept for the next start.
-    pub code: Option<Kept>,
+    /// The compilation cache.
+    pub code: Option<CompilationCache>,
 }
 
 impl Default for Options {
@@ -100,8 +100,8 @@ struct Compiled {
     routing: Pool,
 }
 
-/// A policy that has arrived.
-struct Arrived {
+/// A policy whose component this node has received.
+struct PolicyEntry {
     digest: Digest,
     component: Bytes,
     compiled: OnceLock<Result<Compiled, Arc<str>>>,
@@ -110,13 +110,20 @@ struct Arrived {
     /// Decisions that the native rule had to make for it, and placements beyond its time.
     faults: AtomicU64,
     /// For its placements.
-    time: Allowance,
+    time: TimeBudget,
 }
 
-impl Arrived {
-    fn new(digest: Digest, component: Bytes) -> Arrived {
+impl PolicyEntry {
+    fn new(digest: Digest, component: Bytes) -> PolicyEntry {
         let (compiled, compiling) = (OnceLock::new(), Mutex::default());
-        Arrived { digest, component, compiled, compiling, faults: AtomicU64::new(0), time: Allowance::new() }
+        PolicyEntry {
+            digest,
+            component,
+            compiled,
+            compiling,
+            faults: AtomicU64::new(0),
+            time: TimeBudget::new(),
+        }
     }
 
     /// What it was compiled to, once it was.
@@ -142,11 +149,11 @@ pub struct Policies {
     routing: Engine,
     fingerprint: Digest,
     options: Options,
-    arrived: Mutex<BTreeMap<Digest, Arc<Arrived>>>,
+    arrived: Mutex<BTreeMap<Digest, Arc<PolicyEntry>>>,
     arrival: Condvar,
     /// Held while something that nobody waits for compiles: one at a time, one core.
     compiler: Mutex<()>,
-    active: ArcSwapOption<Arrived>,
+    active: ArcSwapOption<PolicyEntry>,
     shadow: ArcSwapOption<Shadow>,
     counters: Counters,
     history: Recorder,
@@ -178,19 +185,24 @@ impl Policies {
     /// Takes a component in, without compiling it: cheap, may be called from anywhere, as soon as the log
     /// or a snapshot brings it. From then on a placement can run it, compiling it itself if need be.
     pub fn arrive(&self, digest: Digest, component: Bytes) {
-        self.arrived.lock().entry(digest).or_insert_with(|| Arc::new(Arrived::new(digest, component)));
+        self.arrived.lock().entry(digest).or_insert_with(|| Arc::new(PolicyEntry::new(digest, component)));
         self.arrival.notify_all();
     }
 
     /// Whether a component may become a policy of a cluster of so many nodes. Blocks: it compiles, and tries the
     /// component while there is `time`. The code is kept, so that [`Policies::prepare`] finds it.
-    pub fn check(&self, component: &[u8], nodes: usize, time: &dyn Fn() -> bool) -> Result<Report, Refused> {
+    pub fn check(
+        &self,
+        component: &[u8],
+        nodes: usize,
+        time: &dyn Fn() -> bool,
+    ) -> Result<Report, CheckError> {
         let code = {
             let _one_at_a_time = self.compiler.lock();
-            made(component)?
+            compile_pushed(component)?
         };
-        let report = tried(component, &code, nodes, time)?;
-        self.keep(digest_of(component), &code);
+        let report = validate(component, &code, nodes, time)?;
+        self.cache_code(digest_of(component), &code);
         Ok(report)
     }
 
@@ -203,13 +215,13 @@ impl Policies {
         self.arrive(digest, component);
         let done = self.find(digest).is_some_and(|arrived| arrived.compiled.get().is_some());
         let _one_at_a_time = (!done).then(|| self.compiler.lock());
-        self.prepare_within(Budget::ARRIVED, digest)
+        self.prepare_within(Budget::REPLICATED, digest)
     }
 
     /// The same for a policy that the node waits for: it is not kept waiting by others.
     pub fn prepare_first(&self, digest: Digest, component: Bytes) -> Result<(), NotReady> {
         self.arrive(digest, component);
-        self.prepare_within(Budget::NEEDED, digest)
+        self.prepare_within(Budget::URGENT, digest)
     }
 
     fn prepare_within(&self, budget: Budget, digest: Digest) -> Result<(), NotReady> {
@@ -258,17 +270,17 @@ impl Policies {
     }
 
     /// Has this one route, and the one before give back its instances.
-    fn swap(&self, next: Option<Arc<Arrived>>) {
-        let rest = |arrived: &Option<Arc<Arrived>>, rests| {
+    fn swap(&self, next: Option<Arc<PolicyEntry>>) {
+        let set_inactive = |arrived: &Option<Arc<PolicyEntry>>, inactive| {
             if let Some(Ok(compiled)) = arrived.as_ref().and_then(|arrived| arrived.compiled.get()) {
-                compiled.routing.rest(rests);
+                compiled.routing.set_inactive(inactive);
             }
         };
-        rest(&next, false);
+        set_inactive(&next, false);
         let digest = next.as_ref().map(|next| next.digest);
         let before = self.active.swap(next);
         if before.as_ref().map(|before| before.digest) != digest {
-            rest(&before, true);
+            set_inactive(&before, true);
         }
     }
 
@@ -301,8 +313,8 @@ impl Policies {
         }
     }
 
-    /// Asks the shadow about what was decided since the last time, for as long as there is `time`. Blocks: call
-    /// it on a thread for blocking work, now and then.
+    /// Evaluates queued decisions with the shadow policy while `time` returns true. Blocks; call it
+    /// periodically on a blocking thread.
     pub fn judge(&self, is_node: impl Fn(NodeId) -> bool, time: impl Fn() -> bool) {
         if let Some(shadow) = self.shadow.load_full() {
             let stays = || self.shadow.load().as_ref().is_some_and(|now| Arc::ptr_eq(now, &shadow));
@@ -320,7 +332,7 @@ impl Policies {
         self.find(digest).map_or(0, |arrived| arrived.faults.load(Relaxed))
     }
 
-    /// Lets go of a policy; its code is freed when the last call on it ends. The built-in one stays.
+    /// Removes a policy other than the built-in one. Its code is freed when the last call ends.
     pub fn remove(&self, digest: Digest) {
         if digest != builtin().0 {
             self.arrived.lock().remove(&digest);
@@ -359,18 +371,21 @@ impl Policies {
         };
         count(&self.counters.routes);
         let (clock, counters) = (&*self.options.clock, &self.counters);
-        let question = Question { here, operation, ownership, memory };
-        let answer = compiled.routing.route_in_time(clock, counters, question);
-        let decision = answer.and_then(|decision| sensible(decision, here, is_node));
+        let request = RouteRequest { here, operation, ownership, memory };
+        let result = compiled.routing.route_timed(clock, counters, request);
+        let decision = result.and_then(|decision| validate_decision(decision, here, is_node));
         let policy = Some(arrived.digest);
         match decision {
             Ok(decision) => Routed { decision, policy, fallback: None },
             Err(cause) => {
                 arrived.fault(cause);
                 let times = self.counters.route_fell_back(cause);
-                if worth_a_line(times) {
+                if should_log(times) {
                     let (policy, cause) = (arrived.digest, cause.as_str());
-                    tracing::warn!(%policy, cause, times, "the native rule routes instead of the policy");
+                    tracing::warn!(
+                        %policy, cause, times,
+                        "policy routing failed; falling back to the native rule"
+                    );
                 }
                 Routed { decision: native_route(here, ownership), policy, fallback: Some(cause) }
             }
@@ -387,7 +402,7 @@ impl Policies {
     }
 
     /// The placements that this node applied last, the oldest first.
-    pub fn placements(&self) -> Vec<Past> {
+    pub fn placements(&self) -> Vec<PlacementRecord> {
         self.history.placements()
     }
 
@@ -396,16 +411,16 @@ impl Policies {
         self.counters.snapshot()
     }
 
-    fn find(&self, digest: Digest) -> Option<Arc<Arrived>> {
+    fn find(&self, digest: Digest) -> Option<Arc<PolicyEntry>> {
         self.arrived.lock().get(&digest).cloned()
     }
 
-    /// What it was compiled to; compiles it when it was not. The error is this machine's affair: another
-    /// attempt may succeed.
+    /// Returns the compiled policy, compiling it if needed. The outer error is a host error and can be
+    /// retried.
     fn compiled<'a>(
         &self,
-        arrived: &'a Arrived,
-        compile: impl Fn(&[u8]) -> Result<Code, Failed>,
+        arrived: &'a PolicyEntry,
+        compile: impl Fn(&[u8]) -> Result<Code, CompileError>,
     ) -> Result<&'a Result<Compiled, Arc<str>>, String> {
         let _once = arrived.compiling.lock();
         if let Some(compiled) = arrived.compiled.get() {
@@ -413,13 +428,13 @@ impl Policies {
         }
         let compiled = match self.code(arrived, compile) {
             Ok(code) => match self.load(&code) {
-                Err(error) if engine::is_host_affair(&error) => {
-                    return Err(format!("memory for the code of a policy: {error:#}"));
+                Err(error) if engine::is_host_error(&error) => {
+                    return Err(format!("memory for compiled policy code: {error:#}"));
                 }
                 loaded => loaded.map_err(|error| format!("{error:#}")),
             },
-            Err(Failed::Refused(why)) => Err(why),
-            Err(Failed::TooCostly(why) | Failed::Host(why)) => return Err(why),
+            Err(CompileError::Invalid(why)) => Err(why),
+            Err(CompileError::TooCostly(why) | CompileError::Host(why)) => return Err(why),
         };
         if let Err(why) = &compiled {
             tracing::error!(policy = %arrived.digest, %why, "policy cannot run");
@@ -427,34 +442,39 @@ impl Policies {
         Ok(arrived.compiled.get_or_init(|| compiled.map_err(Arc::from)))
     }
 
-    /// Its code: from the disk, or made now and kept there.
+    /// Loads code from the cache, or compiles and caches it.
     fn code(
         &self,
-        arrived: &Arrived,
-        compile: impl Fn(&[u8]) -> Result<Code, Failed>,
-    ) -> Result<Code, Failed> {
+        arrived: &PolicyEntry,
+        compile: impl Fn(&[u8]) -> Result<Code, CompileError>,
+    ) -> Result<Code, CompileError> {
         let digest = arrived.digest;
         if digest_of(&arrived.component) != digest {
-            return Err(Failed::Refused("the component is not the one that its digest names".to_owned()));
+            return Err(CompileError::Invalid("component digest mismatch".to_owned()));
         }
-        if let Some(code) = self.options.code.as_ref().and_then(|kept| kept.find(self.fingerprint, digest)) {
+        if let Some(code) = self.options.code.as_ref().and_then(|cache| cache.find(self.fingerprint, digest))
+        {
             count(&self.counters.code_found);
-            tracing::debug!(policy = %digest, "compiled code found on disk");
+            tracing::debug!(policy = %digest, "compilation cache hit");
             return Ok(code);
         }
         let code = compile(&arrived.component)?;
         count(&self.counters.compiled);
-        self.keep(digest, &code);
+        self.cache_code(digest, &code);
         Ok(code)
     }
 
-    fn keep(&self, digest: Digest, code: &Code) {
-        let Some(kept) = &self.options.code else { return };
+    fn cache_code(&self, digest: Digest, code: &Code) {
+        let Some(cache) = &self.options.code else { return };
         let mut known: Vec<String> = self.arrived.lock().keys().map(Digest::to_string).collect();
         known.push(digest.to_string());
-        if let Err(error) = kept.keep(self.fingerprint, digest, code, |name| known.iter().any(|k| k == name))
+        if let Err(error) =
+            cache.insert(self.fingerprint, digest, code, |name| known.iter().any(|k| k == name))
         {
-            tracing::warn!(policy = %digest, %error, "compiled code is not kept: the next start compiles again");
+            tracing::warn!(
+                policy = %digest, %error,
+                "failed to write the compilation cache; the next start recompiles"
+            );
         }
     }
 
@@ -475,28 +495,29 @@ impl Policies {
         })
     }
 
-    /// The policy, once it has arrived; waits for it as long as the host is patient.
-    fn await_arrival(&self, digest: Digest) -> Option<Arc<Arrived>> {
+    /// Waits for a policy's component, up to the configured timeout.
+    fn await_arrival(&self, digest: Digest) -> Option<Arc<PolicyEntry>> {
         let mut arrived = self.arrived.lock();
         if !arrived.contains_key(&digest) {
             count(&self.counters.waits);
-            tracing::warn!(policy = %digest, "placement waits for a policy that has not arrived");
+            tracing::warn!(policy = %digest, "placement is waiting for the policy component");
             self.arrival.wait_while_for(&mut arrived, |a| !a.contains_key(&digest), self.options.patience);
         }
         arrived.get(&digest).cloned()
     }
 
-    /// Tries again in growing steps while the host lacks something, up to its patience.
-    fn patiently<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-        let (mut pause, mut waited) = (Duration::from_millis(1), Duration::ZERO);
+    /// Retries host errors with exponential backoff, up to the configured timeout.
+    fn retry_host_errors<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(250));
+        let mut waited = Duration::ZERO;
         loop {
             match attempt() {
                 Err(missing) if waited < self.options.patience => {
                     count(&self.counters.waits);
-                    tracing::warn!(%missing, "placement waits for the host");
-                    pause_for(pause);
-                    waited += pause;
-                    pause = (pause * 2).min(Duration::from_millis(250));
+                    tracing::warn!(%missing, "placement is waiting for host resources");
+                    let delay = backoff.next_delay();
+                    sleep_blocking(delay);
+                    waited += delay;
                 }
                 done => return done,
             }
@@ -505,28 +526,28 @@ impl Policies {
 
     fn fell_back(&self, policy: Digest, cause: Cause) {
         let times = self.counters.placement_fell_back(cause);
-        if worth_a_line(times) {
+        if should_log(times) {
             let cause = cause.as_str();
-            tracing::warn!(%policy, cause, times, "the native rule places instead of the policy");
+            tracing::warn!(%policy, cause, times, "policy placement failed; falling back to the native rule");
         }
     }
 
     fn stop(&self, policy: Digest, missing: String) -> ! {
         let failure = HostFailure { policy, missing };
-        tracing::error!(%failure, "the node must stop");
+        tracing::error!(%failure, "fatal policy host failure; stopping the node");
         (self.options.on_host_failure)(&failure);
         panic!("{failure}");
     }
 }
 
-/// Apply waits for its own machine here, on its own thread: not a time that a simulation decides about.
+/// Uses real time even in a simulation: apply is waiting for real resources, on its own thread.
 #[allow(clippy::disallowed_methods)]
-fn pause_for(pause: Duration) {
+fn sleep_blocking(pause: Duration) {
     std::thread::sleep(pause);
 }
 
-/// The first time, and then ever more rarely: a broken policy fails on each request.
-fn worth_a_line(times: u64) -> bool {
+/// Rate-limits logging, since a broken policy fails on every request.
+fn should_log(times: u64) -> bool {
     times.is_power_of_two()
 }
 
@@ -534,14 +555,14 @@ impl Placement for Policies {
     fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
         count(&self.counters.placements);
         let Some(arrived) = self.await_arrival(policy) else {
-            self.stop(policy, "the component, which has not arrived".to_owned());
+            self.stop(policy, "the component to be replicated".to_owned());
         };
-        // The other nodes have an answer, so this one must have it too, however long that takes.
-        let compile = |component: &[u8]| match compile(component, Budget::NEEDED) {
-            Err(Failed::TooCostly(_) | Failed::Host(_)) => compile_here(component),
+        // The other nodes have a result, so this one must compute it however long that takes.
+        let compile = |component: &[u8]| match compile(component, Budget::URGENT) {
+            Err(CompileError::TooCostly(_) | CompileError::Host(_)) => compile_in_process(component),
             done => done,
         };
-        let compiled = match self.patiently(|| self.compiled(&arrived, compile)) {
+        let compiled = match self.retry_host_errors(|| self.compiled(&arrived, compile)) {
             Ok(Ok(compiled)) => compiled,
             Ok(Err(_)) => {
                 arrived.fault(Cause::Broken);
@@ -553,19 +574,19 @@ impl Placement for Policies {
         let place = || {
             let start = self.options.clock.monotonic();
             match placement::place(&compiled.placement, Limits::STANDARD, subject, candidates) {
-                Ok(answer) => {
+                Ok(result) => {
                     let took = self.options.clock.monotonic().saturating_sub(start);
                     if !arrived.time.spend(took, placement::time(candidates.len())) {
-                        // The answer stands: the other nodes have the same one.
+                        // Keep the result, because the other nodes have the same one.
                         arrived.fault(Cause::Slow);
                     }
-                    Ok(Ok(answer.node))
+                    Ok(Ok(result.node))
                 }
                 Err(PlaceError::Guest(cause)) => Ok(Err(cause)),
                 Err(PlaceError::Host(missing)) => Err(missing),
             }
         };
-        match self.patiently(place) {
+        match self.retry_host_errors(place) {
             Ok(Ok(Some(node))) => Choice::Node(node),
             Ok(Ok(None)) => {
                 self.counters.placement_fell_back(Cause::NoAnswer);
@@ -589,8 +610,8 @@ impl Placement for Policies {
             arrived.fault(Cause::NotACandidate);
         }
         let times = self.counters.placement_fell_back(Cause::NotACandidate);
-        if worth_a_line(times) {
-            tracing::warn!(%policy, %named, times, "the policy named a node that is not a candidate");
+        if should_log(times) {
+            tracing::warn!(%policy, %named, times, "the policy chose a node that is not a candidate");
         }
     }
 
@@ -630,7 +651,7 @@ impl Placement for Planner<'_> {
             return Choice::Fault;
         };
         match placement::place(&compiled.placement, Limits::STANDARD, subject, candidates) {
-            Ok(answer) => answer.node.map_or(Choice::None, Choice::Node),
+            Ok(result) => result.node.map_or(Choice::None, Choice::Node),
             Err(_) => Choice::Fault,
         }
     }

@@ -234,7 +234,8 @@ fn other_limits_are_another_engine() {
 fn a_restart_finds_the_code_on_the_disk() {
     let world = headwater_env::sim::World::new(1);
     let started = || {
-        let code = Kept::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
+        let code =
+            CompilationCache::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
         Policies::new(Options { code: Some(code), ..Options::default() }).expect("engines")
     };
     let (digest, component) = builtin();
@@ -256,7 +257,8 @@ fn a_restart_finds_the_code_on_the_disk() {
 #[test]
 fn what_was_checked_is_not_compiled_again() {
     let world = headwater_env::sim::World::new(1);
-    let code = Kept::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
+    let code =
+        CompilationCache::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
     let policies = Policies::new(Options { code: Some(code), ..Options::default() }).expect("engines");
     let (digest, component) = builtin();
     policies.check(component, 3, &|| true).expect("accepted");
@@ -272,6 +274,6 @@ fn a_component_is_tried_for_so_long_and_no_longer() {
         left.get() > 0
     };
     let refused = policies.check(builtin().1, 3, &time);
-    assert!(matches!(refused, Err(Refused::TooCostly(_))), "{refused:?}");
+    assert!(matches!(refused, Err(CheckError::TooCostly(_))), "{refused:?}");
     assert!(policies.check(builtin().1, 3, &|| true).is_ok());
 }

@@ -1,13 +1,13 @@
-//! One decision of routing, on the path of every request: a pooled instance, flat arguments, fuel per call.
+//! Routing calls on the request path: pooled instances, flat arguments and fuel per call.
 //!
-//! An instance that trapped is thrown away, since a component may not be entered again after a trap.
-//! Never blocks; never waits for an instance, it makes one. A policy that keeps failing, or takes too long, is
-//! asked only now and then, so that requests do not pay for it; it is back with its first answer in time.
+//! An instance that traps is discarded, because it cannot be re-entered. Routing never blocks: an empty pool
+//! creates an instance. A policy that keeps failing or is too slow is suspended and only probed, so that
+//! requests do not pay for it. Its first timely success resumes it.
 
-use crate::allowance::Allowance;
 use crate::bindings::{Policy, PolicyPre};
 use crate::counters::{Cause, Counters};
-use crate::engine::{Guest, Limits, cause_of, in_time, is_host_affair};
+use crate::engine::{Guest, Limits, cause_of, check_fuel, is_host_error};
+use crate::time_budget::TimeBudget;
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{Clock, count};
 use headwater_metadata::NodeId;
@@ -37,7 +37,7 @@ pub enum Operation {
 pub enum Ownership {
     /// The name is not registered.
     Unregistered,
-    /// Registered, nothing asked of it yet.
+    /// Created but not placed.
     Unplaced,
     /// Chosen, not open.
     Placed(NodeId),
@@ -45,12 +45,12 @@ pub enum Ownership {
     Opened(NodeId),
     /// On its way.
     Transferring {
-        /// Who has it.
+        /// The current owner.
         source: NodeId,
-        /// Who shall have it.
+        /// The next owner.
         target: NodeId,
     },
-    /// Let go by this node.
+    /// Released by this node.
     Closed(NodeId),
 }
 
@@ -59,9 +59,9 @@ pub enum Ownership {
 pub enum Decision {
     /// Serve it here.
     Here,
-    /// Answer 307 with this node's address.
+    /// Respond with 307 and this node's address.
     Redirect(NodeId),
-    /// Relay it to this node.
+    /// Forward it to this node.
     Forward(NodeId),
 }
 
@@ -76,9 +76,9 @@ pub fn native_route(here: NodeId, ownership: Ownership) -> Decision {
     if owner == here { Decision::Here } else { Decision::Redirect(owner) }
 }
 
-/// What a policy is asked about a request.
+/// The input of a routing call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Question {
+pub(crate) struct RouteRequest {
     /// The node that has the request.
     pub here: NodeId,
     pub operation: Operation,
@@ -86,17 +86,17 @@ pub(crate) struct Question {
     pub memory: Memory,
 }
 
-/// What an instance may remember of earlier questions.
+/// Whether a routing call may see memory left by earlier calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Memory {
-    /// Whatever is left of them: any instance answers, which costs least.
+    /// Use any pooled instance, which is cheapest.
     Kept,
-    /// Nothing: a new instance answers, and says on every node the same.
+    /// Use a fresh instance, which gives the same result on every node.
     Empty,
 }
 
-/// Refuses a decision that cannot be followed: to a node that does not exist, or to the node itself.
-pub(crate) fn sensible(
+/// Rejects a redirect or forward to an unknown node or to this node.
+pub(crate) fn validate_decision(
     decision: Decision,
     here: NodeId,
     is_node: impl Fn(NodeId) -> bool,
@@ -110,11 +110,11 @@ pub(crate) fn sensible(
 }
 
 /// Faults in a row after which a policy is suspended.
-const FAULTS: u32 = 100;
-/// A suspended policy is asked once in so many requests.
-const PROBE: u32 = 1000;
+const SUSPEND_AFTER_FAULTS: u32 = 100;
+/// A suspended policy is probed once per this many requests.
+const PROBE_INTERVAL: u32 = 1000;
 /// What a route may take on average. QuickJS needs about a tenth of it, the built-in policy a thousandth.
-const TIME: Duration = Duration::from_millis(1);
+const ROUTE_BUDGET: Duration = Duration::from_millis(1);
 
 /// One instance, kept warm.
 struct Warm {
@@ -127,11 +127,11 @@ pub(crate) struct Pool {
     pre: PolicyPre<Guest>,
     warm: ArrayQueue<Box<Warm>>,
     limits: Limits,
-    time: Allowance,
+    time: TimeBudget,
     /// Faults in a row; counts on through a suspension.
     faults: AtomicU32,
-    /// It does not route now, and keeps no instance.
-    rests: AtomicBool,
+    /// The policy is not routing, so no instances are pooled.
+    inactive: AtomicBool,
 }
 
 impl Pool {
@@ -140,9 +140,9 @@ impl Pool {
             pre,
             warm: ArrayQueue::new(keep.max(1)),
             limits,
-            time: Allowance::new(),
+            time: TimeBudget::new(),
             faults: AtomicU32::new(0),
-            rests: AtomicBool::new(false),
+            inactive: AtomicBool::new(false),
         }
     }
 
@@ -153,95 +153,96 @@ impl Pool {
 
     /// Whether it is asked only now and then.
     pub(crate) fn is_suspended(&self) -> bool {
-        self.faults.load(Relaxed) >= FAULTS
+        self.faults.load(Relaxed) >= SUSPEND_AFTER_FAULTS
     }
 
-    /// Whether it keeps instances from now on.
-    pub(crate) fn rest(&self, rests: bool) {
-        self.rests.store(rests, SeqCst);
-        if rests {
+    /// An inactive pool drops its instances and retains no new ones.
+    pub(crate) fn set_inactive(&self, inactive: bool) {
+        self.inactive.store(inactive, SeqCst);
+        if inactive {
             while self.warm.pop().is_some() {}
         }
     }
 
-    /// Asks the policy, which has to be quick on average.
-    pub(crate) fn route_in_time(
+    /// Calls the policy and charges its time budget.
+    pub(crate) fn route_timed(
         &self,
         clock: &dyn Clock,
         counters: &Counters,
-        question: Question,
+        request: RouteRequest,
     ) -> Result<Decision, Cause> {
         let start = clock.monotonic();
-        let answer = self.route(counters, question);
+        let result = self.route(counters, request);
         let took = clock.monotonic().saturating_sub(start);
         counters.route_took(took);
-        // What fails pays as well: who is slow, and answers now and then, would otherwise go on for ever.
-        if matches!(answer, Err(Cause::Host | Cause::Suspended)) || self.time.spend(took, TIME) {
-            return answer;
+        // Charge failed calls too, or a slow policy that sometimes succeeds would never be suspended.
+        if matches!(result, Err(Cause::Host | Cause::Suspended)) || self.time.spend(took, ROUTE_BUDGET) {
+            return result;
         }
-        self.faults.fetch_max(FAULTS, Relaxed);
-        answer.and(Err(Cause::Slow))
+        self.faults.fetch_max(SUSPEND_AFTER_FAULTS, Relaxed);
+        result.and(Err(Cause::Slow))
     }
 
     /// Asks the policy.
-    pub(crate) fn route(&self, counters: &Counters, question: Question) -> Result<Decision, Cause> {
+    pub(crate) fn route(&self, counters: &Counters, request: RouteRequest) -> Result<Decision, Cause> {
         let faults = self.faults.load(Relaxed);
-        if faults >= FAULTS && !self.faults.fetch_add(1, Relaxed).is_multiple_of(PROBE) {
+        if faults >= SUSPEND_AFTER_FAULTS && !self.faults.fetch_add(1, Relaxed).is_multiple_of(PROBE_INTERVAL)
+        {
             return Err(Cause::Suspended);
         }
-        let answer = self.ask(counters, question);
-        match answer {
+        let result = self.invoke(counters, request);
+        match result {
             Ok(_) if faults != 0 => self.faults.store(0, Relaxed),
             Ok(_) | Err(Cause::Host) => {}
             Err(_) => {
                 self.faults.fetch_add(1, Relaxed);
             }
         }
-        answer
+        result
     }
 
-    fn ask(&self, counters: &Counters, question: Question) -> Result<Decision, Cause> {
-        let kept = if question.memory == Memory::Kept { self.warm.pop() } else { None };
-        let mut warm = match kept {
+    fn invoke(&self, counters: &Counters, request: RouteRequest) -> Result<Decision, Cause> {
+        let pooled = if request.memory == Memory::Kept { self.warm.pop() } else { None };
+        let mut warm = match pooled {
             Some(warm) => warm,
             None => self.instance(counters)?,
         };
-        match self.call(&mut warm, question) {
+        match self.call(&mut warm, request) {
             Ok(decision) => {
                 // A full pool drops it: more threads asked at once than we keep instances for.
                 let _ = self.warm.push(warm);
-                if self.rests.load(SeqCst) {
-                    self.rest(true);
+                if self.inactive.load(SeqCst) {
+                    self.set_inactive(true);
                 }
                 Ok(decision)
             }
             Err(error) => {
                 count(&counters.routing_discarded);
-                Err(whose(&warm.store, &error))
+                Err(classify_error(&warm.store, &error))
             }
         }
     }
 
-    fn call(&self, warm: &mut Warm, question: Question) -> wasmtime::Result<Decision> {
+    fn call(&self, warm: &mut Warm, request: RouteRequest) -> wasmtime::Result<Decision> {
         warm.store.set_fuel(self.limits.route_fuel)?;
         let routing = warm.policy.headwater_policy_routing();
-        let Question { here, operation, ownership, .. } = question;
+        let RouteRequest { here, operation, ownership, .. } = request;
         let decision = routing.call_route(&mut warm.store, here.0, operation.into(), ownership.into())?;
-        in_time(&warm.store)?;
+        check_fuel(&warm.store)?;
         Ok(decision.into())
     }
 
     fn instance(&self, counters: &Counters) -> Result<Box<Warm>, Cause> {
         let mut store = Guest::store(self.pre.engine(), self.limits.memory, self.limits.route_fuel);
-        let policy = self.pre.instantiate(&mut store).map_err(|error| whose(&store, &error))?;
+        let policy = self.pre.instantiate(&mut store).map_err(|error| classify_error(&store, &error))?;
         count(&counters.routing_instances);
         Ok(Box::new(Warm { store, policy }))
     }
 }
 
-/// What an error came from: the policy, or the lack of something on this machine.
-fn whose(store: &Store<Guest>, error: &wasmtime::Error) -> Cause {
-    if store.data().host_failed || is_host_affair(error) { Cause::Host } else { cause_of(error) }
+/// Attributes an error to the guest or the host.
+fn classify_error(store: &Store<Guest>, error: &wasmtime::Error) -> Cause {
+    if store.data().host_failed || is_host_error(error) { Cause::Host } else { cause_of(error) }
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
-//! A candidate judges what was decided without it: placements and routes of this node, after the fact.
+//! Shadow evaluation: replays this node's placements and routes against a candidate policy.
 //!
-//! Where decisions are made they are only noted, in queues of bounded length; what does not fit is skipped
-//! and counted. `judge` asks the candidate later, on a thread where it keeps nobody waiting. Its answers end
-//! here: they are counted, compared and shown, and nothing follows from them.
+//! Decisions are recorded in bounded queues; overflow is skipped and counted. `judge` calls the candidate
+//! later, off the request path. Its results are only compared and reported.
 
 use crate::bindings::PolicyPre;
 use crate::counters::{Cause, Counters};
 use crate::engine::{Guest, Limits};
 use crate::placement::{self, PlaceError};
-use crate::routing::{Decision, Memory, Operation, Ownership, Pool, Question, sensible};
+use crate::routing::{Decision, Memory, Operation, Ownership, Pool, RouteRequest, validate_decision};
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{add, count};
 use headwater_metadata::{Digest, NodeId, State, Stream, View};
@@ -18,11 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Decisions that wait to be judged. A placement keeps the state that it was made in.
-const PLACEMENTS: usize = 256;
-const ROUTES: usize = 4096;
-/// So many differences of each kind are kept as examples, the latest.
-const EXAMPLES: usize = 3;
+/// Queue capacities. A queued placement retains the state that it was made in.
+const MAX_PLACEMENTS: usize = 256;
+const MAX_ROUTES: usize = 4096;
+/// Number of recent examples retained per kind of difference.
+const MAX_EXAMPLES: usize = 3;
 
 /// What a candidate would have done otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +73,7 @@ impl Findings {
                 let mine = mine.differed.entry(kind).or_default();
                 mine.count += differences.count;
                 mine.examples.extend(differences.examples);
-                mine.examples.truncate(EXAMPLES);
+                mine.examples.truncate(MAX_EXAMPLES);
             }
         }
     }
@@ -94,7 +93,7 @@ impl Tally {
         let differences = self.differed.entry(kind.to_owned()).or_default();
         differences.count += 1;
         differences.examples.insert(0, example);
-        differences.examples.truncate(EXAMPLES);
+        differences.examples.truncate(MAX_EXAMPLES);
     }
 }
 
@@ -138,8 +137,8 @@ impl Shadow {
             placement,
             routing: Pool::new(routing, Limits::STANDARD, 1),
             counters: Counters::default(),
-            placed: ArrayQueue::new(PLACEMENTS),
-            routed: ArrayQueue::new(ROUTES),
+            placed: ArrayQueue::new(MAX_PLACEMENTS),
+            routed: ArrayQueue::new(MAX_ROUTES),
             skipped: AtomicU64::new(0),
             findings: Mutex::default(),
         }
@@ -189,8 +188,8 @@ impl Shadow {
         let Placed { state, stream, node } = placed;
         let needs = state.policy(self.policy).map(|policy| policy.needs).unwrap_or_default();
         let (subject, candidates) = (state.subject(needs, self.here, stream), state.candidates(needs));
-        let answer = match placement::place(&self.placement, Limits::STANDARD, &subject, &candidates) {
-            Ok(answer) => match answer.node {
+        let result = match placement::place(&self.placement, Limits::STANDARD, &subject, &candidates) {
+            Ok(result) => match result.node {
                 Some(named) if named == *node => return Ok(None),
                 Some(named) if candidates.iter().any(|it| it.id == named) => ("other-node", Some(named)),
                 Some(named) => (Cause::NotACandidate.as_str(), Some(named)),
@@ -199,7 +198,7 @@ impl Shadow {
             Err(PlaceError::Guest(cause)) => (cause.as_str(), None),
             Err(PlaceError::Host(_)) => return Err(()),
         };
-        let (kind, named) = answer;
+        let (kind, named) = result;
         let example = Example {
             asked: format!("place {} for node {}", stream.name, self.here),
             decided: format!("node {node}"),
@@ -210,10 +209,11 @@ impl Shadow {
 
     fn route(&self, routed: Routed, is_node: impl Fn(NodeId) -> bool) -> Option<(&'static str, Example)> {
         let Routed { operation, ownership, decision } = routed;
-        let question = Question { here: self.here, operation, ownership, memory: Memory::Kept };
-        let answer = self.routing.route(&self.counters, question);
-        let (kind, candidate) = match answer.and_then(|answer| sensible(answer, self.here, is_node)) {
-            Ok(answer) => (instead(decision, answer)?, format!("{answer:?}")),
+        let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept };
+        let result = self.routing.route(&self.counters, request);
+        let (kind, candidate) = match result.and_then(|result| validate_decision(result, self.here, is_node))
+        {
+            Ok(result) => (instead(decision, result)?, format!("{result:?}")),
             Err(cause) => (cause.as_str(), cause.as_str().to_owned()),
         };
         let asked = format!("{operation:?} at node {}, {ownership:?}", self.here);

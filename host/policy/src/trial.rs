@@ -1,12 +1,14 @@
-//! A policy without a cluster: loaded from a file, asked about nodes that are only described, with the
-//! limits and the fallback of a cluster. `scenario/` and `simulate/` are made of it.
+//! Runs a policy against described nodes, without a cluster but with the same limits and fallback. Used by
+//! `scenario/` and `simulate/`.
 
 use crate::bindings::PolicyPre;
-use crate::check::{Description, Refused, load_for_trial};
+use crate::check::{CheckError, Description, load_for_trial};
 use crate::counters::{Cause, Counters};
 use crate::engine::{Guest, Limits};
 use crate::placement::{self, PlaceError};
-use crate::routing::{Decision, Memory, Operation, Ownership, Pool, Question, native_route, sensible};
+use crate::routing::{
+    Decision, Memory, Operation, Ownership, Pool, RouteRequest, native_route, validate_decision,
+};
 use headwater_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -97,10 +99,10 @@ pub struct Placed {
     pub fallback: Option<Cause>,
 }
 
-/// The machine has no memory or instance to run the policy with: nothing that the policy did.
+/// The host has no memory or free instance for the policy. The policy is not at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this machine lacks {0}")]
-pub struct Lacking(String);
+#[error("cannot allocate {0}")]
+pub struct ResourceError(String);
 
 /// A policy to try out.
 pub struct Trial {
@@ -112,7 +114,7 @@ pub struct Trial {
 
 impl Trial {
     /// Loads a component. Blocks: it compiles.
-    pub fn load(component: &[u8]) -> Result<Trial, Refused> {
+    pub fn load(component: &[u8]) -> Result<Trial, CheckError> {
         let (placement, description) = load_for_trial(component)?;
         Ok(Trial::new(placement, description))
     }
@@ -122,7 +124,7 @@ impl Trial {
         Trial { placement, routing, counters: Counters::default(), description }
     }
 
-    /// What it says of itself.
+    /// The policy's self-description.
     pub fn description(&self) -> &Description {
         &self.description
     }
@@ -151,12 +153,12 @@ impl Trial {
 
     /// Asks for an owner as apply does: without candidates nobody is asked, and when the policy fails the
     /// native rule decides.
-    pub fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Result<Placed, Lacking> {
+    pub fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Result<Placed, ResourceError> {
         if candidates.is_empty() {
             return Ok(Placed { node: None, fallback: None });
         }
         let cause = match placement::place(&self.placement, Limits::STANDARD, subject, candidates) {
-            Ok(answer) => match answer.node {
+            Ok(result) => match result.node {
                 Some(node) if candidates.iter().any(|candidate| candidate.id == node) => {
                     return Ok(Placed { node: Some(node), fallback: None });
                 }
@@ -164,7 +166,7 @@ impl Trial {
                 None => Cause::NoAnswer,
             },
             Err(PlaceError::Guest(cause)) => cause,
-            Err(PlaceError::Host(missing)) => return Err(Lacking(missing)),
+            Err(PlaceError::Host(missing)) => return Err(ResourceError(missing)),
         };
         Ok(Placed { node: least_ratio::choose(candidates), fallback: Some(cause) })
     }
@@ -177,9 +179,9 @@ impl Trial {
         ownership: Ownership,
         is_node: impl Fn(NodeId) -> bool,
     ) -> (Decision, Option<Cause>) {
-        let question = Question { here, operation, ownership, memory: Memory::Kept };
-        let answer = self.routing.route(&self.counters, question);
-        match answer.and_then(|decision| sensible(decision, here, is_node)) {
+        let request = RouteRequest { here, operation, ownership, memory: Memory::Kept };
+        let result = self.routing.route(&self.counters, request);
+        match result.and_then(|decision| validate_decision(decision, here, is_node)) {
             Ok(decision) => (decision, None),
             Err(cause) => (native_route(here, ownership), Some(cause)),
         }

@@ -1,9 +1,8 @@
-//! Compiles a component within a budget of processor time and memory.
+//! Compiles a component within CPU time and memory limits.
 //!
-//! What a component costs to compile does not follow from its size, and wasmtime's compiler can neither be
-//! interrupted nor bounded. So the program starts itself once more, and the kernel ends that process when
-//! it has used up its budget. It runs at a lower priority unless the node waits for it, and its memory is given back
-//! with it.
+//! Size does not predict compilation cost, and wasmtime's compiler cannot be interrupted or bounded. The
+//! program therefore runs itself as a subprocess under kernel resource limits, which also frees the memory
+//! afterwards. The subprocess has low priority unless the node is waiting for it.
 
 use super::Code;
 use crate::engine::{self, Limits};
@@ -12,12 +11,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The word that makes this program a compiler.
-const ASKED: &str = "compile-policy";
-/// The component cannot be compiled, anywhere.
-const REFUSED: u8 = 1;
+/// The argument that selects compiler mode.
+const SUBCOMMAND: &str = "compile-policy";
+/// Exit code for a component that no machine can compile.
+const EXIT_INVALID: u8 = 1;
 
 /// The most code that a component can become. QuickJS has less than half of it.
 const MAX_CODE_BYTES: usize = 16 << 20;
@@ -29,39 +29,39 @@ pub(crate) struct Budget {
     pub seconds: u64,
     /// Address space in MiB.
     pub memory: u64,
-    /// How far everything else on the machine goes before it, 0 to 19.
+    /// Niceness, 0 to 19.
     pub nice: i32,
 }
 
 impl Budget {
     /// A component that is tried out or pushed. One of 1.6 MB takes four seconds and 100 MiB.
     pub(crate) const PUSHED: Budget = Budget { seconds: 10, memory: 512, nice: 5 };
-    /// A component that some node has taken within [`Budget::PUSHED`], on a machine that may be slower.
-    pub(crate) const ARRIVED: Budget = Budget { seconds: 40, memory: 1024, nice: 5 };
-    /// The same for one that the node cannot go on without.
-    pub(crate) const NEEDED: Budget = Budget { nice: 0, ..Budget::ARRIVED };
+    /// For a component that another, possibly faster node accepted within [`Budget::PUSHED`].
+    pub(crate) const REPLICATED: Budget = Budget { seconds: 40, memory: 1024, nice: 5 };
+    /// For a component that the node is blocked on.
+    pub(crate) const URGENT: Budget = Budget { nice: 0, ..Budget::REPLICATED };
 }
 
-/// Why there is no code.
+/// Why compilation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failed {
-    /// It is no component that can be compiled: the same on every machine.
-    Refused(String),
+pub(crate) enum CompileError {
+    /// The component is invalid on every machine.
+    Invalid(String),
     /// It used up its budget, or broke the compiler: another machine, or more time, may do better.
     TooCostly(String),
-    /// Nothing was compiled: this machine lacks what that takes.
+    /// The host lacks the resources to run the compiler.
     Host(String),
 }
 
-static APART: AtomicBool = AtomicBool::new(false);
+static USE_SUBPROCESS: AtomicBool = AtomicBool::new(false);
 
 /// To be called first in `main`. In a process that was started to compile it does that, and says how to
 /// exit; in any other, components are compiled in processes of their own from now on. A program that never
 /// calls it, such as a test, compiles where it is, without a budget.
 pub fn compiler() -> Option<ExitCode> {
     let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() != Some(ASKED) {
-        APART.store(true, Relaxed);
+    if arguments.next().as_deref() != Some(SUBCOMMAND) {
+        USE_SUBPROCESS.store(true, Relaxed);
         return None;
     }
     let mut number = || arguments.next().and_then(|number| number.parse::<u32>().ok());
@@ -77,10 +77,10 @@ pub fn compiler() -> Option<ExitCode> {
 
 /// Compiles stdin to stdout.
 fn serve(budget: Budget) -> io::Result<ExitCode> {
-    let limit = |resource, most| {
+    let limit = |resource, max| {
         // Whoever started the node may have bounded it more tightly.
-        let most = getrlimit(resource).maximum.map_or(most, |allowed| allowed.min(most));
-        setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })
+        let max = getrlimit(resource).maximum.map_or(max, |allowed| allowed.min(max));
+        setrlimit(resource, Rlimit { current: Some(max), maximum: Some(max) })
     };
     limit(Resource::Core, 0)?;
     limit(Resource::Cpu, budget.seconds)?;
@@ -89,41 +89,50 @@ fn serve(budget: Budget) -> io::Result<ExitCode> {
     let _ = nice(budget.nice);
     let mut component = Vec::new();
     io::stdin().lock().read_to_end(&mut component)?;
-    match compile_here(&component) {
+    match compile_in_process(&component) {
         Ok(code) => io::stdout().lock().write_all(&code.0).map(|()| ExitCode::SUCCESS),
-        Err(Failed::Refused(why)) => {
+        Err(CompileError::Invalid(why)) => {
             eprint!("{why}");
-            Ok(ExitCode::from(REFUSED))
+            Ok(ExitCode::from(EXIT_INVALID))
         }
-        Err(Failed::TooCostly(why) | Failed::Host(why)) => Err(io::Error::other(why)),
+        Err(CompileError::TooCostly(why) | CompileError::Host(why)) => Err(io::Error::other(why)),
     }
 }
 
 /// Compiles a component. Blocks, up to the budget; without a process that has one nothing is compiled.
-pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, Failed> {
-    if !APART.load(Relaxed) {
-        return compile_here(component);
+pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, CompileError> {
+    if !USE_SUBPROCESS.load(Relaxed) {
+        // Nodes that share a process, as in a simulation, compile the built-in policy once.
+        if component == crate::builtin().1 {
+            static BUILTIN: OnceLock<Code> = OnceLock::new();
+            if let Some(code) = BUILTIN.get() {
+                return Ok(code.clone());
+            }
+            return compile_in_process(component).map(|code| BUILTIN.get_or_init(|| code).clone());
+        }
+        return compile_in_process(component);
     }
-    apart(component, budget)
-        .unwrap_or_else(|error| Err(Failed::Host(format!("no process to compile it in: {error}"))))
+    compile_in_subprocess(component, budget).unwrap_or_else(|error| {
+        Err(CompileError::Host(format!("failed to run the compiler process: {error}")))
+    })
 }
 
 /// Compiles a component in this process, however long that takes.
-pub(crate) fn compile_here(component: &[u8]) -> Result<Code, Failed> {
-    let engine = engine::routing(Limits::STANDARD).map_err(|error| Failed::Host(error.to_string()))?;
+pub(crate) fn compile_in_process(component: &[u8]) -> Result<Code, CompileError> {
+    let engine = engine::routing(Limits::STANDARD).map_err(|error| CompileError::Host(error.to_string()))?;
     let code = engine.precompile_component(component);
-    let code = code.map_err(|error| Failed::Refused(format!("{error:#}")))?;
+    let code = code.map_err(|error| CompileError::Invalid(format!("{error:#}")))?;
     if code.len() > MAX_CODE_BYTES {
         // Each node has it in memory and on its disk, as often as there are such policies.
-        let (becomes, most) = (code.len() >> 20, MAX_CODE_BYTES >> 20);
-        return Err(Failed::Refused(format!("it becomes {becomes} MiB of code, the limit is {most}")));
+        let (size, max) = (code.len() >> 20, MAX_CODE_BYTES >> 20);
+        return Err(CompileError::Invalid(format!("compiles to {size} MiB of code, the limit is {max}")));
     }
     Ok(Code(code))
 }
 
-fn apart(component: &[u8], budget: Budget) -> io::Result<Result<Code, Failed>> {
+fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<Code, CompileError>> {
     let mut process = Command::new(program()?)
-        .args([ASKED, &budget.seconds.to_string(), &budget.memory.to_string(), &budget.nice.to_string()])
+        .args([SUBCOMMAND, &budget.seconds.to_string(), &budget.memory.to_string(), &budget.nice.to_string()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -133,21 +142,21 @@ fn apart(component: &[u8], budget: Budget) -> io::Result<Result<Code, Failed>> {
         let _ = stdin.write_all(component);
     }
     let done = process.wait_with_output()?;
-    let said = || {
+    let stderr = || {
         let text = String::from_utf8_lossy(&done.stderr);
         text.lines().filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ")
     };
     Ok(match done.status.code() {
         Some(0) => Ok(Code(done.stdout)),
-        Some(code) if code == i32::from(REFUSED) => Err(Failed::Refused(said())),
-        _ => Err(Failed::TooCostly(match done.status.signal().and_then(Signal::from_named_raw) {
+        Some(code) if code == i32::from(EXIT_INVALID) => Err(CompileError::Invalid(stderr())),
+        _ => Err(CompileError::TooCostly(match done.status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::KILL | Signal::XCPU) => {
-                format!("compiling it takes too much processor time; it may take {} s", budget.seconds)
+                format!("compilation exceeded the CPU time limit of {} s", budget.seconds)
             }
             Some(Signal::ABORT) => {
-                format!("compiling it takes too much memory; it may take {} MiB", budget.memory)
+                format!("compilation exceeded the memory limit of {} MiB", budget.memory)
             }
-            _ => format!("compiling it breaks the compiler: {}", said()),
+            _ => format!("the compiler crashed: {}", stderr()),
         })),
     })
 }
@@ -162,25 +171,29 @@ mod tests {
     use super::*;
 
     /// So many modules, each with a memory of `pages` that begins with a byte at each of its ends.
-    fn gaps(modules: usize, pages: u32) -> Result<Code, Failed> {
+    fn gaps(modules: usize, pages: u32) -> Result<Code, CompileError> {
         let end = pages * 65536 - 1;
         let module = format!(
             r#"(core module (memory {pages}) (data (i32.const 0) "a") (data (i32.const {end}) "z"))"#
         );
-        compile_here(&wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"))
+        compile_in_process(
+            &wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"),
+        )
     }
 
     /// So many modules, each with a memory that begins with so many bytes.
-    fn data(modules: usize, bytes: usize) -> Result<Code, Failed> {
+    fn data(modules: usize, bytes: usize) -> Result<Code, CompileError> {
         let bytes = "a".repeat(bytes);
         let module = format!(r#"(core module (memory 64) (data (i32.const 0) "{bytes}"))"#);
-        compile_here(&wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"))
+        compile_in_process(
+            &wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"),
+        )
     }
 
     #[test]
     fn wsm_03_a_component_becomes_no_more_code_than_nodes_can_hold() {
         assert!(gaps(24, 256).expect("compiles").0.len() < 1 << 20, "the gaps are kept");
         let much = data(20, 1 << 20);
-        assert!(matches!(much, Err(Failed::Refused(why)) if why.contains("MiB of code")));
+        assert!(matches!(much, Err(CompileError::Invalid(why)) if why.contains("MiB of code")));
     }
 }

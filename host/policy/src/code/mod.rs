@@ -1,6 +1,6 @@
-//! Machine code of a component: made once, loaded into every engine, kept for the next start.
+//! Compiled components: built once, loaded into every engine and cached across restarts.
 //!
-//! `compile.rs` makes it, in a process that the kernel bounds. `kept.rs` finds it again on the node's disk.
+//! `compile.rs` compiles in a resource-limited subprocess. `cache.rs` stores the result on disk.
 //!
 //! # Why this is sound
 //!
@@ -19,17 +19,18 @@
 //! wasmtime's `cache` feature makes the same files, but trusts the folder, cleans it by threads and clocks
 //! of its own, and compresses with a C library; so this is smaller and stricter.
 
+mod cache;
 mod compile;
-mod kept;
 
+pub use cache::CompilationCache;
 pub use compile::compiler;
-pub(crate) use compile::{Budget, Failed, compile, compile_here, program};
-pub use kept::Kept;
+pub(crate) use compile::{Budget, CompileError, compile, compile_in_process, program};
 
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
 /// Machine code of one component, for all engines of this program.
+#[derive(Clone)]
 pub(crate) struct Code(Vec<u8>);
 
 impl Code {

@@ -1,4 +1,4 @@
-//! What is expected, what was found, and the lines in which the two differ. Pure; asks nobody.
+//! Compares expected and actual placements. Pure.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,26 +50,28 @@ impl Line {
 pub(super) type Taken = BTreeMap<Option<u64>, u64>;
 
 impl Expected {
-    pub(super) fn means_something(&self, nodes: &BTreeSet<u64>, count: u64) -> Result<(), String> {
+    pub(super) fn validate(&self, nodes: &BTreeSet<u64>, count: u64) -> Result<(), String> {
         let ids: Vec<u64> = match self {
             Expected::Node(node) => vec![*node],
             Expected::Any(ids) if ids.is_empty() => {
-                return Err("it expects one of no nodes; write \"none\"".into());
+                return Err("`expect` is an empty list; write \"none\"".into());
             }
             Expected::Any(ids) => ids.clone(),
             Expected::Counts(counts) => {
                 let total: u64 = counts.values().sum();
                 if total != count {
-                    return Err(format!("it places {count} and expects {total}"));
+                    return Err(format!("`count` is {count} but `expect` adds up to {total}"));
                 }
-                let ids = counts.keys().map(|id| id.parse().map_err(|_| format!("{id:?} is no node's id")));
+                let ids = counts.keys().map(|id| id.parse().map_err(|_| format!("invalid node id {id:?}")));
                 ids.collect::<Result<_, _>>()?
             }
             Expected::Word(word) if word == "none" => Vec::new(),
-            Expected::Word(word) => return Err(format!("it expects {word:?}; the only word is \"none\"")),
+            Expected::Word(word) => {
+                return Err(format!("invalid `expect` {word:?}; the only keyword is \"none\""));
+            }
         };
         match ids.iter().find(|id| !nodes.contains(id)) {
-            Some(stranger) => Err(format!("it expects node {stranger}, which is none of its nodes")),
+            Some(unknown) => Err(format!("`expect` refers to unknown node {unknown}")),
             None => Ok(()),
         }
     }

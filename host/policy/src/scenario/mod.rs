@@ -1,5 +1,5 @@
-//! Scenarios: the state of a cluster in, the decisions that are expected out, written by people as TOML
-//! or JSON. Here is the format; `expect.rs` compares, `run.rs` asks the policy.
+//! The scenario file format: a cluster state and the expected decisions, in TOML or JSON. `run.rs` calls the
+//! policy and `expect.rs` compares the results.
 //!
 //! ```toml
 //! policy = "zone-affinity"                # optional: what this is about
@@ -30,6 +30,13 @@ mod run;
 pub use expect::{Expected, Line};
 pub use run::{Outcome, run};
 
+/// Alias of [`DecisionSpec`].
+pub use DecisionSpec as Way;
+/// Alias of [`OperationSpec`].
+pub use OperationSpec as Asked;
+/// Alias of [`OwnershipSpec`].
+pub use OwnershipSpec as Owned;
+
 use crate::routing::{Decision, Operation, Ownership};
 use crate::trial::Node;
 use headwater_metadata::NodeId;
@@ -51,7 +58,7 @@ pub struct Scenario {
     /// Streams that need an owner.
     #[serde(default)]
     pub place: Vec<Place>,
-    /// Requests that need a way.
+    /// Routing test cases.
     #[serde(default)]
     pub route: Vec<Route>,
 }
@@ -83,7 +90,7 @@ pub struct Place {
     pub fallback: Option<String>,
 }
 
-/// A request that needs a way.
+/// A routing test case.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
@@ -92,18 +99,18 @@ pub struct Route {
     /// The node that the request is at.
     pub here: u64,
     /// What is asked of the stream.
-    pub operation: Asked,
+    pub operation: OperationSpec,
     /// Who has the stream.
-    pub ownership: Owned,
+    pub ownership: OwnershipSpec,
     /// Where the request shall go.
-    pub expect: Way,
+    pub expect: DecisionSpec,
 }
 
-/// An operation, as it is written.
+/// An operation in a scenario file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
-pub enum Asked {
+pub enum OperationSpec {
     Create,
     Append,
     Read,
@@ -112,11 +119,11 @@ pub enum Asked {
     Delete,
 }
 
-/// An ownership, as it is written.
+/// An ownership state in a scenario file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
-pub enum Owned {
+pub enum OwnershipSpec {
     Unregistered,
     Unplaced,
     Placed(u64),
@@ -126,11 +133,11 @@ pub enum Owned {
     Closed(u64),
 }
 
-/// A decision about a route, as it is written.
+/// A routing decision in a scenario file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
-pub enum Way {
+pub enum DecisionSpec {
     Here,
     Redirect(u64),
     Forward(u64),
@@ -144,13 +151,13 @@ fn once() -> u64 {
     1
 }
 
-/// A file that is no scenario.
+/// An invalid scenario file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScenarioError {
-    /// Not TOML, or not of this form.
+    /// A syntax or schema error.
     #[error("{0}")]
     Form(String),
-    /// Well-formed, and still without a meaning.
+    /// A case is well-formed but inconsistent.
     #[error("{case:?}: {what}")]
     Meaning {
         /// The case that it is in.
@@ -167,73 +174,71 @@ impl Scenario {
             true => serde_json::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
             false => toml::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
         };
-        scenario.means_something()?;
+        scenario.validate()?;
         Ok(scenario)
     }
 
-    fn means_something(&self) -> Result<(), ScenarioError> {
+    fn validate(&self) -> Result<(), ScenarioError> {
         let wrong = |case: &str, what: String| Err(ScenarioError::Meaning { case: case.to_owned(), what });
         if self.place.is_empty() && self.route.is_empty() {
-            return Err(ScenarioError::Form(
-                "it has neither [[place]] nor [[route]]: nothing to test".to_owned(),
-            ));
+            return Err(ScenarioError::Form("no [[place]] or [[route]] cases: nothing to test".to_owned()));
         }
         for place in &self.place {
             let nodes = place.nodes.as_ref().unwrap_or(&self.nodes);
             let mut ids = BTreeSet::new();
             if let Some(twice) = nodes.iter().find(|node| !ids.insert(node.id)) {
-                return wrong(&place.name, format!("node {} is there twice", twice.id));
+                return wrong(&place.name, format!("duplicate node {}", twice.id));
             }
-            if let Err(what) = place.expect.means_something(&ids, place.count) {
+            if let Err(what) = place.expect.validate(&ids, place.count) {
                 return wrong(&place.name, what);
             }
             if place.count == 0 {
-                return wrong(&place.name, "a count of 0 places nothing".to_owned());
+                return wrong(&place.name, "`count` must be at least 1".to_owned());
             }
             if let Some(cause) = &place.fallback
                 && crate::Cause::ALL.iter().all(|known| known.as_str() != cause)
             {
-                return wrong(&place.name, format!("no fallback has the cause {cause:?}"));
+                return wrong(&place.name, format!("unknown fallback cause {cause:?}"));
             }
         }
         Ok(())
     }
 }
 
-impl From<Asked> for Operation {
-    fn from(asked: Asked) -> Operation {
-        match asked {
-            Asked::Create => Operation::Create,
-            Asked::Append => Operation::Append,
-            Asked::Read => Operation::Read,
-            Asked::Tail => Operation::Tail,
-            Asked::Inspect => Operation::Inspect,
-            Asked::Delete => Operation::Delete,
+impl From<OperationSpec> for Operation {
+    fn from(spec: OperationSpec) -> Operation {
+        match spec {
+            OperationSpec::Create => Operation::Create,
+            OperationSpec::Append => Operation::Append,
+            OperationSpec::Read => Operation::Read,
+            OperationSpec::Tail => Operation::Tail,
+            OperationSpec::Inspect => Operation::Inspect,
+            OperationSpec::Delete => Operation::Delete,
         }
     }
 }
 
-impl From<Owned> for Ownership {
-    fn from(owned: Owned) -> Ownership {
-        match owned {
-            Owned::Unregistered => Ownership::Unregistered,
-            Owned::Unplaced => Ownership::Unplaced,
-            Owned::Placed(node) => Ownership::Placed(NodeId(node)),
-            Owned::Opened(node) => Ownership::Opened(NodeId(node)),
-            Owned::Transferring(source, target) => {
+impl From<OwnershipSpec> for Ownership {
+    fn from(spec: OwnershipSpec) -> Ownership {
+        match spec {
+            OwnershipSpec::Unregistered => Ownership::Unregistered,
+            OwnershipSpec::Unplaced => Ownership::Unplaced,
+            OwnershipSpec::Placed(node) => Ownership::Placed(NodeId(node)),
+            OwnershipSpec::Opened(node) => Ownership::Opened(NodeId(node)),
+            OwnershipSpec::Transferring(source, target) => {
                 Ownership::Transferring { source: NodeId(source), target: NodeId(target) }
             }
-            Owned::Closed(node) => Ownership::Closed(NodeId(node)),
+            OwnershipSpec::Closed(node) => Ownership::Closed(NodeId(node)),
         }
     }
 }
 
-impl From<Way> for Decision {
-    fn from(way: Way) -> Decision {
-        match way {
-            Way::Here => Decision::Here,
-            Way::Redirect(node) => Decision::Redirect(NodeId(node)),
-            Way::Forward(node) => Decision::Forward(NodeId(node)),
+impl From<DecisionSpec> for Decision {
+    fn from(spec: DecisionSpec) -> Decision {
+        match spec {
+            DecisionSpec::Here => Decision::Here,
+            DecisionSpec::Redirect(node) => Decision::Redirect(NodeId(node)),
+            DecisionSpec::Forward(node) => Decision::Forward(NodeId(node)),
         }
     }
 }

@@ -1,11 +1,10 @@
-//! Asks a policy what a scenario asks, and says where it decides otherwise. Each case starts from the
-//! nodes of the file again.
+//! Runs a scenario against a policy and reports mismatches. Each case starts from the file's initial nodes.
 
 use super::expect::{Line, Taken};
 use super::{Place, Route, Scenario};
 use crate::counters::Cause;
 use crate::routing::Decision;
-use crate::trial::{Lacking, Node, Trial};
+use crate::trial::{Node, ResourceError, Trial};
 use headwater_metadata::{NodeId, StreamId, Subject};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -29,7 +28,7 @@ impl Outcome {
 }
 
 /// Asks the policy everything, in the order of the file.
-pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, Lacking> {
+pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, ResourceError> {
     let mut outcomes = Vec::new();
     if let Some(name) = scenario.policy.as_ref().filter(|name| **name != policy.description().name) {
         outcomes.push(Outcome {
@@ -45,7 +44,7 @@ pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, Lacking>
     Ok(outcomes)
 }
 
-fn place(policy: &Trial, case: &Place, nodes: &[Node]) -> Result<Outcome, Lacking> {
+fn place(policy: &Trial, case: &Place, nodes: &[Node]) -> Result<Outcome, ResourceError> {
     let mut nodes = nodes.to_vec();
     let asked = format!("{} for {}", described(&nodes), streams(case));
     let proposer = case.proposer.or(nodes.first().map(|node| node.id)).unwrap_or_default();
@@ -109,21 +108,26 @@ fn route(policy: &Trial, case: &Route, nodes: &[Node]) -> Outcome {
     let (decision, fallback) = policy.route(NodeId(case.here), case.operation.into(), ownership, is_node);
     let expected = Decision::from(case.expect);
     let found = match fallback {
-        None => way(decision),
-        Some(cause) => format!("{}, by the native rule: {}", way(decision), cause.as_str()),
+        None => describe_decision(decision),
+        Some(cause) => format!("{}, by the native rule: {}", describe_decision(decision), cause.as_str()),
     };
     let line = match fallback.is_none() && decision == expected {
         true => Line::Same { same: found },
-        false => Line::Differs { expected: way(expected), found },
+        false => Line::Differs { expected: describe_decision(expected), found },
     };
     Outcome {
         name: case.name.clone(),
-        asked: format!("{:?} at node {} of a stream that is {}", case.operation, case.here, owned(case)),
+        asked: format!(
+            "{:?} at node {} of a stream that is {}",
+            case.operation,
+            case.here,
+            describe_ownership(case)
+        ),
         lines: vec![line],
     }
 }
 
-fn way(decision: Decision) -> String {
+fn describe_decision(decision: Decision) -> String {
     match decision {
         Decision::Here => "here".to_owned(),
         Decision::Redirect(node) => format!("redirect to node {node}"),
@@ -131,8 +135,8 @@ fn way(decision: Decision) -> String {
     }
 }
 
-fn owned(case: &Route) -> String {
-    use super::Owned::{Closed, Opened, Placed, Transferring, Unplaced, Unregistered};
+fn describe_ownership(case: &Route) -> String {
+    use super::OwnershipSpec::{Closed, Opened, Placed, Transferring, Unplaced, Unregistered};
     match case.ownership {
         Unregistered => "unregistered".to_owned(),
         Unplaced => "unplaced".to_owned(),

@@ -1,21 +1,23 @@
-//! Simulations: many streams onto described nodes, then nodes that join, leave, drain or change their
-//! slots. Says how the streams spread, what moved, and what placing everything again would move.
+//! Placement simulation: places streams on described nodes, then applies joins, departures, drains and slot
+//! changes. Reports the distribution, what moved, and what a full rebalance would move.
 //!
-//! Nothing here is random or looks at a clock: the same setup gives the same answer. `parse.rs` reads
-//! nodes and events as they are written on a command line, `replay.rs` takes what a cluster has recorded,
-//! `spread.rs` measures a distribution.
+//! Results are deterministic. `parse.rs` reads the command-line syntax, `replay.rs` replays recorded
+//! placements, and `spread.rs` measures a distribution.
 
 mod parse;
 mod replay;
 mod spread;
 
-pub use parse::{Unclear, parse_event, parse_nodes};
+pub use parse::{ParseError, parse_event, parse_nodes};
 pub use replay::{recorded, replay};
 pub use spread::{Share, Spread};
 
+/// Alias of [`ParseError`].
+pub use parse::ParseError as Unclear;
+
 use crate::check::Description;
 use crate::counters::Cause;
-use crate::trial::{Lacking, Node, Trial};
+use crate::trial::{Node, ResourceError, Trial};
 use headwater_metadata::{Candidate, NodeId, StreamId, Subject};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -96,17 +98,17 @@ pub struct Simulated {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SimulateError {
     /// The setup or an event speaks of a node that is not there.
-    #[error("there is no node {0:?}")]
+    #[error("unknown node {0:?}")]
     NoNode(String),
     /// A node is there twice.
-    #[error("there is a node {0:?} already")]
+    #[error("duplicate node {0:?}")]
     Twice(String),
     /// The time was up.
-    #[error("the policy takes too long for so many streams: simulate fewer")]
+    #[error("simulation timed out: simulate fewer streams")]
     TooSlow,
-    /// The machine's affair.
+    /// The host ran out of resources.
     #[error(transparent)]
-    Lacking(#[from] Lacking),
+    Lacking(#[from] ResourceError),
 }
 
 /// Runs a simulation with a policy.
@@ -130,7 +132,7 @@ pub fn simulate_while(
     let mut steps = vec![world.step(format!("{} streams placed", setup.streams), 0)?];
     for event in &setup.events {
         let before = world.owners();
-        let what = world.happen(event)?;
+        let what = world.apply_event(event)?;
         if setup.rebalance {
             world.place_all_again()?;
         }
@@ -192,7 +194,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn happen(&mut self, event: &Event) -> Result<String, SimulateError> {
+    fn apply_event(&mut self, event: &Event) -> Result<String, SimulateError> {
         Ok(match event {
             Event::Join(named) => {
                 self.join(named.clone())?;

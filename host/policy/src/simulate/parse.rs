@@ -4,21 +4,21 @@
 use super::{Event, Named};
 use crate::trial::Node;
 
-/// A text that describes no node or no event.
+/// An invalid node or event specification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unclear(String);
+pub struct ParseError(String);
 
 const NODE: &str = "a node is NAME, NAME:SLOTS or NAME:SLOTS:LABEL=VALUE...";
 const EVENT: &str = "an event is join:NODE, leave:NAME, drain:NAME or slots:NAME:SLOTS";
 
 /// Reads nodes with commas between. A name of digits is the node's id; others get the lowest ids that are
 /// free, in order, so they must be read together. Behind a label, a bare name could be more of its value.
-pub fn parse_nodes(text: &str) -> Result<Vec<Named>, Unclear> {
+pub fn parse_nodes(text: &str) -> Result<Vec<Named>, ParseError> {
     let mut nodes: Vec<Named> = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         if !part.contains([':', '=']) && nodes.last().is_some_and(|before| !before.node.labels.is_empty()) {
-            return Err(Unclear(format!(
+            return Err(ParseError(format!(
                 "{part:?} may be a node or belong to the label before it: write {part}:1 for a node, and \
                  labels with commas in a file, for --nodes-from"
             )));
@@ -26,18 +26,18 @@ pub fn parse_nodes(text: &str) -> Result<Vec<Named>, Unclear> {
         nodes.push(parse_node(part)?);
     }
     if nodes.is_empty() {
-        return Err(Unclear("there is no node: simulate at least one".to_owned()));
+        return Err(ParseError("at least one node is required".to_owned()));
     }
     number(&mut nodes, &[]);
     Ok(nodes)
 }
 
 /// Reads an event. A node that joins gets an id that neither these nodes nor earlier events have.
-pub fn parse_event(text: &str, nodes: &[Named], earlier: &[Event]) -> Result<Event, Unclear> {
-    let unclear = || Unclear(format!("{text:?} is no event: {EVENT}"));
-    let (verb, rest) = text.split_once(':').ok_or_else(unclear)?;
+pub fn parse_event(text: &str, nodes: &[Named], earlier: &[Event]) -> Result<Event, ParseError> {
+    let invalid = || ParseError(format!("invalid event {text:?}: {EVENT}"));
+    let (verb, rest) = text.split_once(':').ok_or_else(invalid)?;
     if rest.is_empty() {
-        return Err(unclear());
+        return Err(invalid());
     }
     match verb {
         "join" => {
@@ -58,26 +58,26 @@ pub fn parse_event(text: &str, nodes: &[Named], earlier: &[Event]) -> Result<Eve
         "leave" => Ok(Event::Leave(rest.to_owned())),
         "drain" => Ok(Event::Drain(rest.to_owned())),
         "slots" => {
-            let (name, slots) = rest.split_once(':').ok_or_else(unclear)?;
-            Ok(Event::Slots(name.to_owned(), slots.parse().map_err(|_| unclear())?))
+            let (name, slots) = rest.split_once(':').ok_or_else(invalid)?;
+            Ok(Event::Slots(name.to_owned(), slots.parse().map_err(|_| invalid())?))
         }
-        _ => Err(unclear()),
+        _ => Err(invalid()),
     }
 }
 
 /// A node with id 0 unless its name is one.
-fn parse_node(text: &str) -> Result<Named, Unclear> {
-    let unclear = || Unclear(format!("{text:?} is no node: {NODE}"));
+fn parse_node(text: &str) -> Result<Named, ParseError> {
+    let invalid = || ParseError(format!("invalid node {text:?}: {NODE}"));
     let mut parts = text.split(':');
-    let name = parts.next().filter(|name| !name.is_empty() && !name.contains('=')).ok_or_else(unclear)?;
+    let name = parts.next().filter(|name| !name.is_empty() && !name.contains('=')).ok_or_else(invalid)?;
     let mut node = Node::new(name.parse().unwrap_or(0), 1);
     for (at, part) in parts.enumerate() {
         match part.split_once('=') {
             Some((key, value)) if !key.is_empty() => {
                 node.labels.insert(key.to_owned(), value.to_owned());
             }
-            None if at == 0 => node.slots = part.parse().map_err(|_| unclear())?,
-            _ => return Err(unclear()),
+            None if at == 0 => node.slots = part.parse().map_err(|_| invalid())?,
+            _ => return Err(invalid()),
         }
     }
     Ok(Named { name: name.to_owned(), node })

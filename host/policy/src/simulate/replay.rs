@@ -1,25 +1,24 @@
-//! Replay: a cluster's recorded placements, decided again by another policy.
+//! Replays recorded placements against another policy.
 //!
-//! Each is asked with the candidates that there were. Their counts are the recorded ones, corrected by
-//! what the policy itself has placed elsewhere until then; so it lives with its own decisions. When a node had fewer
-//! streams at the next placement, the last ones that came to it have ended, wherever the policy had them. Load is
-//! not recorded: a policy that asks for it sees none.
+//! Each call gets the recorded candidates, with stream counts adjusted for the policy's own earlier choices.
+//! When a node's recorded count drops, its most recently placed streams are assumed to have ended, wherever
+//! the policy put them. Load is not recorded, so policies see none.
 
 use super::{Named, Simulated, Spread, Step};
 use crate::check::Description;
-use crate::history::{History, Past};
-use crate::trial::{Lacking, Node, Trial};
+use crate::history::{History, PlacementRecord};
+use crate::trial::{Node, ResourceError, Trial};
 use headwater_metadata::{NodeId, StreamId, Subject};
 use std::collections::BTreeMap;
 
 /// Lets a policy decide the recorded placements. `moved` says how many go elsewhere than they did.
-pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, Lacking> {
+pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, ResourceError> {
     let mut counts = Counts::default();
     let mut owners = Vec::new();
     let mut fallbacks = BTreeMap::new();
-    for past in &history.placements {
-        past.candidates.iter().for_each(|(id, _, assigned)| counts.recorded(*id, *assigned));
-        let nodes: Vec<Node> = past
+    for record in &history.placements {
+        record.candidates.iter().for_each(|(id, _, assigned)| counts.recorded(*id, *assigned));
+        let nodes: Vec<Node> = record
             .candidates
             .iter()
             .map(|(id, slots, assigned)| {
@@ -28,18 +27,18 @@ pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, Lacking> {
             })
             .collect();
         let subject = Subject {
-            id: StreamId(past.id),
-            name: past.stream.as_str().into(),
-            content_type: past.content_type.as_str().into(),
-            proposer: NodeId(past.proposer),
-            proposer_labels: policy.visible(&node(history, past.proposer, 1).labels),
+            id: StreamId(record.id),
+            name: record.stream.as_str().into(),
+            content_type: record.content_type.as_str().into(),
+            proposer: NodeId(record.proposer),
+            proposer_labels: policy.visible(&node(history, record.proposer, 1).labels),
         };
         let placed = policy.place(&subject, &policy.candidates(&nodes))?;
         let owner = placed.node.map(|node| node.0);
         if let Some(cause) = placed.fallback {
             *fallbacks.entry(cause.as_str()).or_default() += 1;
         }
-        counts.placed(past.owner, owner.unwrap_or(past.owner));
+        counts.placed(record.owner, owner.unwrap_or(record.owner));
         owners.push(owner);
     }
     let what = format!("{} recorded placements, decided again", owners.len());
@@ -87,7 +86,7 @@ impl Counts {
 
 /// The recorded placements as they were, in the form of a simulation.
 pub fn recorded(history: &History) -> Simulated {
-    let owners = history.placements.iter().map(|past| Some(past.owner)).collect();
+    let owners = history.placements.iter().map(|record| Some(record.owner)).collect();
     let step = step(history, "the placements as they were".to_owned(), owners, BTreeMap::new());
     let policy = Description {
         name: "recorded".to_owned(),
@@ -108,7 +107,7 @@ fn step(
     let last: BTreeMap<u64, u32> = history
         .placements
         .iter()
-        .flat_map(|past| &past.candidates)
+        .flat_map(|record| &record.candidates)
         .map(|(id, slots, _)| (*id, *slots))
         .collect();
     let nodes: Vec<Named> = last
@@ -119,20 +118,20 @@ fn step(
     let tenants: Vec<u64> = history
         .placements
         .iter()
-        .map(|past| {
+        .map(|record| {
             let next = numbers.len() as u64;
-            *numbers.entry(tenant(past)).or_insert(next)
+            *numbers.entry(tenant(record)).or_insert(next)
         })
         .collect();
-    let differs = |(past, owner): &(&Past, &Option<u64>)| **owner != Some(past.owner);
+    let differs = |(record, owner): &(&PlacementRecord, &Option<u64>)| **owner != Some(record.owner);
     let moved = history.placements.iter().zip(&owners).filter(differs).count() as u64;
     let spread = Spread::of(&nodes, tenants.into_iter().zip(owners.iter().copied()));
     Step { what, spread, moved, would_move: None, fallbacks, owners }
 }
 
 /// The first segment of the path.
-fn tenant(past: &Past) -> &str {
-    past.stream.trim_start_matches('/').split('/').next().unwrap_or_default()
+fn tenant(record: &PlacementRecord) -> &str {
+    record.stream.trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
 fn node(history: &History, id: u64, slots: u32) -> Node {
@@ -145,8 +144,8 @@ mod tests {
     use super::*;
     use crate::builtin;
 
-    fn past(id: u64, owner: u64, candidates: &[(u64, u32, u64)]) -> Past {
-        Past {
+    fn record(id: u64, owner: u64, candidates: &[(u64, u32, u64)]) -> PlacementRecord {
+        PlacementRecord {
             id,
             stream: format!("/tenant/{id}"),
             content_type: "text/plain".to_owned(),
@@ -160,9 +159,9 @@ mod tests {
     #[test]
     fn the_rule_that_decided_decides_the_same() {
         let placements = vec![
-            past(1, 1, &[(1, 1, 0), (2, 1, 0)]),
-            past(2, 2, &[(1, 1, 1), (2, 1, 0)]),
-            past(3, 1, &[(1, 1, 1), (2, 1, 1)]),
+            record(1, 1, &[(1, 1, 0), (2, 1, 0)]),
+            record(2, 2, &[(1, 1, 1), (2, 1, 0)]),
+            record(3, 1, &[(1, 1, 1), (2, 1, 1)]),
         ];
         let history = History { placements, ..History::default() };
         let builtin = Trial::load(builtin().1).expect("loads");
@@ -174,7 +173,7 @@ mod tests {
     #[test]
     fn a_policy_lives_with_its_own_decisions() {
         // Somebody put everything on node 1, and the counts say so.
-        let placements = (0..10).map(|n| past(n, 1, &[(1, 1, n), (2, 1, 0)])).collect();
+        let placements = (0..10).map(|n| record(n, 1, &[(1, 1, n), (2, 1, 0)])).collect();
         let history = History { placements, ..History::default() };
         let builtin = Trial::load(builtin().1).expect("loads");
         let step = &replay(&builtin, &history).expect("runs").steps[0];
@@ -189,7 +188,7 @@ mod tests {
     #[test]
     fn streams_that_have_ended_count_no_longer() {
         // One stream after the other, each gone before the next comes: the least ratio is node 1's each time.
-        let placements = (0..10).map(|n| past(n, 2, &[(1, 1, 0), (2, 1, 0)])).collect();
+        let placements = (0..10).map(|n| record(n, 2, &[(1, 1, 0), (2, 1, 0)])).collect();
         let history = History { placements, ..History::default() };
         let builtin = Trial::load(builtin().1).expect("loads");
         let owners = &replay(&builtin, &history).expect("runs").steps[0].owners;

@@ -77,8 +77,8 @@ fn nodes_and_events_are_read() {
     for wrong in ["", ",", ":4", "a:b", "a:1:2", "a:-1", "zone=eu", "a:1:=x"] {
         assert!(parse_nodes(wrong).is_err(), "{wrong}");
     }
-    let unclear = parse_nodes("a:1:zone-fallback=y,z").expect_err("z may be a zone").to_string();
-    assert!(unclear.contains("z:1 for a node") && unclear.contains("--nodes-from"), "{unclear}");
+    let invalid = parse_nodes("a:1:zone-fallback=y,z").expect_err("z may be a zone").to_string();
+    assert!(invalid.contains("z:1 for a node") && invalid.contains("--nodes-from"), "{invalid}");
     assert_eq!(parse_nodes("a:1:zone=y,z:1").expect("nodes")[1].name, "z");
     let Ok(Event::Join(joins)) = parse_event("join:c:3:zone=x", &nodes, &[]) else { panic!("joins") };
     assert_eq!((joins.node.id, joins.node.slots, joins.node.labels["zone"].as_str()), (4, 3, "x"));

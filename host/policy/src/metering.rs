@@ -1,27 +1,29 @@
-//! Components made of several parts. What passes between parts goes through the host, which copies their strings
-//! and keeps their handles, and no fuel pays for that. So a hostile one could hold up a placement for hours, on
-//! every node, while a good one (QuickJS comes in parts) never does. Whoever pushes one says that it is trusted.
+//! Detects work that fuel does not meter.
 //!
-//! The same goes for lists of functions (element segments): each instance begins with going through them, and there
-//! is a new instance for each placement.
+//! Calls between the parts of a component go through the host, which copies strings and tracks handles
+//! without consuming fuel. A malicious component could stall placement on every node for hours. Legitimate
+//! ones such as QuickJS also have parts, so they can be pushed as trusted.
+//!
+//! Element segments are similar: they are initialized for each instance, and each placement uses a new
+//! instance.
 
-use crate::check::{Refused, looks_like_a_component};
+use crate::check::{CheckError, check_header};
 use wasmparser::{BinaryReaderError, CanonicalFunction, ElementItems, Parser, Payload};
 
 /// Lists in all modules together, and functions in them. The shipped policies have ten; up to 16 instances go through
 /// each.
 const MAX_LISTED: u64 = 5_000;
 
-/// Refuses a component in which fuel does not bound everything. To be asked before anything of it runs.
-pub fn all_is_metered(component: &[u8]) -> Result<(), Refused> {
-    looks_like_a_component(component)?;
-    let unreadable = |error: BinaryReaderError| Refused::Malformed(error.to_string());
+/// Rejects a component with unmetered work. Call this before running any of its code.
+pub fn all_is_metered(component: &[u8]) -> Result<(), CheckError> {
+    check_header(component)?;
+    let unreadable = |error: BinaryReaderError| CheckError::Malformed(error.to_string());
     let (mut depth, mut imports, mut found, mut listed) = (0, Vec::new(), None, 0);
     for payload in Parser::new(0).parse_all(component) {
         match payload.map_err(unreadable)? {
             Payload::ComponentImportSection(section) if depth == 0 => {
                 for import in section {
-                    imports.push(shown(import.map_err(unreadable)?.name.name));
+                    imports.push(escaped(import.map_err(unreadable)?.name.name));
                 }
             }
             Payload::ModuleSection { .. } | Payload::ComponentSection { .. } => depth += 1,
@@ -47,22 +49,22 @@ pub fn all_is_metered(component: &[u8]) -> Result<(), Refused> {
     }
     match found {
         // What is imported has to be passed on: the better thing to say.
-        _ if !imports.is_empty() => Err(Refused::Imports(imports)),
-        Some(word) => Err(Refused::Parts(word)),
-        None if listed > MAX_LISTED => Err(Refused::Listed(listed)),
+        _ if !imports.is_empty() => Err(CheckError::Imports(imports)),
+        Some(word) => Err(CheckError::Parts(word)),
+        None if listed > MAX_LISTED => Err(CheckError::Listed(listed)),
         None => Ok(()),
     }
 }
 
-/// A name that a component gives, for a person's terminal.
-pub(crate) fn shown(name: &str) -> String {
+/// Escapes a component-supplied name for display in a terminal.
+pub(crate) fn escaped(name: &str) -> String {
     name.escape_debug().to_string()
 }
 
 /// `ResourceNew { .. }` is `resource.new`.
 fn word(function: &CanonicalFunction) -> String {
-    let shown = format!("{function:?}");
-    let name = shown.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default();
+    let debug = format!("{function:?}");
+    let name = debug.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default();
     let mut word = String::new();
     for letter in name.chars() {
         if letter.is_ascii_uppercase() && !word.is_empty() {

@@ -1,5 +1,5 @@
-//! Machine code on the node's disk, so that a restart does not compile again. A file that is not this
-//! node's, damaged, or made by another version counts as absent and is replaced.
+//! On-disk compilation cache, so that a restart does not recompile. An entry that is corrupt, or from another
+//! node or version, is a miss and gets replaced.
 
 use super::Code;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
@@ -9,23 +9,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A file is a tag, what it is for, and the code.
-const TAG: usize = 32;
-const HEAD: usize = 8 + 32 + 32;
+/// A cache file is an HMAC tag, a header naming the engine and component, and the code.
+const TAG_BYTES: usize = 32;
+const HEADER_BYTES: usize = 8 + 32 + 32;
 const KEY: &str = "key";
 const EXTENSION: &str = "code";
 
-/// A folder of machine code that only this node can have written.
+/// A directory of machine code, authenticated with a node-local key.
 #[derive(Clone)]
-pub struct Kept {
+pub struct CompilationCache {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     key: [u8; 32],
 }
 
-impl Kept {
+impl CompilationCache {
     /// Takes a folder of the data directory, made when it is absent.
-    pub fn open(env: &Env, folder: &Path) -> io::Result<Kept> {
+    pub fn open(env: &Env, folder: &Path) -> io::Result<CompilationCache> {
         env.disk.create_dir_all(folder)?;
         let file = folder.join(KEY);
         let key = match env.disk.read(&file).ok().and_then(|key| key.try_into().ok()) {
@@ -37,31 +37,31 @@ impl Kept {
                 key
             }
         };
-        Ok(Kept { disk: env.disk.clone(), folder: folder.to_owned(), key })
+        Ok(CompilationCache { disk: env.disk.clone(), folder: folder.to_owned(), key })
     }
 
     /// The code of a component for this engine, if it is here and whole.
     pub(crate) fn find(&self, engine: Digest, component: Digest) -> Option<Code> {
         let mut file = self.disk.read(&self.file(component)).ok()?;
-        let (tag, signed) = file.split_at_checked(TAG)?;
+        let (tag, signed) = file.split_at_checked(TAG_BYTES)?;
         let ours = hmac::verify(&self.mac(), signed, tag).is_ok();
-        if !ours || !signed.starts_with(&head(engine, component)) {
-            tracing::warn!(policy = %component, "compiled code on disk is damaged or foreign: not used");
+        if !ours || !signed.starts_with(&header(engine, component)) {
+            tracing::warn!(policy = %component, "ignoring corrupt or foreign compilation cache entry");
             return None;
         }
-        file.drain(..TAG + HEAD);
+        file.drain(..TAG_BYTES + HEADER_BYTES);
         Some(Code(file))
     }
 
-    /// Keeps code, and lets go of that of components which are not `known` any more.
-    pub(crate) fn keep(
+    /// Stores code and evicts the entries of components that are no longer `known`.
+    pub(crate) fn insert(
         &self,
         engine: Digest,
         component: Digest,
         code: &Code,
         known: impl Fn(&str) -> bool,
     ) -> io::Result<()> {
-        let signed = [&head(engine, component)[..], &code.0].concat();
+        let signed = [&header(engine, component)[..], &code.0].concat();
         let tag = hmac::sign(&self.mac(), &signed);
         self.disk.write_atomic(&self.file(component), &[tag.as_ref(), &signed].concat())?;
         for file in self.disk.list(&self.folder)? {
@@ -82,17 +82,17 @@ impl Kept {
     }
 }
 
-fn head(engine: Digest, component: Digest) -> [u8; HEAD] {
-    let mut head = [0; HEAD];
-    head[..8].copy_from_slice(b"hwcode 1");
-    head[8..40].copy_from_slice(&engine.0);
-    head[40..].copy_from_slice(&component.0);
-    head
+fn header(engine: Digest, component: Digest) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[..8].copy_from_slice(b"hwcode 1");
+    header[8..40].copy_from_slice(&engine.0);
+    header[40..].copy_from_slice(&component.0);
+    header
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::compile_here;
+    use super::super::compile_in_process;
     use super::*;
     use headwater_env::sim::World;
 
@@ -101,38 +101,38 @@ mod tests {
         let world = World::new(1);
         let (env, folder) = (world.env("a"), Path::new("/data/code"));
         let (component, engine) = (crate::builtin().0, Digest([1; 32]));
-        let code = compile_here(crate::builtin().1).unwrap_or_else(|_| panic!("compiles"));
-        let kept = Kept::open(&env, folder).expect("opens");
-        assert!(kept.find(engine, component).is_none());
-        kept.keep(engine, component, &code, |_| true).expect("writes");
+        let code = compile_in_process(crate::builtin().1).unwrap_or_else(|_| panic!("compiles"));
+        let cache = CompilationCache::open(&env, folder).expect("opens");
+        assert!(cache.find(engine, component).is_none());
+        cache.insert(engine, component, &code, |_| true).expect("writes");
 
-        let again = Kept::open(&env, folder).expect("opens");
+        let again = CompilationCache::open(&env, folder).expect("opens");
         assert!(again.find(engine, component).is_some_and(|found| found.0 == code.0), "after a restart");
         assert!(again.find(Digest([2; 32]), component).is_none(), "another version of the engine");
 
-        let file = kept.file(component);
+        let file = cache.file(component);
         let whole = env.disk.read(&file).expect("there");
-        let other = kept.file(Digest([3; 32]));
+        let other = cache.file(Digest([3; 32]));
         env.disk.write_atomic(&other, &whole).expect("writes");
         assert!(again.find(engine, Digest([3; 32])).is_none(), "another component's code under this name");
-        let stranger = Kept { key: [0; 32], ..again.clone() };
-        assert!(stranger.find(engine, component).is_none(), "another node's");
-        for at in [0, TAG, TAG + HEAD, whole.len() / 2, whole.len() - 1] {
+        let unknown = CompilationCache { key: [0; 32], ..again.clone() };
+        assert!(unknown.find(engine, component).is_none(), "another node's");
+        for at in [0, TAG_BYTES, TAG_BYTES + HEADER_BYTES, whole.len() / 2, whole.len() - 1] {
             let mut damaged = whole.clone();
             damaged[at] ^= 1;
             env.disk.write_atomic(&file, &damaged).expect("writes");
             assert!(again.find(engine, component).is_none(), "a bit of byte {at} is wrong");
         }
-        for cut in [0, TAG - 1, TAG, TAG + HEAD, whole.len() - 1] {
+        for cut in [0, TAG_BYTES - 1, TAG_BYTES, TAG_BYTES + HEADER_BYTES, whole.len() - 1] {
             env.disk.write_atomic(&file, &whole[..cut]).expect("writes");
             assert!(again.find(engine, component).is_none(), "cut at {cut}");
         }
 
-        kept.keep(engine, component, &code, |name| name == component.to_string()).expect("writes");
-        assert!(kept.find(engine, component).is_some(), "replaced");
+        cache.insert(engine, component, &code, |name| name == component.to_string()).expect("writes");
+        assert!(cache.find(engine, component).is_some(), "replaced");
         assert!(env.disk.read(&other).is_err(), "what nobody knows is gone");
         assert!(
-            Kept::open(&env, folder).is_ok_and(|kept| kept.find(engine, component).is_some()),
+            CompilationCache::open(&env, folder).is_ok_and(|cache| cache.find(engine, component).is_some()),
             "the key stays"
         );
     }

@@ -1,9 +1,8 @@
-//! Inputs that a policy must stand before it is taken in: clusters of several sizes, up to ten times the
-//! present one, and every kind of route. Each is asked on fresh instances of two engines, and each must
-//! give one answer, the same everywhere.
+//! Test inputs that a pushed policy must pass: clusters of up to ten times the current size, and every kind
+//! of route. Results must be identical across instances, and for placement across two engines.
 
 use crate::bindings::PolicyPre;
-use crate::check::Refused;
+use crate::check::CheckError;
 use crate::engine::{self, Guest, Limits, cause_of};
 use crate::placement::{self, PlaceError};
 use crate::routing::{Decision, Operation, Ownership};
@@ -12,58 +11,57 @@ use std::collections::BTreeMap;
 
 /// The most fuel that one call of each kind used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Used {
+pub(crate) struct FuelUsed {
     pub place_fuel: u64,
     pub route_fuel: u64,
 }
 
-/// Runs everything, while there is time; says in a sentence what went wrong.
-pub(crate) fn stand(
+/// Runs all inputs, as long as `time` returns true.
+pub(crate) fn run(
     strict: &PolicyPre<Guest>,
     standard: &PolicyPre<Guest>,
     nodes: usize,
     needs: Needs,
     time: &dyn Fn() -> bool,
-) -> Result<Used, Refused> {
-    let mut used = Used::default();
+) -> Result<FuelUsed, CheckError> {
+    let mut used = FuelUsed::default();
     let largest = nodes.max(1) * 10;
     for size in [0, 1, 2, 3, 7, nodes, largest] {
         for variant in 0..4 {
-            in_time(time)?;
+            check_deadline(time)?;
             let (subject, candidates) = case(size, variant, needs);
-            let asked = format!("asked to place a stream on one of {size} nodes");
+            let call = format!("placing a stream on one of {size} nodes");
             let place = |pre, limits| {
-                placement::place(pre, limits, &subject, &candidates).map_err(|error| unfit(&asked, error))
+                placement::place(pre, limits, &subject, &candidates)
+                    .map_err(|error| check_error(&call, error))
             };
-            let answer = place(strict, Limits::STRICT)?;
+            let result = place(strict, Limits::STRICT)?;
             let again = place(strict, Limits::STRICT)?;
             let elsewhere = place(standard, Limits::STANDARD)?;
-            if answer != again || answer.node != elsewhere.node {
-                return Err(Refused::Battery(format!("{asked} repeatedly, it answers differently")));
+            if result != again || result.node != elsewhere.node {
+                return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
             }
-            if let Some(node) = answer.node.filter(|node| candidates.iter().all(|c| c.id != *node)) {
-                return Err(Refused::Battery(format!(
-                    "{asked}, it names node {node}, which is none of them"
-                )));
+            if let Some(node) = result.node.filter(|node| candidates.iter().all(|c| c.id != *node)) {
+                return Err(CheckError::Battery(format!("{call}: node {node} is not a candidate")));
             }
-            used.place_fuel = used.place_fuel.max(answer.fuel);
+            used.place_fuel = used.place_fuel.max(result.fuel);
         }
     }
     used.route_fuel = routes(strict, time)?;
     Ok(used)
 }
 
-fn in_time(time: &dyn Fn() -> bool) -> Result<(), Refused> {
-    if time() { Ok(()) } else { Err(Refused::TooCostly("trying it takes too long".to_owned())) }
+fn check_deadline(time: &dyn Fn() -> bool) -> Result<(), CheckError> {
+    if time() { Ok(()) } else { Err(CheckError::TooCostly("policy validation timed out".to_owned())) }
 }
 
-/// Why there was no answer when it was asked this.
-fn unfit(asked: &str, error: PlaceError) -> Refused {
+/// Converts a failed placement, described by `call`.
+fn check_error(call: &str, error: PlaceError) -> CheckError {
     match error {
         PlaceError::Guest(cause) => {
-            Refused::Battery(format!("{asked}, it fails within half of the limits: {}", cause.as_str()))
+            CheckError::Battery(format!("{call}: failed with half of the runtime limits: {}", cause.as_str()))
         }
-        PlaceError::Host(missing) => Refused::Host(missing),
+        PlaceError::Host(missing) => CheckError::Host(missing),
     }
 }
 
@@ -87,9 +85,9 @@ fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
             };
             let load = Load { appends: spread % 5000, bytes: spread >> 20, open: assigned, memory: spread };
             // Some nodes have said nothing yet, and some numbers are at the end of their types.
-            let said = needs.load && !(i + variant).is_multiple_of(5);
+            let reported = needs.load && !(i + variant).is_multiple_of(5);
             let load = if variant == 2 { Load { appends: u64::MAX, bytes: u64::MAX, ..load } } else { load };
-            let load = said.then_some(Reported { load, placed_since: assigned });
+            let load = reported.then_some(Reported { load, placed_since: assigned });
             Candidate { id: NodeId(1 + i * (1 + variant)), slots, assigned, labels: label(i), load }
         })
         .collect();
@@ -105,29 +103,29 @@ fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
 }
 
 /// Asks every kind of route, on an instance of its own and on one that is used for all.
-fn routes(pre: &PolicyPre<Guest>, time: &dyn Fn() -> bool) -> Result<u64, Refused> {
-    let mut most = 0;
+fn routes(pre: &PolicyPre<Guest>, time: &dyn Fn() -> bool) -> Result<u64, CheckError> {
+    let mut max = 0;
     let mut warm = None;
     for (here, operation, ownership) in every_route() {
-        let asked = format!("asked to route {operation:?} of a stream that is {ownership:?} at node {here}");
-        in_time(time)?;
-        let ask = |instance: &mut Option<Instance>| {
-            let answer = route(pre, instance, here, operation, ownership);
-            answer.map_err(|why| Refused::Battery(format!("{asked}, {why}")))
+        let call = format!("routing {operation:?} of a stream that is {ownership:?} at node {here}");
+        check_deadline(time)?;
+        let invoke = |instance: &mut Option<Instance>| {
+            let result = route(pre, instance, here, operation, ownership);
+            result.map_err(|why| CheckError::Battery(format!("{call}: {why}")))
         };
-        let (decision, fuel) = ask(&mut None)?;
-        let (again, _) = ask(&mut warm)?;
+        let (decision, fuel) = invoke(&mut None)?;
+        let (again, _) = invoke(&mut warm)?;
         if decision != again {
-            return Err(Refused::Battery(format!("{asked} repeatedly, it answers differently")));
+            return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
         }
         if let Decision::Redirect(node) | Decision::Forward(node) = decision
             && (node == here || !NODES.contains(&node))
         {
-            return Err(Refused::Battery(format!("{asked}, it answers {decision:?}, which makes no sense")));
+            return Err(CheckError::Battery(format!("{call}: invalid routing decision {decision:?}")));
         }
-        most = most.max(fuel);
+        max = max.max(fuel);
     }
-    Ok(most)
+    Ok(max)
 }
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -155,13 +153,13 @@ fn route(
     ownership: Ownership,
 ) -> Result<(Decision, u64), String> {
     let limits = Limits::STRICT;
-    let mut ask = || {
+    let mut invoke = || {
         if instance.is_none() {
             let mut store = Guest::store(pre.engine(), limits.memory, limits.route_fuel);
             let policy = pre.instantiate(&mut store)?;
             *instance = Some((store, policy));
         }
-        let (store, policy) = instance.as_mut().expect("made above");
+        let (store, policy) = instance.as_mut().expect("instantiated above");
         store.set_fuel(limits.route_fuel)?;
         let decision = policy.headwater_policy_routing().call_route(
             &mut *store,
@@ -169,10 +167,10 @@ fn route(
             operation.into(),
             ownership.into(),
         )?;
-        engine::in_time(store)?;
+        engine::check_fuel(store)?;
         Ok((decision.into(), limits.route_fuel - store.get_fuel()?))
     };
-    ask().map_err(|error: wasmtime::Error| {
-        format!("it fails within half of the limits: {}", cause_of(&error).as_str())
+    invoke().map_err(|error: wasmtime::Error| {
+        format!("failed with half of the runtime limits: {}", cause_of(&error).as_str())
     })
 }
