@@ -1,11 +1,10 @@
-//! Bodies: what is answered, and how what is uploaded is taken in, relayed, or drained.
+//! Response bodies, and reading, forwarding or draining request bodies.
 //!
-//! An upload is read only after the decision that it belongs here, so a client that waits for
-//! `100 Continue` never sends it to the wrong node. One that was not asked for is drained up to a
-//! limit after the answer: closing at once would make the kernel reset the connection and take the answer
-//! with it. Next: `answer.rs`.
+//! A request body is read only after routing, so a client that waits for `100 Continue` never uploads to the
+//! wrong node. An unread body is drained up to a limit: closing immediately would reset the connection and
+//! could discard the response.
 
-use crate::Shared;
+use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use headwater_env::{Env, add, count};
@@ -24,13 +23,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// An error of any kind, for bodies.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The body of an answer.
+/// The body of a response.
 pub enum Body {
-    /// Nothing.
+    /// No body.
     Empty,
-    /// In one piece.
+    /// A buffered body.
     Full(Bytes),
-    /// As it comes.
+    /// A streamed body.
     Stream(UnsyncBoxBody<Bytes, BoxError>),
 }
 
@@ -67,46 +66,44 @@ impl http_body::Body for Body {
     }
 }
 
-/// Why an upload was not taken in.
+/// Why a request body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UploadError {
     /// Over the limit.
-    #[error("the body is larger than {limit} bytes")]
+    #[error("request body is larger than {limit} bytes")]
     TooLarge {
         /// The limit.
         limit: usize,
     },
-    /// The client stopped sending, or almost.
-    #[error("the body stopped coming")]
+    /// The client sent too slowly.
+    #[error("timed out reading request body")]
     Stalled,
     /// The connection broke, or the framing did.
-    #[error("the body ended early: {0}")]
+    #[error("request body ended early: {0}")]
     Broken(Arc<str>),
-    /// Too much is being uploaded already.
-    #[error("too many bytes are being uploaded at once")]
+    /// The upload memory budget is exhausted.
+    #[error("upload memory limit reached; retry later")]
     Busy,
 }
 
-/// The body of a request, wherever it is.
+/// A request body and the request's deadline.
 pub struct Upload {
-    place: Place,
-    /// Nothing is on its way: the client waits for `100 Continue`, and asking for the body would make it come; or it
-    /// has stopped sending.
+    place: State,
+    /// No data is in flight: the client is waiting for `100 Continue` or has stalled.
     held_back: bool,
-    /// Drained before the answer, not after it.
+    /// Drained before the response, not after it.
     http2: bool,
-    /// When the request has to have its answer, monotonic. What its client takes for the body is added, and what it
-    /// waits for data.
-    until: Duration,
+    /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
+    deadline: Duration,
     shared: Arc<Shared>,
 }
 
-enum Place {
+enum State {
     /// Not read.
     Wire(Incoming),
-    /// In memory, with the right to be there.
+    /// Buffered, with its share of the memory budget.
     Memory(Bytes, OwnedSemaphorePermit),
-    /// Given away, or none.
+    /// Forwarded or absent.
     Gone,
 }
 
@@ -115,72 +112,72 @@ impl Upload {
         head: &request::Parts,
         incoming: Incoming,
         shared: Arc<Shared>,
-        until: Duration,
+        deadline: Duration,
     ) -> Upload {
         let held_back = head.headers.contains_key(header::EXPECT);
         let http2 = head.version == Version::HTTP_2;
-        Upload { place: Place::Wire(incoming), held_back, http2, until, shared }
+        Upload { place: State::Wire(incoming), held_back, http2, deadline, shared }
     }
 
-    /// When the request has to have its answer, monotonic.
-    pub fn until(&self) -> Duration {
-        self.until
+    /// The request's monotonic deadline.
+    pub fn deadline(&self) -> Duration {
+        self.deadline
     }
 
-    /// Adds what the request has waited for at its client's wish.
+    /// Extends the deadline by a wait that the client requested.
     pub fn waited(&mut self, waited: Duration) {
-        self.until += waited;
+        self.deadline += waited;
     }
 
-    /// Whether there is anything in it, as far as can be told without reading.
+    /// Whether the body is known to be empty without reading it.
     pub fn is_empty(&self) -> bool {
         match &self.place {
-            Place::Wire(incoming) => incoming.is_end_stream(),
-            Place::Memory(bytes, _) => bytes.is_empty(),
-            Place::Gone => true,
+            State::Wire(incoming) => incoming.is_end_stream(),
+            State::Memory(bytes, _) => bytes.is_empty(),
+            State::Gone => true,
         }
     }
 
-    /// Reads it whole, once; a second call answers the same bytes.
+    /// Buffers the whole body. Later calls return the same bytes.
     pub async fn read(&mut self) -> Result<Bytes, UploadError> {
-        if let Place::Wire(incoming) = &mut self.place {
+        if let State::Wire(incoming) = &mut self.place {
             self.held_back = false;
-            let read = read_whole(incoming, &self.shared, self.until).await;
+            let read = read_whole(incoming, &self.shared, self.deadline).await;
             self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
             let (bytes, permit, waited) = read?;
-            self.until += waited;
-            self.place = Place::Memory(bytes, permit);
+            self.deadline += waited;
+            self.place = State::Memory(bytes, permit);
         }
         match &self.place {
-            Place::Memory(bytes, _) => Ok(bytes.clone()),
-            Place::Wire(_) | Place::Gone => Ok(Bytes::new()),
+            State::Memory(bytes, _) => Ok(bytes.clone()),
+            State::Wire(_) | State::Gone => Ok(Bytes::new()),
         }
     }
 
-    /// Over HTTP/2, reads what nobody wanted before the answer goes out. An answer that comes first is
-    /// right by the book, but clients stop sending then and wait, or take the end of the stream for an error.
+    /// Drains an unread HTTP/2 body before the response is sent. An early response is legal, but some clients
+    /// then hang or report an error.
     pub async fn finish(&mut self) {
         if !self.http2 || self.held_back {
             return;
         }
-        if let Place::Wire(incoming) = std::mem::replace(&mut self.place, Place::Gone) {
+        if let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) {
             drain(incoming, &self.shared.env).await;
         }
     }
 
-    /// Hands it on, to be relayed.
+    /// Takes the body for forwarding.
     pub fn take(&mut self) -> UnsyncBoxBody<Bytes, BoxError> {
-        match std::mem::replace(&mut self.place, Place::Gone) {
-            Place::Wire(incoming) => incoming.map_err(Into::into).boxed_unsync(),
-            Place::Memory(bytes, _permit) => Body::Full(bytes).boxed_unsync(),
-            Place::Gone => Body::Empty.boxed_unsync(),
+        match std::mem::replace(&mut self.place, State::Gone) {
+            State::Wire(incoming) => incoming.map_err(Into::into).boxed_unsync(),
+            State::Memory(bytes, _permit) => Body::Full(bytes).boxed_unsync(),
+            State::Gone => Body::Empty.boxed_unsync(),
         }
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        let Place::Wire(incoming) = std::mem::replace(&mut self.place, Place::Gone) else { return };
+        let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) else { return };
         if !incoming.is_end_stream() && !self.held_back {
             let env = self.shared.env.clone();
             tokio::spawn(async move { drain(incoming, &env).await });
@@ -188,12 +185,12 @@ impl Drop for Upload {
     }
 }
 
-/// So much of a body that nobody wanted is still read after the answer,
+/// Size limit for draining an unread body.
 const DRAIN_BYTES: usize = 64 << 20;
-/// for so long.
-const DRAIN_TIME: Duration = Duration::from_secs(60);
+/// Time limit for draining an unread body.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads and forgets, up to a size and a time. Beyond them the connection is closed.
+/// Discards the body. Beyond the limits the connection is closed.
 async fn drain(mut incoming: Incoming, env: &Env) {
     let mut left = DRAIN_BYTES;
     let all = async {
@@ -205,14 +202,14 @@ async fn drain(mut incoming: Incoming, env: &Env) {
             }
         }
     };
-    env.timeout(DRAIN_TIME, all).await;
+    env.timeout(DRAIN_TIMEOUT, all).await;
 }
 
-/// The body, the right to have it in memory, and how long the client was waited for.
+/// Returns the body, its memory permit and the time spent waiting for the client.
 async fn read_whole(
     incoming: &mut Incoming,
     shared: &Shared,
-    until: Duration,
+    deadline: Duration,
 ) -> Result<(Bytes, OwnedSemaphorePermit, Duration), UploadError> {
     let limit = MAX_BODY;
     let hint = incoming.size_hint();
@@ -222,23 +219,23 @@ async fn read_whole(
     }
     let most =
         hint.upper().and_then(|upper| usize::try_from(upper).ok()).map_or(limit, |upper| upper.min(limit));
-    // Memory is claimed for what has come, not for what was announced: an announcement costs next to nothing.
-    let mut claimed = declared.min(FIRST);
-    let mut permit = reserve(shared, claimed, until).await?;
+    // Reserve memory for received bytes only: announcing a large body costs a client nothing.
+    let mut claimed = declared.min(INITIAL_RESERVATION);
+    let mut permit = reserve(shared, claimed, deadline).await?;
     let mut bytes = BytesMut::new();
-    let mut pace = Pace::default();
-    while let Some(frame) = pace.next_frame(incoming, shared).await? {
+    let mut rate = RateCheck::default();
+    while let Some(frame) = rate.next_frame(incoming, shared).await? {
         let Ok(data) = frame.into_data() else { continue };
         let length = bytes.len() + data.len();
         if length > limit {
             return Err(UploadError::TooLarge { limit });
         }
         if length > claimed {
-            let begins = claimed <= FIRST;
-            let more = if begins { SECOND } else { claimed };
+            let begins = claimed <= INITIAL_RESERVATION;
+            let more = if begins { SECOND_RESERVATION } else { claimed };
             let more = more.max(length - claimed).min(most.max(length) - claimed);
-            // Whoever waits here holds next to nothing, so those who wait do not wait for each other.
-            permit.merge(if begins { reserve(shared, more, until).await? } else { grow(shared, more)? });
+            // Waiters hold almost no memory, so they cannot deadlock.
+            permit.merge(if begins { reserve(shared, more, deadline).await? } else { grow(shared, more)? });
             claimed += more;
         }
         if length > bytes.capacity() {
@@ -248,7 +245,7 @@ async fn read_whole(
         bytes.extend_from_slice(&data);
     }
     add(&shared.counters.uploaded_bytes, bytes.len() as u64);
-    Ok((fitted(bytes), permit, pace.waited))
+    Ok((fitted(bytes), permit, rate.waited))
 }
 
 /// The bytes in a buffer of about their size: they may stay in memory long after the request.
@@ -259,17 +256,17 @@ fn fitted(bytes: BytesMut) -> Bytes {
     }
 }
 
-/// Whether a body goes on: so many bytes in every `client_timeout`.
+/// Enforces the minimum upload rate.
 #[derive(Default)]
-struct Pace {
-    /// End of the time in which these bytes came, monotonic.
-    until: Duration,
+struct RateCheck {
+    /// Monotonic end of the current window.
+    deadline: Duration,
     bytes: usize,
-    /// For frames that had not come when they were asked for.
+    /// Total time spent waiting for frames.
     waited: Duration,
 }
 
-impl Pace {
+impl RateCheck {
     async fn next_frame(
         &mut self,
         incoming: &mut Incoming,
@@ -278,14 +275,14 @@ impl Pace {
         // Most bodies come with their head: no timer for those.
         let mut frame = incoming.frame().now_or_never();
         while frame.is_none() {
-            let (now, patience) = (shared.env.clock.monotonic(), shared.options.client_timeout);
-            if now >= self.until {
-                if !self.until.is_zero() && self.bytes < PACE {
+            let (now, timeouts) = (shared.env.clock.monotonic(), shared.options.client_timeout);
+            if now >= self.deadline {
+                if !self.deadline.is_zero() && self.bytes < PACE {
                     return Err(UploadError::Stalled);
                 }
-                (self.until, self.bytes) = (now + patience, 0);
+                (self.deadline, self.bytes) = (now + timeouts, 0);
             }
-            frame = shared.env.timeout(self.until - now.min(self.until), incoming.frame()).await;
+            frame = shared.env.timeout(self.deadline - now.min(self.deadline), incoming.frame()).await;
             self.waited += shared.env.clock.monotonic().saturating_sub(now);
         }
         let frame = frame.flatten().transpose();
@@ -295,30 +292,29 @@ impl Pace {
     }
 }
 
-/// What a body claims of the memory before it has come.
-const FIRST: usize = 4 << 10;
-/// What it claims when it has filled that; then as much again as it has, each time.
-const SECOND: usize = 64 << 10;
+/// Memory reserved before the body arrives.
+const INITIAL_RESERVATION: usize = 4 << 10;
+/// The second reservation. Each later one doubles the total.
+const SECOND_RESERVATION: usize = 64 << 10;
 
 async fn reserve(
     shared: &Shared,
     bytes: usize,
-    until: Duration,
+    deadline: Duration,
 ) -> Result<OwnedSemaphorePermit, UploadError> {
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
     if let Ok(permit) = shared.uploads.clone().try_acquire_many_owned(permits) {
         return Ok(permit);
     }
     let wait = Semaphore::acquire_many_owned(shared.uploads.clone(), permits);
-    let left = until.saturating_sub(shared.env.clock.monotonic());
+    let left = deadline.saturating_sub(shared.env.clock.monotonic());
     match shared.env.timeout(left, wait).await {
         Some(Ok(permit)) => Ok(permit),
         _ => Err(busy(shared)),
     }
 }
 
-/// More for a body that has some already: never waits, since those who wait for each other would wait
-/// for ever.
+/// Extends a reservation without waiting, because permit holders that wait could deadlock.
 fn grow(shared: &Shared, bytes: usize) -> Result<OwnedSemaphorePermit, UploadError> {
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
     shared.uploads.clone().try_acquire_many_owned(permits).map_err(|_| busy(shared))

@@ -1,10 +1,10 @@
-//! What the front end did. Numbers of a node since it started.
+//! Frontend counters. Field names are metric names.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 headwater_env::counters! {
-    /// Counters of the front end.
+    /// Counters of the frontend.
     Counters, CounterSnapshot {
         /// Connections open now.
         connections,
@@ -12,48 +12,47 @@ headwater_env::counters! {
         accepted,
         /// Times that a connection could not be accepted.
         accept_errors,
-        /// Connections beyond the limit, answered 503.
+        /// Connections rejected with 503 at the connection limit.
         turned_away,
-        /// Connections closed because nothing was asked on them.
+        /// Connections closed by the idle timeout.
         quiet_connections,
-        /// Connections closed because the client took nothing of its answer.
+        /// Connections closed by the write timeout.
         stuck_connections,
-        /// Heads refused because they named a length and a transfer encoding.
+        /// Requests rejected for having both a length and a transfer encoding.
         ambiguous_heads,
-        /// Heads that could not be read, or were too large, those included.
+        /// Requests with malformed, ambiguous or oversized headers.
         unreadable_heads,
         /// Requests that came from clients.
         requests,
-        /// Requests that another node relayed here.
+        /// Requests that another node forwarded here.
         relayed_here,
         /// Requests served here.
         served,
-        /// Redirects answered.
+        /// Redirects sent.
         redirects,
-        /// Requests relayed to another node.
+        /// Requests forwarded to another node.
         forwards,
-        /// Requests relayed although the route was a redirect, because following it could lose the body, or
-        /// the events of a reader that never comes back from where it was sent.
+        /// Requests forwarded because the client could not safely follow a redirect.
         forwards_for_safety,
-        /// Routes of a policy that were overruled because they led nowhere.
+        /// Invalid policy routes replaced by the native rule.
         overruled,
-        /// Requests that a stream sent on: it was elsewhere after all.
+        /// Requests routed again because the stream had moved.
         moved,
-        /// Nodes told how far the metadata log is before a client was sent there.
+        /// Applied-index announcements sent before a redirect or forward.
         told_first,
-        /// Requests that waited for the own view, because another node was known to be ahead.
+        /// Requests that waited for the local view to catch up with a peer.
         caught_up,
-        /// Requests given up because what they waited for did not come in their time.
+        /// Requests that exceeded their deadline.
         late,
-        /// Relayed requests refused because the stream is not here.
+        /// Forwarded requests rejected because the stream is not here.
         relays_refused,
-        /// Answers with a status of 400 or above.
+        /// Responses with status 400 or above.
         refused,
-        /// Answers with a status of 500 or above.
+        /// Responses with status 500 or above.
         failed,
-        /// Bytes taken in from bodies.
+        /// Request body bytes received.
         uploaded_bytes,
-        /// Bodies refused because too many others were on their way.
+        /// Request bodies rejected at the upload memory limit.
         refused_uploads,
         /// Live reads that wait now.
         live_readers,
@@ -61,20 +60,20 @@ headwater_env::counters! {
         long_polls,
         /// SSE streams begun.
         sse_streams,
-        /// SSE readers sent away before their time, each after a pause of its own.
+        /// SSE readers disconnected early.
         sent_away,
-        /// Event sources told to come again instead of being refused.
+        /// Event sources told to reconnect instead of receiving an error.
         put_off,
-        /// SSE streams ended whole although the node that they were relayed from was gone.
+        /// Forwarded SSE responses ended cleanly after the owner disappeared.
         mended,
     }
 }
 
-/// Counts one while it lives.
+/// Increments a gauge until dropped.
 pub struct Gauge(Arc<Counters>, fn(&Counters) -> &AtomicU64);
 
 impl Gauge {
-    /// Counts one in.
+    /// Increments the selected gauge.
     pub fn new(counters: &Arc<Counters>, which: fn(&Counters) -> &AtomicU64) -> Gauge {
         which(counters).fetch_add(1, Relaxed);
         Gauge(counters.clone(), which)

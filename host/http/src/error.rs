@@ -1,17 +1,16 @@
-//! The only table from errors to statuses. Bodies are `application/problem+json` (RFC 9457); the headers
-//! that the protocol asks for come with them.
+//! Maps errors to statuses, protocol headers and `application/problem+json` bodies (RFC 9457).
 //!
-//! Of the answers here a 503 with `Retry-After` is safe to repeat for a reader, and for a writer that has a
-//! producer id. Without it, and with 502 for a relayed request, an append was sent on its way and nobody knows
-//! what became of it. Next: `serve.rs`.
+//! A 503 with `Retry-After` is safe to retry for readers and idempotent producers. After a 503 without it, or
+//! a 502, the outcome of an append is unknown.
 
 use crate::body::{Body, UploadError};
-use crate::{answer, refusal};
+use crate::conn::rejection;
+use crate::response;
 use bytes::Bytes;
 use headwater_node_protocol::headers::{BadHeader, names};
 use headwater_node_protocol::limits::MAX_TARGET;
 use headwater_node_protocol::name::BadName;
-use headwater_node_protocol::offset::{self, BadOffset, Family};
+use headwater_node_protocol::offset::{self, BadOffset, Lineage};
 use headwater_node_protocol::query::BadQuery;
 use headwater_node_stream::StreamError;
 use headwater_raft::PeerError;
@@ -20,7 +19,10 @@ use http::{Method, Response, StatusCode};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// An answer that says no.
+/// The usual `Retry-After` of a 503.
+pub const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// An error response.
 #[derive(Debug)]
 pub struct Problem {
     status: StatusCode,
@@ -44,55 +46,59 @@ impl Problem {
         self
     }
 
-    /// Not now; try again.
+    /// A retryable 503.
     pub fn unavailable(detail: impl Into<Cow<'static, str>>, retry_after: Duration) -> Problem {
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
             .with(header::RETRY_AFTER, seconds.max(1))
     }
 
-    /// An append that may have been stored. Nobody is invited to send it again: that is for producers.
+    /// An append that may have been stored. Has no `Retry-After`, since only producers can retry safely.
     pub fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "outcome-unknown", detail)
     }
 
-    /// A head that never became a request.
+    /// A request that hyper could not parse.
     pub fn unreadable(status: StatusCode) -> Response<Bytes> {
-        let answer = Problem::new(status, "head", refusal::why(status)).answer(&Method::GET);
-        let mut answer = answer.map(|body| match body {
+        let response = Problem::new(status, "head", rejection::why(status)).into_response(&Method::GET);
+        let mut response = response.map(|body| match body {
             Body::Full(bytes) => bytes,
             _ => Bytes::new(),
         });
-        answer::open_to_pages(answer.headers_mut());
-        answer
+        response::add_browser_headers(response.headers_mut());
+        response
     }
 
-    /// The name leads nowhere.
+    /// The stream does not exist.
     pub fn not_found() -> Problem {
         Problem::new(StatusCode::NOT_FOUND, "not-found", "the stream does not exist")
     }
 
-    /// What was to be forked does not exist.
+    /// The fork source does not exist.
     pub fn source_not_found() -> Problem {
         let text = StreamError::SourceNotFound.to_string();
         Problem::new(StatusCode::NOT_FOUND, "source-not-found", text)
     }
 
-    /// What the method cannot be used for.
+    /// An unsupported method.
     pub fn method(method: &Method) -> Problem {
-        let detail = format!("streams know GET, HEAD, POST, PUT, DELETE and OPTIONS, not {method}");
+        let detail = format!("method {method} is not allowed; use GET, HEAD, POST, PUT, DELETE or OPTIONS");
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail)
-            .with(header::ALLOW, answer::ALLOWED_METHODS)
+            .with(header::ALLOW, response::ALLOWED_METHODS)
     }
 
     /// An expectation other than `100-continue`.
     pub fn expectation() -> Problem {
-        Problem::new(StatusCode::EXPECTATION_FAILED, "expectation", "only `Expect: 100-continue` is known")
+        Problem::new(
+            StatusCode::EXPECTATION_FAILED,
+            "expectation",
+            "only `Expect: 100-continue` is supported",
+        )
     }
 
-    /// A body in another form than the one that is to be stored.
+    /// An unsupported content encoding.
     pub fn encoded() -> Problem {
-        let detail = "bytes are stored as they come: send them without Content-Encoding";
+        let detail = "Content-Encoding is not supported; send the body unencoded";
         Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "encoded", detail)
     }
 
@@ -102,13 +108,13 @@ impl Problem {
         Problem::new(StatusCode::URI_TOO_LONG, "target-too-long", detail)
     }
 
-    /// What a stream answered. `family` is what its offsets belong to.
-    pub fn stream(error: &StreamError, family: &Family, method: &Method) -> Problem {
+    /// Maps a stream error. `lineage` encodes the offsets in its headers.
+    pub fn stream(error: &StreamError, lineage: &Lineage, method: &Method) -> Problem {
         let text = error.to_string();
         let conflict = |code| Problem::new(StatusCode::CONFLICT, code, text.clone());
         match error {
             StreamError::NotFound => Problem::not_found(),
-            // A name that is kept for forks is gone for everything but a create, which finds it taken.
+            // A deleted stream that forks still reference is gone, but its name cannot be reused.
             StreamError::Deleted if method == Method::PUT => conflict("name-taken"),
             StreamError::Deleted => Problem::new(StatusCode::GONE, "deleted", text),
             StreamError::SourceNotFound => Problem::source_not_found(),
@@ -117,13 +123,13 @@ impl Problem {
             StreamError::ForkChain => conflict("fork-chain"),
             StreamError::ConfigMismatch { .. } => conflict("config-mismatch"),
             StreamError::Gone { start } => Problem::new(StatusCode::GONE, "trimmed", text)
-                .with(names::EARLIEST, offset::header(family, *start)),
+                .with(names::EARLIEST, offset::header(lineage, *start)),
             StreamError::BeyondTail { .. } => Problem::bad("beyond-tail", text),
             StreamError::ContentTypeMissing => Problem::bad("content-type-missing", text),
             StreamError::ContentType { .. } => conflict("content-type-mismatch"),
             StreamError::Closed { tail } => conflict("closed")
-                .with(names::CLOSED, answer::TRUE)
-                .with(names::NEXT_OFFSET, offset::header(family, *tail)),
+                .with(names::CLOSED, response::TRUE)
+                .with(names::NEXT_OFFSET, offset::header(lineage, *tail)),
             StreamError::EmptyBody => Problem::bad("empty-body", text),
             StreamError::InvalidBody(_) => Problem::bad("invalid-body", text),
             StreamError::TooLarge { .. } => Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", text),
@@ -139,12 +145,12 @@ impl Problem {
                 .with(names::PRODUCER_EXPECTED, *expected)
                 .with(names::PRODUCER_RECEIVED, *received),
             StreamError::SeqConflict { tail, .. } => {
-                conflict("seq-conflict").with(names::NEXT_OFFSET, offset::header(family, *tail))
+                conflict("seq-conflict").with(names::NEXT_OFFSET, offset::header(lineage, *tail))
             }
             StreamError::NotExpected { tail } => {
-                conflict("not-expected").with(names::NEXT_OFFSET, offset::header(family, *tail))
+                conflict("not-expected").with(names::NEXT_OFFSET, offset::header(lineage, *tail))
             }
-            // Producers take each 409 for a batch that came too early, and send it again at once.
+            // Not 409: producers treat that as an out-of-order batch and retry immediately.
             StreamError::Damaged { .. } => {
                 Problem { code: "damaged", ..Problem::unavailable(text, Duration::from_secs(60)) }
             }
@@ -160,13 +166,13 @@ impl Problem {
     }
 
     /// Whether the same request may succeed later.
-    pub fn passes(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_GATEWAY)
     }
 
-    /// The answer. HEAD gets no body, and none is announced.
-    pub fn answer(self, method: &Method) -> Response<Body> {
-        let mut answer = answer::empty(self.status);
+    /// The response. HEAD gets no body, and none is announced.
+    pub fn into_response(self, method: &Method) -> Response<Body> {
+        let mut response = response::empty(self.status);
         if method != Method::HEAD {
             let problem = serde_json::json!({
                 "type": "about:blank",
@@ -175,13 +181,13 @@ impl Problem {
                 "code": self.code,
                 "detail": self.detail,
             });
-            *answer.body_mut() = Body::Full(problem.to_string().into());
+            *response.body_mut() = Body::Full(problem.to_string().into());
             let kind = HeaderValue::from_static("application/problem+json");
-            answer.headers_mut().insert(header::CONTENT_TYPE, kind);
+            response.headers_mut().insert(header::CONTENT_TYPE, kind);
         }
-        answer.headers_mut().insert(header::CACHE_CONTROL, answer::NO_STORE);
-        answer.headers_mut().extend(self.headers);
-        answer
+        response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
+        response.headers_mut().extend(self.headers);
+        response
     }
 }
 
@@ -238,12 +244,12 @@ impl From<PeerError> for Problem {
         let second = Duration::from_secs(1);
         match error {
             PeerError::UnknownNode(_) | PeerError::NotSent { .. } | PeerError::Refused { .. } => {
-                Problem::unavailable(format!("the stream's node cannot be reached: {error}"), second)
+                Problem::unavailable(format!("stream owner is unreachable: {error}"), second)
             }
             PeerError::Broken { .. } => Problem::new(
                 StatusCode::BAD_GATEWAY,
                 "relay-broken",
-                format!("the request was relayed and no answer came; it may have taken effect: {error}"),
+                format!("no response to forwarded request; it may have taken effect: {error}"),
             ),
         }
     }

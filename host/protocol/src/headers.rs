@@ -1,7 +1,4 @@
-//! The protocol's request headers, read strictly: each at most once, nothing guessed.
-//!
-//! `names` has every header name of the front end in one place. Next: `json.rs` for bodies, `route.rs`
-//! for where a request goes.
+//! Header names and strict parsers for request headers. A protocol header may appear only once.
 
 use crate::Producer;
 use crate::limits::{MAX_CONTENT_TYPE, MAX_TOKEN};
@@ -20,7 +17,7 @@ pub mod names {
 
     /// The position to read from next.
     pub const NEXT_OFFSET: HeaderName = HeaderName::from_static("stream-next-offset");
-    /// Everything there is was answered.
+    /// The response reaches the tail.
     pub const UP_TO_DATE: HeaderName = HeaderName::from_static("stream-up-to-date");
     /// The stream takes no more appends.
     pub const CLOSED: HeaderName = HeaderName::from_static("stream-closed");
@@ -52,17 +49,17 @@ pub mod names {
     pub const PRODUCER_EXPECTED: HeaderName = HeaderName::from_static("producer-expected-seq");
     /// The sequence number that was received.
     pub const PRODUCER_RECEIVED: HeaderName = HeaderName::from_static("producer-received-seq");
-    /// The offset with which an event source comes again.
+    /// The offset from which an event source resumes.
     pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-    /// What the client speaks, as a proxy says that ends TLS.
+    /// The client's scheme, set by a proxy that terminates TLS.
     pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
     /// Id of a request, through all nodes that it passes.
     pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-    /// Milliseconds that are left to answer a request, from the node that relays it.
+    /// Milliseconds until the deadline of a forwarded request.
     pub const TIME_LEFT: HeaderName = HeaderName::from_static("headwater-time-left");
-    /// Seconds after which what a stream has may go.
+    /// Retention by age, in seconds.
     pub const RETAIN_AGE: HeaderName = HeaderName::from_static("headwater-retain-age");
-    /// Bytes of a stream that stay.
+    /// Retention by size, in bytes.
     pub const RETAIN_BYTES: HeaderName = HeaderName::from_static("headwater-retain-bytes");
     /// The first offset that is still kept, when the stream was trimmed.
     pub const EARLIEST: HeaderName = HeaderName::from_static("headwater-earliest-offset");
@@ -74,17 +71,17 @@ pub mod names {
 
 /// Largest number that every client can represent.
 const MAX_SAFE: u64 = (1 << 53) - 1;
-/// What a stream is when its creator does not say.
+/// The content type of a stream created without one.
 pub const DEFAULT_CONTENT_TYPE: &str = "application/octet-stream";
 
-/// Why a header was refused.
+/// Why a header was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHeader {
-    /// Not the one address that HTTP/1.1 asks for.
-    #[error("over HTTP/1.1 a request needs one `host` header, with the address that it goes to")]
+    /// A missing, repeated or invalid `Host`.
+    #[error("an HTTP/1.1 request needs exactly one valid `host` header")]
     Host,
-    /// Taken for nothing by hyper, and perhaps for something by who reads the stream.
-    #[error("of transfer encodings only `chunked` is known, once")]
+    /// A transfer encoding that hyper would ignore.
+    #[error("unsupported transfer encoding: only a single `chunked` is allowed")]
     TransferEncoding,
     /// It came more than once.
     #[error("the header `{0}` is given more than once")]
@@ -114,7 +111,7 @@ pub enum BadHeader {
     #[error("the Content-Type is not a media type")]
     ContentType,
     /// Some of the producer headers.
-    #[error("Producer-Id, Producer-Epoch and Producer-Seq belong together")]
+    #[error("Producer-Id, Producer-Epoch and Producer-Seq must be sent together")]
     IncompleteProducer,
     /// A producer number out of range.
     #[error("`{0}` must be a decimal number from 0 to 2^53-1")]
@@ -166,13 +163,13 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'
 /// The base URL at which the client has reached the cluster, a proxy that ends TLS included.
 pub fn asked_at(head: &request::Parts) -> Option<String> {
     let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let asked = head.uri.authority().map(|authority| authority.as_str()).or(host);
-    let authority = asked.filter(|asked| asked.parse::<Authority>().is_ok())?;
+    let requested = head.uri.authority().map(|authority| authority.as_str()).or(host);
+    let authority = requested.filter(|requested| requested.parse::<Authority>().is_ok())?;
     let secure = head.headers.get(names::FORWARDED_PROTO).is_some_and(|proto| proto == "https");
     Some(format!("{}://{authority}", if secure { "https" } else { "http" }))
 }
 
-/// What hyper lets through, and what servers on the way may read otherwise.
+/// Rejects framing that hyper accepts but an intermediary may interpret differently.
 pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
     let mut hosts = head.headers.get_all(header::HOST).iter();
     let host = (hosts.next(), hosts.next());
@@ -188,7 +185,7 @@ pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
     }
 }
 
-/// Whether the body is something else than the bytes that are meant: they would be stored as they come.
+/// Whether the body has a content encoding. Bodies are stored without decoding.
 pub fn is_encoded(headers: &HeaderMap) -> bool {
     let plain =
         |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
@@ -229,7 +226,7 @@ pub fn closes(headers: &HeaderMap) -> bool {
     headers.get(names::CLOSED).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
-/// When the stream shall end by itself.
+/// The requested expiry.
 pub fn expiry(headers: &HeaderMap) -> Result<Expiry, BadHeader> {
     let ttl = single(headers, &names::TTL)?;
     let at = single(headers, &names::EXPIRES_AT)?;
@@ -241,7 +238,7 @@ pub fn expiry(headers: &HeaderMap) -> Result<Expiry, BadHeader> {
     }
 }
 
-/// How much of the stream shall be kept.
+/// The requested retention.
 pub fn retention(headers: &HeaderMap) -> Result<Retention, BadHeader> {
     let limit = |name: HeaderName| match single(headers, &name)? {
         Some(text) => plain_decimal(text).map(Some).ok_or(BadHeader::Retention(name)),
@@ -250,7 +247,7 @@ pub fn retention(headers: &HeaderMap) -> Result<Retention, BadHeader> {
     Ok(Retention { age: limit(names::RETAIN_AGE)?, bytes: limit(names::RETAIN_BYTES)? })
 }
 
-/// What the stream shall be a fork of.
+/// The requested fork source.
 pub fn fork(headers: &HeaderMap) -> Result<Option<Fork>, BadHeader> {
     let source = single(headers, &names::FORKED_FROM)?;
     let offset = single(headers, &names::FORK_OFFSET)?;
@@ -269,15 +266,15 @@ pub fn fork(headers: &HeaderMap) -> Result<Option<Fork>, BadHeader> {
     Ok(Some(Fork { source: source.into(), offset, sub_offset }))
 }
 
-/// Whether a browser's `EventSource` asks, or a client that says what one says.
+/// Whether the client is a browser's `EventSource` or behaves like one.
 ///
-/// Such a client asks for ever at the address that a redirect led it to, whether anybody listens there or
-/// not, and gives up for good at any status but 200.
+/// Such a client keeps reconnecting to a redirect's target even if that is down, and stops after any status
+/// but 200.
 pub fn is_event_source(headers: &HeaderMap) -> bool {
     headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes() == b"text/event-stream")
 }
 
-/// Where an event source goes on.
+/// The offset from which an event source resumes.
 pub fn last_event_id(headers: &HeaderMap) -> Result<Option<Offset>, BadHeader> {
     let id = single(headers, &names::LAST_EVENT_ID)?;
     id.map(offset::parse).transpose().map_err(BadHeader::LastEventId)
@@ -368,13 +365,13 @@ mod tests {
 
     #[test]
     fn retentions() {
-        let asked = |age: &str, bytes: &str| {
+        let requested = |age: &str, bytes: &str| {
             retention(&map(&[("headwater-retain-age", age), ("headwater-retain-bytes", bytes)]))
         };
         assert_eq!(retention(&map(&[])), Ok(Retention::default()));
-        assert_eq!(asked("60", "0"), Ok(Retention { age: Some(60), bytes: Some(0) }));
-        assert_eq!(asked("1m", "0"), Err(BadHeader::Retention(names::RETAIN_AGE)));
-        assert_eq!(asked("60", "-1"), Err(BadHeader::Retention(names::RETAIN_BYTES)));
+        assert_eq!(requested("60", "0"), Ok(Retention { age: Some(60), bytes: Some(0) }));
+        assert_eq!(requested("1m", "0"), Err(BadHeader::Retention(names::RETAIN_AGE)));
+        assert_eq!(requested("60", "-1"), Err(BadHeader::Retention(names::RETAIN_BYTES)));
     }
 
     #[test]
@@ -426,11 +423,11 @@ mod tests {
 
     #[test]
     fn an_expected_end_is_one_that_was_given_out() {
-        let asked = |value: &str| expected_offset(&map(&[("stream-expected-offset", value)]));
+        let requested = |value: &str| expected_offset(&map(&[("stream-expected-offset", value)]));
         assert_eq!(expected_offset(&map(&[])), Ok(None));
-        assert!(matches!(asked("000000000000000a_0123abcd"), Ok(Some(_))));
+        assert!(matches!(requested("000000000000000a_0123abcd"), Ok(Some(_))));
         for bad in ["", "-1", "now", "10", "000000000000000A_0123abcd"] {
-            assert_eq!(asked(bad), Err(BadHeader::ExpectedOffset), "{bad}");
+            assert_eq!(requested(bad), Err(BadHeader::ExpectedOffset), "{bad}");
         }
     }
 

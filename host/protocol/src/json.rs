@@ -1,10 +1,8 @@
-//! JSON streams: a body is split into messages, a read is joined into an array again.
+//! Splits a JSON body into messages in their stored format.
 //!
-//! A JSON stream stores each message as it was written, followed by a comma, so a read of any range
-//! between messages is `[`, the bytes without the last comma, `]`. A line break between them tells those
-//! that came together, for forks that begin within an append. Tokens are never parsed and printed:
-//! numbers, key order, duplicates and whitespace inside a message come back as they came. Next:
-//! `serve.rs`.
+//! Each message is stored verbatim and followed by a comma, so a read is `[`, the bytes without the last
+//! comma, and `]`. A line break separates messages of one append, for forks that start inside it. Numbers,
+//! key order, duplicate keys and whitespace are preserved.
 
 use crate::InvalidBody;
 use crate::limits::MAX_DEPTH;
@@ -14,11 +12,11 @@ use serde::Deserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// What an empty array means: nothing to say (an append), or no first content (a create).
+/// Whether `[]` is valid: it is in a create, but not in an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EmptyArray {
     /// Refused.
-    Refused,
+    Rejected,
     /// No messages.
     Allowed,
 }
@@ -28,12 +26,12 @@ pub fn split(body: &[u8], empty: EmptyArray) -> Result<Bytes, InvalidBody> {
     check_depth(body)?;
     let mut stored = Stored(Vec::with_capacity(body.len() + 1));
     if body.trim_ascii_start().first() != Some(&b'[') {
-        stored.add(serde_json::from_slice(body).map_err(|e| refused(&e))?);
+        stored.add(serde_json::from_slice(body).map_err(|e| invalid(&e))?);
     } else {
         let mut array = serde_json::Deserializer::from_slice(body);
-        array.deserialize_seq(&mut stored).and_then(|()| array.end()).map_err(|e| refused(&e))?;
+        array.deserialize_seq(&mut stored).and_then(|()| array.end()).map_err(|e| invalid(&e))?;
     }
-    if stored.0.is_empty() && empty == EmptyArray::Refused {
+    if stored.0.is_empty() && empty == EmptyArray::Rejected {
         return Err(InvalidBody("an empty JSON array appends nothing".into()));
     }
     Ok(stored.0.into())
@@ -67,7 +65,7 @@ impl<'de> Visitor<'de> for &mut Stored {
     }
 }
 
-fn refused(error: &serde_json::Error) -> InvalidBody {
+fn invalid(error: &serde_json::Error) -> InvalidBody {
     InvalidBody(format!("the body is not valid JSON: {error}"))
 }
 
@@ -89,7 +87,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn split_text(body: &str) -> Result<String, InvalidBody> {
-        split(body.as_bytes(), EmptyArray::Refused).map(|b| String::from_utf8(b.to_vec()).unwrap())
+        split(body.as_bytes(), EmptyArray::Rejected).map(|b| String::from_utf8(b.to_vec()).unwrap())
     }
 
     #[test]
@@ -132,8 +130,8 @@ mod tests {
         ] {
             assert!(split_text(body).is_err(), "{body:?}");
         }
-        assert!(split(b"\"\xff\"", EmptyArray::Refused).is_err());
-        assert!(split(b"1\x002\x00", EmptyArray::Refused).is_err());
+        assert!(split(b"\"\xff\"", EmptyArray::Rejected).is_err());
+        assert!(split(b"1\x002\x00", EmptyArray::Rejected).is_err());
     }
 
     #[test]
@@ -152,7 +150,7 @@ mod tests {
         #[test]
         fn what_was_split_joins_again(values in proptest::collection::vec(value(), 1..6)) {
             let body = serde_json::to_vec(&values).unwrap();
-            let stored = split(&body, EmptyArray::Refused).unwrap();
+            let stored = split(&body, EmptyArray::Rejected).unwrap();
             let joined = [b"[", &stored[..stored.len() - 1], b"]"].concat();
             prop_assert_eq!(serde_json::from_slice::<Vec<serde_json::Value>>(&joined).unwrap(), values.clone());
 

@@ -1,5 +1,4 @@
-//! What a client may ask for, in one place: the figures, and how they are told (`headwater serve --help`,
-//! ARCHITECTURE.md). Each is enforced where its kind of input is read.
+//! Request limits, also listed by `headwater serve --help` and in `docs/limits.md`.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ pub const MAX_NAME: usize = 4 << 10;
 pub const MAX_SEGMENTS: usize = headwater_metadata::MAX_SEGMENTS;
 /// Largest head of a request, in bytes.
 pub const MAX_HEAD: usize = 128 << 10;
-/// Most headers of a request over HTTP/1: what hyper reads without a word from us.
+/// Maximum number of HTTP/1 headers. This is hyper's default.
 pub const MAX_HEADERS: usize = 100;
 /// Longest content type, in bytes.
 pub const MAX_CONTENT_TYPE: usize = 1 << 10;
@@ -25,57 +24,60 @@ pub const MAX_DEPTH: usize = 128;
 pub const MAX_PRODUCERS: usize = 10_000;
 /// Bytes of their ids together.
 pub const MAX_PRODUCER_IDS: usize = 1 << 20;
-/// A producer that was silent for so long may make room for another: it is taken to wait for no answer any more.
+/// Idle time after which a producer may be evicted to admit another.
 pub const PRODUCER_SILENCE: Duration = Duration::from_secs(3600);
-/// Most streams of which each is a fork of the one before: what is asked of the last one looks at all of them.
+/// Maximum fork depth. A request to a fork visits all its ancestors.
 pub const MAX_FORK_CHAIN: usize = 64;
 /// All bodies in memory at once, in bytes.
 pub const MAX_UPLOADS: usize = 256 << 20;
-/// Appends that a node holds until they are committed, in bytes. Without a quorum that is all it takes.
+/// Uncommitted append bytes per node. Also bounds what a node accepts without a quorum.
 pub const MAX_UNCOMMITTED: usize = 256 << 20;
-/// A body that does not bring so many bytes in the time that a client may take is given up.
+/// Minimum body bytes per client timeout.
 pub const PACE: usize = 256;
-/// About so many bytes are answered to one read; it ends where an append or a run of a data object ends.
+/// Approximate size of a read response. It ends at the boundary of an append or a run.
 pub const READ: u64 = 8 << 20;
 /// Live readers at once.
 pub const MAX_LIVE: u64 = 100_000;
-/// How long a client may take.
+/// Default of `--client-timeout`.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a node takes to answer, the client's own time and that of a live read excepted.
-pub const ANSWER: Duration = Duration::from_secs(10);
+/// Request deadline, excluding upload time and waiting in a live read.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a long-poll waits for data.
 pub const LONG_POLL: Duration = Duration::from_secs(25);
-/// After this time an SSE answer ends, and the client comes again.
+/// Default maximum duration of an SSE response.
 pub const SSE_LIFE: Duration = Duration::from_secs(60);
 
-/// Each limit, and what is answered beyond it.
+#[doc(hidden)]
+pub use REQUEST_TIMEOUT as ANSWER;
+
+/// Each limit and the response when it is exceeded.
 pub fn table() -> Vec<(String, &'static str)> {
     let minutes = PRODUCER_SILENCE.as_secs() / 60;
     vec![
         (format!("path and query: {}", size(MAX_TARGET)), "414"),
-        (format!("path, which is the stream's name: {}, {MAX_SEGMENTS} segments", size(MAX_NAME)), "414"),
-        (format!("head of a request: {}, {MAX_HEADERS} headers over HTTP/1", size(MAX_HEAD)), "431"),
+        (format!("stream name (path): {}, {MAX_SEGMENTS} segments", size(MAX_NAME)), "414"),
+        (format!("request headers: {}, {MAX_HEADERS} headers over HTTP/1", size(MAX_HEAD)), "431"),
         (format!("Content-Type, Producer-Id, Stream-Seq: {}", size(MAX_TOKEN)), "400"),
         (format!("body: {}", size(MAX_BODY)), "413"),
         (format!("nesting of a JSON body: {MAX_DEPTH} levels"), "400"),
         (
             format!(
-                "producers of a stream, of the last {minutes} minutes: {MAX_PRODUCERS}, {} of ids",
+                "producers per stream in the last {minutes} minutes: {MAX_PRODUCERS}, {} of ids",
                 size(MAX_PRODUCER_IDS)
             ),
             "429",
         ),
-        (format!("forks of forks: {MAX_FORK_CHAIN} streams, each made from the one before"), "409"),
-        (format!("bodies on their way into a node: {} together", size(MAX_UPLOADS)), "503"),
-        (format!("appends that a node has not committed yet: {} together", size(MAX_UNCOMMITTED)), "503"),
+        (format!("fork depth: {MAX_FORK_CHAIN} streams"), "409"),
+        (format!("request bodies in flight per node: {}", size(MAX_UPLOADS)), "503"),
+        (format!("uncommitted appends per node: {}", size(MAX_UNCOMMITTED)), "503"),
         ("connections: --max-connections".to_owned(), "503, then closed"),
         ("live readers: --max-live".to_owned(), "503"),
-        ("time for the first head to come whole: --client-timeout".to_owned(), "closed"),
-        ("time from an answer to the next head: three times --client-timeout".to_owned(), "closed"),
-        (format!("time in which a body brings {PACE} bytes: --client-timeout"), "408"),
-        ("time in which a client takes something of its answer: twice --client-timeout".to_owned(), "closed"),
+        ("time to send the first request's headers: --client-timeout".to_owned(), "closed"),
+        ("idle time between requests: three times --client-timeout".to_owned(), "closed"),
+        (format!("time to send each {PACE} bytes of a body: --client-timeout"), "408"),
+        ("time without reading the response: twice --client-timeout".to_owned(), "closed"),
         (
-            format!("time in which a node answers, bodies and live reads excepted: {} s", ANSWER.as_secs()),
+            format!("request deadline, excluding uploads and live reads: {} s", REQUEST_TIMEOUT.as_secs()),
             "503",
         ),
     ]
@@ -83,8 +85,9 @@ pub fn table() -> Vec<(String, &'static str)> {
 
 /// The table for a terminal.
 pub fn help() -> String {
-    let lines: Vec<String> = table().iter().map(|(what, answer)| format!("  {what} → {answer}")).collect();
-    format!("Limits of a request, and what is answered beyond them:\n{}", lines.join("\n"))
+    let lines: Vec<String> =
+        table().iter().map(|(what, response)| format!("  {what} → {response}")).collect();
+    format!("Request limits and the response when they are exceeded:\n{}", lines.join("\n"))
 }
 
 fn size(bytes: usize) -> String {
@@ -100,10 +103,10 @@ mod tests {
 
     #[test]
     fn the_documentation_says_the_same() {
-        let documented = include_str!("../../../ARCHITECTURE.md");
-        for (what, answer) in table() {
-            let row = format!("| {what} | {answer} |");
-            assert!(documented.contains(&row), "ARCHITECTURE.md lacks: {row}");
+        let documented = include_str!("../../../docs/limits.md");
+        for (what, response) in table() {
+            let row = format!("| {what} | {response} |");
+            assert!(documented.contains(&row), "docs/limits.md lacks: {row}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Media types of streams: what of a content type counts. Its parameters do not.
+//! Compares media types, ignoring their parameters.
 
 /// The media type without its parameters.
 pub fn essence(content_type: &str) -> &str {

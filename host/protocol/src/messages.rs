@@ -1,8 +1,6 @@
-//! Where messages end in the stored form of a JSON stream: each is followed by a comma. One that came in the
-//! same append as the message before it begins with [`SAME_APPEND`], which JSON ignores.
+//! Finds message boundaries in a stored JSON stream without parsing it. Input may be split anywhere.
 //!
-//! Follows nesting and strings byte by byte, through pieces that end anywhere; never parses. Used by
-//! `http/json.rs` and `http/sse.rs` for what is answered, by `stream/fork.rs` to count messages.
+//! Each message ends with a comma. All but the first message of an append start with [`SAME_APPEND`].
 
 /// Stands before a message that is not the first of its append.
 pub const SAME_APPEND: u8 = b'\n';
@@ -57,7 +55,7 @@ pub enum Skipped {
 }
 
 impl Boundaries {
-    /// Reads on; answers the length up to and with the last comma between messages in this piece.
+    /// Returns the length up to and including the last message-ending comma in `piece`.
     pub fn last_end(&mut self, piece: &[u8]) -> Option<usize> {
         let mut end = None;
         for (at, byte) in piece.iter().enumerate() {

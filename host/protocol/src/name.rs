@@ -1,8 +1,7 @@
-//! The name of a stream: the path of its URL, byte for byte as it was sent.
+//! Validates stream names. A name is the URL path, byte for byte.
 //!
-//! Nothing is decoded, normalised or folded: `a%2Fb` and `a/b`, `%e2` and `%E2`, `a//b` and `a/./b` are
-//! names of their own. A name is a key of the metadata and nothing else; keys in the store are made
-//! of numbers, so no name reaches another stream's objects. Next: `query.rs`.
+//! Nothing is decoded or normalised: `a%2Fb` and `a/b`, `%e2` and `%E2`, `a//b` and `a/./b` are all
+//! different. Store keys are numeric, so a name cannot reach another stream's objects.
 
 use crate::limits::{MAX_NAME, MAX_SEGMENTS};
 

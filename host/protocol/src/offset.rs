@@ -1,10 +1,8 @@
-//! Offset tokens: what the protocol's `Stream-Next-Offset` carries and `?offset=` brings back.
+//! Offset tokens, as sent in `Stream-Next-Offset` and `?offset=`.
 //!
-//! A token is the position as 16 hex digits, `_`, and 8 hex digits that tie it to the stream: fixed
-//! width, so that tokens sort as their positions do, and never `-1` or `now`. A token that this stream
-//! did not give out (another stream's, one of a deleted namesake, one with a digit changed) is refused
-//! rather than read from the middle of a record. It is a guard against mistakes, not a secret.
-//! Next: `query.rs`.
+//! A token is the position as 16 hex digits, `_`, and an 8-digit checksum that ties it to the stream. The
+//! fixed width makes tokens sort by position. The checksum rejects altered tokens and those of other or
+//! deleted streams. It guards against mistakes and is not a secret.
 
 use headwater_metadata::{Position, Stream, StreamId, View};
 use http::HeaderValue;
@@ -29,17 +27,17 @@ pub struct Token {
     check: u32,
 }
 
-/// Why an offset was refused.
+/// Why an offset was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadOffset {
     /// Not a token, `-1` or `now`.
     #[error("the offset is malformed: use `-1`, `now`, or a value of Stream-Next-Offset as it was given")]
     Malformed,
-    /// Well formed, and given out by something else.
-    #[error("the offset was not given out by this stream")]
+    /// Well formed, but issued by another stream.
+    #[error("the offset was not issued by this stream")]
     Alien,
-    /// Given out for records that were lost since.
-    #[error("what the stream had there was lost: it goes on from {next}")]
+    /// Issued for records that were later lost.
+    #[error("the data at this offset was lost; resume from {next}")]
     Lost {
         /// The last offset of the stream before them.
         next: Token,
@@ -58,8 +56,7 @@ pub fn parse(text: &str) -> Result<Offset, BadOffset> {
     }
 }
 
-/// The beginning of every stream, as a fork may name it: what the protocol's own servers give out for
-/// it, and clients have learnt.
+/// The start offset of the protocol's reference servers, which clients use in fork requests.
 const ORIGIN: &str = "0000000000000000_0000000000000000";
 
 /// Reads where a fork shall begin.
@@ -85,18 +82,19 @@ fn hex(text: &str, digits: usize) -> Option<u64> {
 
 impl Token {
     /// The position, if it is one of this stream's.
-    pub fn position(self, family: &Family) -> Result<Position, BadOffset> {
-        if self == Token::of(family.whose(self.position), self.position) {
+    pub fn position(self, lineage: &Lineage) -> Result<Position, BadOffset> {
+        if self == Token::of(lineage.issuer(self.position), self.position) {
             return Ok(self.position);
         }
-        let mut losses = family.sources.iter().take(family.losses);
-        let lost = losses.find(|(at, whose)| self.position > *at && self == Token::of(*whose, self.position));
-        let back = |(at, _): &(Position, _)| BadOffset::Lost { next: Token::of(family.whose(*at), *at) };
+        let mut losses = lineage.sources.iter().take(lineage.losses);
+        let lost =
+            losses.find(|(at, issuer)| self.position > *at && self == Token::of(*issuer, self.position));
+        let back = |(at, _): &(Position, _)| BadOffset::Lost { next: Token::of(lineage.issuer(*at), *at) };
         Err(lost.map_or(BadOffset::Alien, back))
     }
 
-    fn of(whose: StreamId, position: Position) -> Token {
-        Token { position, check: check(whose, position) }
+    fn of(issuer: StreamId, position: Position) -> Token {
+        Token { position, check: check(issuer, position) }
     }
 }
 
@@ -112,20 +110,23 @@ impl From<Token> for HeaderValue {
     }
 }
 
-/// Whose the offsets of a stream are: a fork shares those of what it inherits with its source, and with
-/// nobody those of what came afterwards. Where records were lost the same holds for a stream and what it was before.
+/// The offset lineage of a stream. A fork shares the offsets of inherited data with its source. After data
+/// loss, a stream likewise shares offsets with its earlier self up to the gap.
 #[derive(Clone, Debug, Default)]
-pub struct Family {
+pub struct Lineage {
     stream: StreamId,
-    /// Up to where it inherits from whom, the nearest first.
+    /// Ancestors and the positions up to which they apply, nearest first.
     sources: Arc<[(Position, StreamId)]>,
-    /// So many of them, from the first on, are the stream itself before it lost something.
+    /// How many leading sources are this stream before a data loss.
     losses: usize,
 }
 
-impl Family {
+#[doc(hidden)]
+pub use Lineage as Family;
+
+impl Lineage {
     /// Of a stream.
-    pub fn of(view: &View, stream: &Stream) -> Family {
+    pub fn of(view: &View, stream: &Stream) -> Lineage {
         let (mut sources, mut part) = (Vec::new(), stream);
         loop {
             sources.extend(part.losses.iter().rev());
@@ -134,36 +135,36 @@ impl Family {
             sources.push((fork.at, source.offsets));
             part = source;
         }
-        Family { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len() }
+        Lineage { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len() }
     }
 
-    /// Names what the stream has now: another one after each loss.
+    /// Identifies the lineage. Changes after each data loss.
     pub fn id(&self) -> StreamId {
         self.stream
     }
 
     /// The stream in which this position is its own.
-    fn whose(&self, position: Position) -> StreamId {
+    fn issuer(&self, position: Position) -> StreamId {
         let inherited = self.sources.iter().take_while(|(until, _)| position <= *until);
         inherited.last().map_or(self.stream, |(_, source)| *source)
     }
 }
 
 /// One that inherits nothing.
-impl From<StreamId> for Family {
-    fn from(stream: StreamId) -> Family {
-        Family { stream, ..Family::default() }
+impl From<StreamId> for Lineage {
+    fn from(stream: StreamId) -> Lineage {
+        Lineage { stream, ..Lineage::default() }
     }
 }
 
 /// The token of a position.
-pub fn encode(family: &Family, position: Position) -> String {
-    Token::of(family.whose(position), position).to_string()
+pub fn encode(lineage: &Lineage, position: Position) -> String {
+    Token::of(lineage.issuer(position), position).to_string()
 }
 
 /// The token as a header value.
-pub fn header(family: &Family, position: Position) -> HeaderValue {
-    Token::of(family.whose(position), position).into()
+pub fn header(lineage: &Lineage, position: Position) -> HeaderValue {
+    Token::of(lineage.issuer(position), position).into()
 }
 
 fn check(stream: StreamId, position: Position) -> u32 {
@@ -214,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_fork_shares_the_offsets_of_what_it_inherits_alone() {
-        let grown = |stream: u64, sources: &[(u64, u64)]| Family {
+        let grown = |stream: u64, sources: &[(u64, u64)]| Lineage {
             stream: StreamId(stream),
             sources: sources.iter().map(|(at, source)| (Position(*at), StreamId(*source))).collect(),
             losses: 0,
@@ -242,16 +243,16 @@ mod tests {
 
     #[test]
     fn offsets_of_what_was_lost_lead_back_to_the_gap() {
-        let before = Family::from(StreamId(1));
+        let before = Lineage::from(StreamId(1));
         let sources = [(Position(30), StreamId(8)), (Position(10), StreamId(1))];
-        let after = Family { stream: StreamId(9), sources: sources.into(), losses: 2 };
-        let once = Family { stream: StreamId(8), sources: [sources[1]].into(), losses: 1 };
-        let read = |family: &Family, at| match parse(&encode(family, Position(at))) {
+        let after = Lineage { stream: StreamId(9), sources: sources.into(), losses: 2 };
+        let once = Lineage { stream: StreamId(8), sources: [sources[1]].into(), losses: 1 };
+        let read = |lineage: &Lineage, at| match parse(&encode(lineage, Position(at))) {
             Ok(Offset::Token(token)) => token.position(&after),
             other => panic!("{other:?}"),
         };
-        let lost = |family: &Family, at| {
-            let Ok(Offset::Token(next)) = parse(&encode(family, Position(at))) else { panic!() };
+        let lost = |lineage: &Lineage, at| {
+            let Ok(Offset::Token(next)) = parse(&encode(lineage, Position(at))) else { panic!() };
             Err(BadOffset::Lost { next })
         };
         for at in [0, 10] {
@@ -268,7 +269,7 @@ mod tests {
         assert_eq!(read(&StreamId(7).into(), 31), Err(BadOffset::Alien));
         // A fork that lost the first records of its own goes on from what it inherits.
         let inherited = [(Position(10), StreamId(2)), (Position(10), StreamId(1))];
-        let fork = Family { stream: StreamId(9), sources: inherited.into(), losses: 1 };
+        let fork = Lineage { stream: StreamId(9), sources: inherited.into(), losses: 1 };
         let Ok(Offset::Token(lost)) = parse(&encode(&StreamId(2).into(), Position(15))) else { panic!() };
         let Err(BadOffset::Lost { next }) = lost.position(&fork) else {
             panic!("it is no offset of the fork")

@@ -1,15 +1,15 @@
-//! The query of a read: `offset`, `live`, `cursor`. Unknown parameters are ignored, known ones may
-//! come once. Reads the query and never writes one: redirects pass it on as it came. Next: `headers.rs`.
+//! Parses the query of a read. `offset`, `live` and `cursor` may each appear once. Other parameters are
+//! ignored.
 
 use crate::offset::{self, BadOffset, Offset};
 use percent_encoding::percent_decode_str;
 
-/// How a reader wants to wait for what is not there yet.
+/// The live mode of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Live {
-    /// Not at all.
+    /// A catch-up read.
     No,
-    /// One answer, after at most the long-poll timeout.
+    /// One response, after at most the long-poll timeout.
     LongPoll,
     /// Server-sent events.
     Sse,
@@ -22,11 +22,11 @@ pub struct Query {
     pub offset: Offset,
     /// How to wait.
     pub live: Live,
-    /// The cursor of an earlier answer.
+    /// The cursor of an earlier response.
     pub cursor: Option<u64>,
 }
 
-/// Why a query was refused.
+/// Why a query was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadQuery {
     /// A known parameter came twice.
@@ -74,7 +74,7 @@ pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
     Ok(Query {
         offset: offset.as_deref().map_or(Ok(Offset::Start), offset::parse)?,
         live,
-        // A cursor that is not one of ours says nothing: it is as if there were none.
+        // An unrecognised cursor is ignored.
         cursor: cursor.as_deref().and_then(|c| c.parse().ok()),
     })
 }

@@ -1,18 +1,15 @@
-//! Server-sent events: the bytes of a stream as `data` events, each followed by a `control` event.
+//! Encodes stream data as server-sent events: each `data` event is followed by a `control` event. Pure.
 //!
-//! [`Encoder`] is pure: pieces of a stream in, events out. Text never breaks a character, JSON never
-//! breaks a message, everything else travels as base64. Nothing is held back but the beginning of a character:
-//! an event with a large message goes out as the message comes. A line break in the data begins another `data:`
-//! line, so nothing in a stream can look like an event (a carriage return arrives as a line break, and
-//! with a line feed behind it as one: the format has no other way). Bytes that are not UTF-8 in a text
-//! stream arrive as U+FFFD. An event ends where a piece ends; where that is says nothing.
+//! Text is never split inside a character, nor JSON inside a message. Other content is base64. Only a partial
+//! character is buffered, so large messages are streamed. A line break starts a new `data:` line, so data
+//! cannot forge an event. CR and CRLF become line breaks, and invalid UTF-8 becomes U+FFFD. Event boundaries
+//! have no meaning.
 //!
-//! Every event has the offset behind it as its `id`, which a browser's `EventSource` brings back when it
-//! comes again. Next: `follow.rs`.
+//! An event's `id` is the offset after it, which `EventSource` sends when it reconnects.
 
 use crate::media::{is_json, is_text};
 use crate::messages::Boundaries;
-use crate::offset::{self, Family};
+use crate::offset::{self, Lineage};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_metadata::Position;
@@ -62,7 +59,7 @@ impl State {
 #[derive(Debug)]
 pub struct Encoder {
     encoding: Encoding,
-    family: Family,
+    lineage: Lineage,
     /// After the last byte sent.
     sent: Position,
     /// The beginning of a character, three bytes at most.
@@ -76,10 +73,10 @@ pub struct Encoder {
 
 impl Encoder {
     /// An encoder that begins at a position.
-    pub fn new(encoding: Encoding, family: Family, from: Position) -> Encoder {
+    pub fn new(encoding: Encoding, lineage: Lineage, from: Position) -> Encoder {
         Encoder {
             encoding,
-            family,
+            lineage,
             sent: from,
             cut: Vec::new(),
             returned: false,
@@ -181,12 +178,12 @@ impl Encoder {
     /// Ends an event: its id is the offset behind it.
     fn end(&self, out: &mut String) {
         out.push_str("id:");
-        out.push_str(&offset::encode(&self.family, self.sent));
+        out.push_str(&offset::encode(&self.lineage, self.sent));
         out.push_str("\n\n");
     }
 
     fn control(&self, state: State, out: &mut String) {
-        let offset = offset::encode(&self.family, self.sent);
+        let offset = offset::encode(&self.lineage, self.sent);
         // Writing to a string cannot fail.
         let _ = write!(out, "event: control\ndata:{{\"streamNextOffset\":\"{offset}\"");
         if state.closed {
@@ -248,7 +245,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn family() -> Family {
+    fn lineage() -> Lineage {
         headwater_metadata::StreamId(5).into()
     }
 
@@ -274,7 +271,7 @@ mod tests {
     }
 
     fn decoded(pieces: &[&[u8]], encoding: Encoding) -> Vec<String> {
-        let mut encoder = Encoder::new(encoding, family(), Position(0));
+        let mut encoder = Encoder::new(encoding, lineage(), Position(0));
         let mut text = String::new();
         for (at, piece) in pieces.iter().enumerate() {
             let last = if at + 1 == pieces.len() { CLOSED } else { None };
@@ -311,22 +308,22 @@ mod tests {
 
     #[test]
     fn htp_08_a_character_over_two_pieces_comes_whole() {
-        let mut encoder = Encoder::new(Encoding::Text, family(), Position(10));
+        let mut encoder = Encoder::new(Encoding::Text, lineage(), Position(10));
         let first = encoder.piece(b"ab\xf0\x9f", END, 1);
         assert!(first.contains("data:ab\n"), "{first}");
-        assert!(first.contains(&offset::encode(&family(), Position(12))), "{first}");
+        assert!(first.contains(&offset::encode(&lineage(), Position(12))), "{first}");
         let second = encoder.piece(b"\x98\x80c", END, 1);
         assert!(second.contains("data:\u{1f600}c\n"), "{second}");
-        assert!(second.contains(&offset::encode(&family(), Position(17))), "{second}");
+        assert!(second.contains(&offset::encode(&lineage(), Position(17))), "{second}");
     }
 
     #[test]
     fn every_event_has_the_offset_behind_it_as_its_id() {
         for (encoding, piece) in [(Encoding::Text, "ab"), (Encoding::Json, "1,"), (Encoding::Binary, "ab")] {
-            let mut encoder = Encoder::new(encoding, family(), Position(5));
+            let mut encoder = Encoder::new(encoding, lineage(), Position(5));
             let text = encoder.piece(piece.as_bytes(), END, 1) + &encoder.piece(b"", END, 1);
             let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id:")).collect();
-            let behind = offset::encode(&family(), Position(7));
+            let behind = offset::encode(&lineage(), Position(7));
             assert_eq!(ids, [behind.as_str(); 3], "{text}");
         }
     }
@@ -360,7 +357,7 @@ mod tests {
     /// However many readers wait for the rest of it.
     #[test]
     fn a_large_message_is_not_held() {
-        let mut encoder = Encoder::new(Encoding::Json, family(), Position(0));
+        let mut encoder = Encoder::new(Encoding::Json, lineage(), Position(0));
         let part = "x".repeat(100_000);
         let mut text = encoder.piece(b"1,\"", None, 1);
         for _ in 0..10 {
@@ -373,18 +370,18 @@ mod tests {
         let kinds: Vec<&str> = events.iter().map(|(kind, _)| kind.as_str()).collect();
         assert_eq!(kinds, ["data", "control", "data", "control"]);
         assert_eq!(events[2].1, format!("[\"{}\"]", part.repeat(10)));
-        assert!(events[3].1.contains(&offset::encode(&family(), Position(1_000_005))), "{}", events[3].1);
+        assert!(events[3].1.contains(&offset::encode(&lineage(), Position(1_000_005))), "{}", events[3].1);
     }
 
     #[test]
     fn control_events_say_what_they_must() {
-        let mut encoder = Encoder::new(Encoding::Text, family(), Position(0));
+        let mut encoder = Encoder::new(Encoding::Text, lineage(), Position(0));
         let control = |text: String| {
             let (kind, data) = events(&text).pop().unwrap();
             assert_eq!(kind, "control");
             serde_json::from_str::<serde_json::Value>(&data).unwrap()
         };
-        let at = |p| offset::encode(&family(), Position(p));
+        let at = |p| offset::encode(&lineage(), Position(p));
         let up_to_date =
             serde_json::json!({"streamNextOffset": at(0), "streamCursor": "9", "upToDate": true});
         assert_eq!(control(encoder.piece(b"", END, 1)), up_to_date);

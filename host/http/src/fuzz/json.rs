@@ -1,6 +1,5 @@
-//! The JSON splitter against serde_json: what is taken, what it becomes, and where messages end.
+//! Compares the JSON splitter, boundary scanner and SSE encoder with serde_json.
 
-use super::{Trace, fuzz};
 use headwater_metadata::{Position, StreamId};
 use headwater_node_protocol::json::{EmptyArray, split};
 use headwater_node_protocol::limits::MAX_DEPTH;
@@ -8,20 +7,15 @@ use headwater_node_protocol::messages::{Boundaries, Scan, Skipped};
 use headwater_node_protocol::sse::{Encoder, Encoding, State};
 use serde_json::value::RawValue;
 
-#[test]
-fn fuzz_json_bodies() {
-    fuzz("json", check);
-}
-
-fn check(body: &[u8]) -> Trace {
+/// Checks one JSON request body.
+pub fn check(body: &[u8]) {
     let mut scan = Scan::default();
     let depth = body.iter().map(|byte| (scan.step(*byte), scan.depth).1).max().unwrap_or(0);
     let whole = serde_json::from_slice::<&RawValue>(body);
     let stored = match split(body, EmptyArray::Allowed) {
         Err(why) => {
             assert!(whole.is_err() || depth > MAX_DEPTH, "valid JSON is refused: {why}");
-            let words = why.0.split(" at line").next().unwrap_or_default().to_owned();
-            return format!("refused: {words}");
+            return;
         }
         Ok(stored) => stored,
     };
@@ -36,10 +30,10 @@ fn check(body: &[u8]) -> Trace {
     let expected = expected.join("\n");
     assert_eq!(std::str::from_utf8(&stored).unwrap(), expected);
     if stored.is_empty() {
-        return "empty".to_owned();
+        return;
     }
-    let answer = [b"[", &stored[..stored.len() - 1], b"]"].concat();
-    let read: Vec<&RawValue> = serde_json::from_slice(&answer).expect("an answer is one valid array");
+    let response = [b"[", &stored[..stored.len() - 1], b"]"].concat();
+    let read: Vec<&RawValue> = serde_json::from_slice(&response).expect("a response is one valid array");
     assert_eq!(read.len(), messages.len());
 
     // The scanner finds each end, and live readers get whole messages, wherever the pieces are cut.
@@ -59,5 +53,4 @@ fn check(body: &[u8]) -> Trace {
         live.extend(serde_json::from_str::<Vec<Box<RawValue>>>(&text).expect("an event is one valid array"));
     }
     assert_eq!(live.len(), messages.len());
-    format!("{} messages, {depth} deep, {} bytes", messages.len().min(9), stored.len().ilog2())
 }

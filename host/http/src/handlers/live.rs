@@ -1,10 +1,9 @@
-//! Live reads: long-polls, the cursors that keep caches from answering for ever, and when readers come
-//! again. `sse.rs` and `follow.rs` have the other kind of live read.
+//! Cursors, empty long-poll responses and reconnect delays of live reads.
 
-use crate::answer;
 use crate::body::Body;
+use crate::response;
 use headwater_node_protocol::headers::names;
-use headwater_node_protocol::offset::{self, Family};
+use headwater_node_protocol::offset::{self, Lineage};
 use headwater_node_stream::Read;
 use http::{HeaderValue, Response, StatusCode, header};
 use std::time::Duration;
@@ -16,8 +15,7 @@ const INTERVAL_MS: u64 = 20_000;
 /// A cursor that would not move is moved by up to an hour.
 const JITTER_INTERVALS: u64 = 3600 * 1000 / INTERVAL_MS;
 
-/// The cursor of a live answer: the number of the present interval, or when the client has that already, a
-/// later one.
+/// The current interval number, or a later one if the client already has it, so that caches cannot loop.
 pub fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
     let interval = now_ms.saturating_sub(CURSOR_EPOCH_MS) / INTERVAL_MS;
     match client {
@@ -26,27 +24,27 @@ pub fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
     }
 }
 
-/// The answer to a long-poll that saw nothing new, or the end.
-pub fn nothing_new(read: &Read, family: &Family, cursor: u64) -> Response<Body> {
-    let mut answer = answer::empty(StatusCode::NO_CONTENT);
-    let headers = answer.headers_mut();
-    headers.insert(names::NEXT_OFFSET, offset::header(family, read.next));
+/// The response to a long-poll that saw nothing new, or the end.
+pub fn nothing_new(read: &Read, lineage: &Lineage, cursor: u64) -> Response<Body> {
+    let mut response = response::empty(StatusCode::NO_CONTENT);
+    let headers = response.headers_mut();
+    headers.insert(names::NEXT_OFFSET, offset::header(lineage, read.next));
     if read.up_to_date {
-        headers.insert(names::UP_TO_DATE, answer::TRUE);
+        headers.insert(names::UP_TO_DATE, response::TRUE);
     }
-    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
+    headers.insert(header::CACHE_CONTROL, response::NO_STORE);
     if read.eof {
-        headers.insert(names::CLOSED, answer::TRUE);
+        headers.insert(names::CLOSED, response::TRUE);
     } else {
         headers.insert(names::CURSOR, HeaderValue::from(cursor));
     }
-    answer
+    response
 }
 
-/// So many live readers come back in a second when all of a node have to go.
-const RETURNS: u64 = 1_000;
-/// The shortest time after which an event source comes again.
-const SOONEST: Duration = Duration::from_millis(500);
+/// Reconnects per second when all readers of a node are disconnected.
+const RECONNECT_RATE: u64 = 1_000;
+/// Minimum reconnect delay of an event source.
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// A random moment of a span.
 pub fn within(span: Duration, random: u64) -> Duration {
@@ -54,24 +52,23 @@ pub fn within(span: Duration, random: u64) -> Duration {
     Duration::from_micros(random % micros.saturating_add(1))
 }
 
-/// How long one of so many readers stays when all of them have to go.
+/// A random delay that spreads the reconnects of `readers` clients.
 pub fn spread(readers: u64, random: u64) -> Duration {
-    within(Duration::from_micros(readers.saturating_mul(1_000_000 / RETURNS)), random)
+    within(Duration::from_micros(readers.saturating_mul(1_000_000 / RECONNECT_RATE)), random)
 }
 
-/// After how long an event source shall come again when its connection ends, as a field of its stream.
+/// The SSE `retry` field.
 pub fn retry(readers: u64, random: u64) -> String {
-    format!("retry:{}\n\n", (SOONEST + spread(readers.max(RETURNS), random)).as_millis())
+    format!("retry:{}\n\n", (MIN_RECONNECT_DELAY + spread(readers.max(RECONNECT_RATE), random)).as_millis())
 }
 
-/// To an event source, in place of a refusal that will pass: at any status but 200 it would give up for
-/// good.
-pub fn come_again(retry: String) -> Response<Body> {
-    let mut answer = Response::new(Body::Full(retry.into()));
-    let headers = answer.headers_mut();
-    headers.insert(header::CONTENT_TYPE, answer::EVENT_STREAM);
-    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
-    answer
+/// Replaces a retryable error for an event source, which stops reconnecting after any status but 200.
+pub fn reconnect(retry: String) -> Response<Body> {
+    let mut response = Response::new(Body::Full(retry.into()));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);
+    headers.insert(header::CACHE_CONTROL, response::NO_STORE);
+    response
 }
 
 #[cfg(test)]

@@ -1,45 +1,45 @@
-//! Answers that carry a stream's state or bytes: headers, entity tags, what caches may keep. Pure.
+//! Builds responses that carry stream state or data, with entity tags and cache headers. Pure.
 
-use crate::answer;
 use crate::body::{Body, BoxError};
+use crate::response;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use headwater_metadata::{Expiry, Position};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::media::is_json;
-use headwater_node_protocol::offset::{self, Family};
+use headwater_node_protocol::offset::{self, Lineage};
 use headwater_node_protocol::time;
 use headwater_node_stream::{self as stream, Appended, Info, Read, StreamError};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 
-/// The answer to an append. `sends_data`: it came from a producer, with a body.
-pub fn appended(appended: Appended, family: &Family, sends_data: bool) -> Response<Body> {
+/// The response to an append. `sends_data`: it came from a producer, with a body.
+pub fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
     let fresh = sends_data && !appended.duplicate;
-    let mut answer = answer::empty(if fresh { StatusCode::OK } else { StatusCode::NO_CONTENT });
-    let headers = answer.headers_mut();
-    headers.insert(names::NEXT_OFFSET, offset::header(family, appended.tail));
+    let mut response = response::empty(if fresh { StatusCode::OK } else { StatusCode::NO_CONTENT });
+    let headers = response.headers_mut();
+    headers.insert(names::NEXT_OFFSET, offset::header(lineage, appended.tail));
     if appended.eof {
-        headers.insert(names::CLOSED, answer::TRUE);
+        headers.insert(names::CLOSED, response::TRUE);
     }
     if let Some((epoch, seq)) = appended.producer {
         headers.insert(names::PRODUCER_EPOCH, epoch.into());
         headers.insert(names::PRODUCER_SEQ, seq.into());
     }
-    answer
+    response
 }
 
-/// What PUT and HEAD say of a stream.
-pub fn describe(info: &Info, family: &Family, answer: &mut Response<Body>) {
-    let headers = answer.headers_mut();
+/// Adds the stream metadata headers of PUT and HEAD.
+pub fn describe(info: &Info, lineage: &Lineage, response: &mut Response<Body>) {
+    let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, content_type(&info.content_type));
-    headers.insert(names::NEXT_OFFSET, offset::header(family, info.tail));
+    headers.insert(names::NEXT_OFFSET, offset::header(lineage, info.tail));
     if info.eof {
-        headers.insert(names::CLOSED, answer::TRUE);
+        headers.insert(names::CLOSED, response::TRUE);
     }
     if info.start > Position(0) {
-        headers.insert(names::EARLIEST, offset::header(family, info.start));
+        headers.insert(names::EARLIEST, offset::header(lineage, info.start));
     }
     match info.expiry {
         Expiry::Never => {}
@@ -53,31 +53,31 @@ pub fn describe(info: &Info, family: &Family, answer: &mut Response<Body>) {
     }
 }
 
-/// A content type as a header: it was one when it came.
+/// Converts a stored content type, which was validated as a header on arrival.
 pub fn content_type(text: &str) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(headers::DEFAULT_CONTENT_TYPE))
 }
 
-/// The answer that carries what was read.
-pub fn data(read: Read, family: &Family) -> Response<Body> {
-    let mut answer = answer::empty(StatusCode::OK);
-    position(&read, family, &mut answer);
+/// The response that carries what was read.
+pub fn data(read: Read, lineage: &Lineage) -> Response<Body> {
+    let mut response = response::empty(StatusCode::OK);
+    position(&read, lineage, &mut response);
     let json = is_json(&read.content_type);
     let length = match (json, read.len()) {
         (true, 0) => 2,
         (true, stored) => stored + 1,
         (false, stored) => stored,
     };
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, content_type(&read.content_type));
     headers.insert(header::CONTENT_LENGTH, length.into());
-    *answer.body_mut() = match (json, read.is_empty()) {
+    *response.body_mut() = match (json, read.is_empty()) {
         (true, true) => Body::Full(Bytes::from_static(b"[]")),
         (false, true) => Body::Empty,
         (true, false) => boxed(as_array(read.len(), read.body)),
         (false, false) => boxed(read.body),
     };
-    answer
+    response
 }
 
 fn boxed(pieces: impl Stream<Item = Result<Bytes, StreamError>> + Send + 'static) -> Body {
@@ -100,44 +100,43 @@ fn as_array(stored: u64, pieces: stream::Body) -> impl Stream<Item = Result<Byte
     open.chain(messages).chain(close)
 }
 
-/// The answer to a reader who has these bytes.
-pub fn not_modified(read: &Read, family: &Family) -> Response<Body> {
-    let mut answer = answer::empty(StatusCode::NOT_MODIFIED);
-    position(read, family, &mut answer);
-    answer
+/// The 304 response.
+pub fn not_modified(read: &Read, lineage: &Lineage) -> Response<Body> {
+    let mut response = response::empty(StatusCode::NOT_MODIFIED);
+    position(read, lineage, &mut response);
+    response
 }
 
-fn position(read: &Read, family: &Family, answer: &mut Response<Body>) {
-    let headers = answer.headers_mut();
-    headers.insert(names::NEXT_OFFSET, offset::header(family, read.next));
+fn position(read: &Read, lineage: &Lineage, response: &mut Response<Body>) {
+    let headers = response.headers_mut();
+    headers.insert(names::NEXT_OFFSET, offset::header(lineage, read.next));
     if read.up_to_date {
-        headers.insert(names::UP_TO_DATE, answer::TRUE);
+        headers.insert(names::UP_TO_DATE, response::TRUE);
     }
     if read.eof {
-        headers.insert(names::CLOSED, answer::TRUE);
+        headers.insert(names::CLOSED, response::TRUE);
     }
 }
 
-/// Changes with every byte and with what the answer says of the tail: a cache that is told that nothing has changed
-/// keeps the headers that it has.
-pub fn etag(read: &Read, family: &Family) -> HeaderValue {
+/// Covers the byte range and the tail state, because a cache keeps its old headers after a 304.
+pub fn etag(read: &Read, lineage: &Lineage) -> HeaderValue {
     let tail = match (read.eof, read.up_to_date) {
         (true, _) => ":c",
         (false, true) => ":u",
         (false, false) => "",
     };
-    let text = format!("\"{}:{}:{}{tail}\"", family.id(), read.start, read.next);
+    let text = format!("\"{}:{}:{}{tail}\"", lineage.id(), read.start, read.next);
     HeaderValue::try_from(text).expect("digits and colons are a header value")
 }
 
 /// Whether an entity tag is among those that a client has.
-pub fn matches(asked: &HeaderValue, etag: &HeaderValue) -> bool {
-    let Ok(asked) = asked.to_str() else { return false };
+pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
+    let Ok(requested) = requested.to_str() else { return false };
     let same = |one: &str| one == "*" || one.strip_prefix("W/").unwrap_or(one).as_bytes() == etag.as_bytes();
-    asked.split(',').any(|one| same(one.trim()))
+    requested.split(',').any(|one| same(one.trim()))
 }
 
-/// Bytes before the tail never change; an answer that reaches the tail is checked again each time.
+/// Bytes before the tail never change; a response that reaches the tail is checked again each time.
 pub fn cache_control(up_to_date: bool, lifetime: Option<u64>) -> HeaderValue {
     const WHOLE: HeaderValue = HeaderValue::from_static("public, max-age=60, stale-while-revalidate=300");
     match (up_to_date, lifetime) {
@@ -173,11 +172,11 @@ mod tests {
     #[test]
     fn etags_are_compared_weakly_and_in_lists() {
         let etag = HeaderValue::from_static("\"1:0:5\"");
-        for asked in ["\"1:0:5\"", "W/\"1:0:5\"", "\"x\", \"1:0:5\"", "*"] {
-            assert!(matches(&HeaderValue::from_static(asked), &etag), "{asked}");
+        for requested in ["\"1:0:5\"", "W/\"1:0:5\"", "\"x\", \"1:0:5\"", "*"] {
+            assert!(matches(&HeaderValue::from_static(requested), &etag), "{requested}");
         }
-        for asked in ["\"1:0:6\"", "1:0:5", "", "\"1:0:5:c\""] {
-            assert!(!matches(&HeaderValue::from_static(asked), &etag), "{asked}");
+        for requested in ["\"1:0:6\"", "1:0:5", "", "\"1:0:5:c\""] {
+            assert!(!matches(&HeaderValue::from_static(requested), &etag), "{requested}");
         }
     }
 

@@ -1,14 +1,13 @@
-//! The reserved paths, read: `{root}/__ds/…`. Pure.
+//! Parses the reserved paths, `{root}/__ds/…`. Pure.
 //!
-//! Whatever comes before the segment `__ds` is the root: the paths in requests and answers are relative to it,
-//! so that a client may call any prefix of its streams' URLs the root. Next: `body.rs`.
+//! Stream paths in requests and responses are relative to the root, which may be any prefix.
 
 use headwater_node_protocol::name::RESERVED_SEGMENT;
 use percent_encoding::percent_decode_str;
 
-/// What a reserved path asks for.
+/// The resource that a reserved path names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Resource {
     /// The key set.
     Keys,
     /// A subscription.
@@ -24,7 +23,7 @@ pub enum Place {
 /// What the worker of a subscription may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Answer a webhook.
+    /// Respond to a webhook.
     Callback,
     /// Take a wake.
     Claim,
@@ -47,23 +46,23 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     None
 }
 
-impl Place {
+impl Resource {
     /// Reads what follows the reserved segment.
-    pub fn read(rest: &str) -> Option<Place> {
+    pub fn read(rest: &str) -> Option<Resource> {
         if rest == "jwks.json" {
-            return Some(Place::Keys);
+            return Some(Resource::Keys);
         }
         let mut parts = rest.strip_prefix("subscriptions/")?.splitn(3, '/');
         let decode = |text: &str| percent_decode_str(text).decode_utf8().ok().map(String::from);
         let id = decode(parts.next()?).filter(|id| !id.is_empty())?;
         Some(match (parts.next(), parts.next()) {
-            (None, _) => Place::Subscription(id),
-            (Some("streams"), None) => Place::Streams(id),
-            (Some("streams"), Some(path)) => Place::Stream(id, path.to_owned()),
-            (Some("callback"), None) => Place::Action(id, Action::Callback),
-            (Some("claim"), None) => Place::Action(id, Action::Claim),
-            (Some("ack"), None) => Place::Action(id, Action::Ack),
-            (Some("release"), None) => Place::Action(id, Action::Release),
+            (None, _) => Resource::Subscription(id),
+            (Some("streams"), None) => Resource::Streams(id),
+            (Some("streams"), Some(path)) => Resource::Stream(id, path.to_owned()),
+            (Some("callback"), None) => Resource::Action(id, Action::Callback),
+            (Some("claim"), None) => Resource::Action(id, Action::Claim),
+            (Some("ack"), None) => Resource::Action(id, Action::Ack),
+            (Some("release"), None) => Resource::Action(id, Action::Release),
             _ => return None,
         })
     }
@@ -91,18 +90,18 @@ mod tests {
     fn places_are_read_with_their_escapes() {
         let id = || "a b".to_owned();
         for (rest, expected) in [
-            ("jwks.json", Some(Place::Keys)),
-            ("subscriptions/a%20b", Some(Place::Subscription(id()))),
-            ("subscriptions/a%20b/streams", Some(Place::Streams(id()))),
-            ("subscriptions/a%20b/streams/x%2Fy/z", Some(Place::Stream(id(), "x%2Fy/z".to_owned()))),
-            ("subscriptions/a%20b/ack", Some(Place::Action(id(), Action::Ack))),
+            ("jwks.json", Some(Resource::Keys)),
+            ("subscriptions/a%20b", Some(Resource::Subscription(id()))),
+            ("subscriptions/a%20b/streams", Some(Resource::Streams(id()))),
+            ("subscriptions/a%20b/streams/x%2Fy/z", Some(Resource::Stream(id(), "x%2Fy/z".to_owned()))),
+            ("subscriptions/a%20b/ack", Some(Resource::Action(id(), Action::Ack))),
             ("subscriptions/a/ack/more", None),
             ("subscriptions/", None),
             ("subscriptions/%ff", None),
             ("schedules/a", None),
             ("", None),
         ] {
-            assert_eq!(Place::read(rest), expected, "{rest}");
+            assert_eq!(Resource::read(rest), expected, "{rest}");
         }
     }
 }

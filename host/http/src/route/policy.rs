@@ -1,29 +1,25 @@
-//! Where a request goes: what the view says of the stream, and what the policy makes of it. Pure.
+//! Validates a policy's routing decision. Pure.
 //!
-//! A policy may misdirect a request, but not in circles and not to where it cannot be served. Its answer
-//! stands when it sends the request to the node that has the stream, or, while nobody has it, to a node
-//! at which the same policy would serve it; the node that has a stream serves it whatever the policy says.
-//! A policy may remember earlier questions, and would then not say at the other node what it says here, so
-//! before a request is sent to a node that has not the stream, it is asked without a memory.
-//! Everything else is decided by the native rule, and counted. Next: `redirect.rs` and `forward.rs`, or
-//! `serve.rs`.
+//! A policy may misdirect a request but must not cause a loop. Its decision stands if it leads to the owner
+//! or, without an owner, to a node where the same policy would serve the request. Policy instances may keep
+//! state, so the second case is checked on fresh instances. Otherwise the native rule decides.
 
 use headwater_metadata::{Digest, Effective, Expiry, NodeId};
 use headwater_node_stream::is_renewed_by_reads;
 use headwater_policy::{Decision, Memory, Operation, Ownership, Routed, native_route};
 
-/// Where a request goes, and by whose word.
+/// A routing decision and its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Where.
+    /// Where the request goes.
     pub decision: Decision,
-    /// The policy whose answer that is; `None` when the native rule decided.
+    /// The policy that decided, or `None` for the native rule.
     pub policy: Option<Digest>,
-    /// The policy's answer led nowhere; the native rule decided.
+    /// The policy's decision was invalid.
     pub overruled: bool,
 }
 
-/// A stream's owner in the words of the policy.
+/// Converts ownership to the policy's type.
 pub fn ownership(effective: Effective) -> Ownership {
     match effective {
         Effective::Unregistered => Ownership::Unregistered,
@@ -35,7 +31,7 @@ pub fn ownership(effective: Effective) -> Ownership {
     }
 }
 
-/// Decides. `ask` asks the policy on behalf of a node.
+/// Routes a request. `ask` calls the policy on behalf of a node.
 pub fn route(here: NodeId, ownership: Ownership, ask: impl Fn(Memory, NodeId) -> Routed) -> Route {
     let mut routed = ask(Memory::Kept, here);
     if routed.decision != Decision::Here && owner(ownership).is_none() {
@@ -165,10 +161,10 @@ mod tests {
 
     #[test]
     fn rte_01_a_policy_that_changes_its_mind_makes_no_circle() {
-        let asked = std::cell::Cell::new(0);
+        let requested = std::cell::Cell::new(0);
         // It sends elsewhere each time that it remembers a question; a new one has node 2 serve.
         let fickle = |memory, node| {
-            asked.set(asked.get() + 1);
+            requested.set(requested.get() + 1);
             let other = if node == HERE { OTHER } else { HERE };
             routed(match memory {
                 Memory::Kept => Decision::Redirect(other),
@@ -180,7 +176,7 @@ mod tests {
             assert_eq!(route(HERE, ownership, fickle).decision, Decision::Redirect(OTHER), "{ownership:?}");
             assert_eq!(route(OTHER, ownership, fickle).decision, Decision::Here, "{ownership:?}");
         }
-        assert!(asked.get() > 0);
+        assert!(requested.get() > 0);
     }
 
     #[test]

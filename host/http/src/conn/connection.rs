@@ -1,18 +1,14 @@
-//! One connection, from its acceptance to its end: HTTP for as long as the client does its part.
+//! Serves one HTTP/1 or HTTP/2 connection and enforces client timeouts, on the client and admin listeners.
 //!
-//! Patience with clients is here, bodies excepted (`body.rs`): who asks nothing, never ends a head, or takes
-//! nothing of an answer is cut, over HTTP/1 and HTTP/2, on the client listener and the admin one. Over HTTP/2 one
-//! answer that is not taken ends alone ([`Answerers`]). hyper alone has a limit for heads of HTTP/1, and none
-//! before it knows the version. What hyper refuses by itself gets our words (`refusal.rs`). Knows nothing of
-//! streams. Next: `framing.rs`.
+//! hyper only times out HTTP/1 headers, and not before it has detected the version. This module also closes
+//! idle connections and those whose client stops reading. Request body timeouts are in `body.rs`.
 
-use crate::refusal;
+use crate::conn::rejection;
 use bytes::{Buf, Bytes};
 use headwater_env::{Clock, Connection, Env};
 use http::{Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
@@ -28,30 +24,33 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// How long a client may take.
+#[doc(hidden)]
+pub use self::{Executor as Answerers, Handlers as Answers, Timeouts as Patience};
+
+/// Client timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
-    /// Until the head of the first request is whole.
+pub struct Timeouts {
+    /// Time to receive the headers of the first request.
     pub first: Duration,
-    /// Between an answer and the head of the next request. Longer than proxies keep a connection that they
-    /// do not use (60 s, most of them): one that is closed here while they send costs the client a 502.
+    /// Idle time between requests. Longer than the usual 60 s of proxies, because closing a connection that a
+    /// proxy is about to reuse causes a 502.
     pub between: Duration,
-    /// Without taking anything of an answer. Over HTTP/2 see [`Answerers`], too.
+    /// Time without write progress. For HTTP/2 see also [`Executor`].
     pub stuck: Duration,
 }
 
-impl Patience {
-    /// What `--client-timeout` means for a connection.
-    pub fn of(client_timeout: Duration) -> Patience {
-        Patience { first: client_timeout, between: 3 * client_timeout, stuck: 2 * client_timeout }
+impl Timeouts {
+    /// Derives the timeouts from `--client-timeout`.
+    pub fn of(client_timeout: Duration) -> Timeouts {
+        Timeouts { first: client_timeout, between: 3 * client_timeout, stuck: 2 * client_timeout }
     }
 }
 
-/// Who answers on a connection.
-pub struct Answers<F> {
-    /// Requests.
+/// The handlers of a connection.
+pub struct Handlers<F> {
+    /// Handles requests.
     pub requests: F,
-    /// Heads that never become one, under the status that hyper found.
+    /// Builds the response to a request that hyper rejected with the given status.
     pub refusals: fn(StatusCode) -> Response<Bytes>,
 }
 
@@ -60,65 +59,66 @@ pub struct Answers<F> {
 pub enum Ended {
     /// The client closed it, or it broke.
     Closed,
-    /// A head could not be read, and the client was told so.
+    /// A malformed request was rejected.
     Unreadable,
-    /// Nothing was asked for too long.
+    /// The idle timeout expired.
     Quiet,
-    /// The client took nothing of an answer for too long.
+    /// The write timeout expired.
     Stuck,
 }
 
-/// Runs the answers over HTTP/2, each in a task of its own. One that its client takes nothing of for too long is given
-/// up alone: the others on the connection may be other people's, behind one proxy.
+/// Runs each HTTP/2 response in its own task. A stalled response is reset alone, because other streams on the
+/// connection may belong to other clients of a proxy.
 #[derive(Clone)]
-pub struct Answerers {
+pub struct Executor {
     env: Env,
     stuck: Duration,
 }
 
 tokio::task_local! {
-    /// Since when the client has a piece of the task's answer to take, monotonic.
-    static HANDED: Cell<Option<Duration>>;
+    /// When the current frame was handed to the client, monotonic.
+    static FRAME_SENT_AT: Cell<Option<Duration>>;
 }
 
-impl Answerers {
-    /// With this patience.
-    pub fn new(env: &Env, patience: Patience) -> Answerers {
-        Answerers { env: env.clone(), stuck: patience.stuck }
+impl Executor {
+    /// Creates an executor with these timeouts.
+    pub fn new(env: &Env, timeouts: Timeouts) -> Executor {
+        Executor { env: env.clone(), stuck: timeouts.stuck }
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Answerers {
-    fn execute(&self, answer: F) {
-        let Answerers { env, stuck } = self.clone();
-        tokio::spawn(HANDED.scope(Cell::new(None), async move {
-            let mut answer = pin!(answer);
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, response: F) {
+        let Executor { env, stuck } = self.clone();
+        tokio::spawn(FRAME_SENT_AT.scope(Cell::new(None), async move {
+            let mut response = pin!(response);
             let mut left = stuck;
             while !left.is_zero() {
-                if env.timeout(left, answer.as_mut()).await.is_some() {
+                if env.timeout(left, response.as_mut()).await.is_some() {
                     return;
                 }
                 let now = env.clock.monotonic();
-                left = HANDED.with(Cell::get).map_or(stuck, |since| (since + stuck).saturating_sub(now));
+                left =
+                    FRAME_SENT_AT.with(Cell::get).map_or(stuck, |since| (since + stuck).saturating_sub(now));
             }
-            // Dropped: the client is told that no more comes.
-            tracing::debug!("an answer is given up: its client takes nothing of it");
+            // Dropping the task resets the stream.
+            tracing::debug!("timed out writing response: client is not reading");
         }));
     }
 }
 
-/// What one side of a connection has to do before it is closed for good.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Grace period before a connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection. `held` is kept until the socket is closed.
 pub async fn serve<A, B>(
     connection: Box<dyn Connection>,
-    builder: &Builder<Answerers>,
+    builder: &Builder<Executor>,
     env: &Env,
-    patience: Patience,
+    timeouts: Timeouts,
     mut stop: watch::Receiver<bool>,
     held: impl Send + Unpin + 'static,
-    answers: Answers<impl Fn(Request<Incoming>) -> A>,
+    handlers: Handlers<impl Fn(Request<Incoming>) -> A>,
 ) -> Ended
 where
     A: Future<Output = Response<B>> + Send + 'static,
@@ -129,16 +129,16 @@ where
     let socket = Socket {
         inner: Some((connection, held)),
         over: false,
-        refusals: answers.refusals,
-        refusal: Bytes::new(),
+        refusals: handlers.refusals,
+        rejection: Bytes::new(),
         activity: activity.clone(),
         env: env.clone(),
     };
     let service = service_fn(|request: Request<Incoming>| {
-        let under_way = UnderWay::new(&activity);
+        let in_flight = InFlight::new(&activity);
         // Boxed: hyper keeps the room for this future as long as the connection lives.
-        let answer = Box::pin((answers.requests)(request));
-        async move { Ok::<_, Infallible>(answering(answer.await, under_way)) }
+        let response = Box::pin((handlers.requests)(request));
+        async move { Ok::<_, Infallible>(track(response.await, in_flight)) }
     });
     let mut serving = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let (mut stopping, mut told) = (false, false);
@@ -153,17 +153,17 @@ where
                     if unreadable { Ended::Unreadable } else { Ended::Closed }
                 }
             },
-            () = env.clock.sleep(if told { FAREWELL } else { activity.left(patience) }) => {}
+            () = env.clock.sleep(if told { CLOSE_TIMEOUT } else { activity.left(timeouts) }) => {}
             _ = stop.wait_for(|stop| *stop), if !stopping => {
                 stopping = true;
                 serving.as_mut().graceful_shutdown();
                 continue;
             }
         }
-        match activity.ends(patience) {
+        match activity.ends(timeouts) {
             None => {}
             Some(Ended::Quiet) if !told => {
-                // Over HTTP/2 a request may be on its way: it is served, and told that it was the last.
+                // An HTTP/2 request may be in flight. It is served after GOAWAY.
                 told = true;
                 serving.as_mut().graceful_shutdown();
             }
@@ -172,7 +172,7 @@ where
     }
 }
 
-/// What a connection waits for.
+/// Tracks which timeout applies to a connection.
 struct Activity {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -180,104 +180,105 @@ struct Activity {
 
 #[derive(Default)]
 struct State {
-    /// Requests whose answers are not complete.
-    under_way: usize,
-    /// Since when there are none, and the client has taken what it did not take at once.
-    quiet: Duration,
-    /// Since when the socket takes no bytes that are to be sent.
+    /// Requests whose responses are not complete.
+    in_flight: usize,
+    /// Since when the connection has been idle.
+    idle_since: Duration,
+    /// Since when writes have been blocked.
     stuck: Option<Duration>,
-    /// Something was asked.
+    /// At least one request was received.
     used: bool,
-    /// The socket took all that there was to send.
+    /// All output was flushed.
     sent: bool,
 }
 
 impl State {
-    /// Since when it is for the client to ask.
-    fn quiet(&self) -> Option<Duration> {
-        (self.under_way == 0 && self.stuck.is_none()).then_some(self.quiet)
+    /// Since when the connection has been waiting for a request.
+    fn idle_since(&self) -> Option<Duration> {
+        (self.in_flight == 0 && self.stuck.is_none()).then_some(self.idle_since)
     }
 
-    /// How long nothing may be asked.
-    fn quiet_for(&self, patience: Patience) -> Duration {
-        if self.used { patience.between } else { patience.first }
+    /// The idle timeout that applies.
+    fn idle_timeout(&self, timeouts: Timeouts) -> Duration {
+        if self.used { timeouts.between } else { timeouts.first }
     }
 }
 
 impl Activity {
     fn new(clock: Arc<dyn Clock>) -> Activity {
-        let state = State { quiet: clock.monotonic(), sent: true, ..State::default() };
+        let state = State { idle_since: clock.monotonic(), sent: true, ..State::default() };
         Activity { clock, state: Mutex::new(state) }
     }
 
-    /// Why the connection is to end now.
-    fn ends(&self, patience: Patience) -> Option<Ended> {
+    /// The timeout that has expired, if any.
+    fn ends(&self, timeouts: Timeouts) -> Option<Ended> {
         let (now, state) = (self.clock.monotonic(), self.state.lock());
-        if state.stuck.is_some_and(|since| now.saturating_sub(since) >= patience.stuck) {
+        if state.stuck.is_some_and(|since| now.saturating_sub(since) >= timeouts.stuck) {
             return Some(Ended::Stuck);
         }
-        let quiet = state.quiet().is_some_and(|since| now.saturating_sub(since) >= state.quiet_for(patience));
-        quiet.then_some(Ended::Quiet)
+        let idle_since =
+            state.idle_since().is_some_and(|since| now.saturating_sub(since) >= state.idle_timeout(timeouts));
+        idle_since.then_some(Ended::Quiet)
     }
 
-    /// When to ask again.
-    fn left(&self, patience: Patience) -> Duration {
+    /// Time until the next check.
+    fn left(&self, timeouts: Timeouts) -> Duration {
         let (now, state) = (self.clock.monotonic(), self.state.lock());
-        let quiet = state.quiet().unwrap_or(now) + state.quiet_for(patience);
-        let stuck = state.stuck.map_or(quiet, |since| since + patience.stuck);
-        quiet.min(stuck).saturating_sub(now).max(Duration::from_millis(1))
+        let idle_since = state.idle_since().unwrap_or(now) + state.idle_timeout(timeouts);
+        let stuck = state.stuck.map_or(idle_since, |since| since + timeouts.stuck);
+        idle_since.min(stuck).saturating_sub(now).max(Duration::from_millis(1))
     }
 
-    /// Whether every request is answered, to the last byte.
-    fn owes_nothing(&self) -> bool {
+    /// Whether all responses were written completely.
+    fn is_drained(&self) -> bool {
         let state = self.state.lock();
-        state.under_way == 0 && state.sent
+        state.in_flight == 0 && state.sent
     }
 
     fn wrote(&self, written: bool) {
         let mut state = self.state.lock();
         match (written, state.stuck) {
-            (true, Some(_)) => (state.stuck, state.quiet) = (None, self.clock.monotonic()),
+            (true, Some(_)) => (state.stuck, state.idle_since) = (None, self.clock.monotonic()),
             (false, None) => state.stuck = Some(self.clock.monotonic()),
             _ => {}
         }
     }
 }
 
-/// A request whose answer is not complete.
-struct UnderWay {
+/// A request whose response is not complete.
+struct InFlight {
     activity: Arc<Activity>,
 }
 
-impl UnderWay {
-    fn new(activity: &Arc<Activity>) -> UnderWay {
+impl InFlight {
+    fn new(activity: &Arc<Activity>) -> InFlight {
         let mut state = activity.state.lock();
-        state.under_way += 1;
+        state.in_flight += 1;
         state.used = true;
-        UnderWay { activity: activity.clone() }
+        InFlight { activity: activity.clone() }
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         let mut state = self.activity.state.lock();
-        state.under_way -= 1;
-        state.quiet = self.activity.clock.monotonic();
+        state.in_flight -= 1;
+        state.idle_since = self.activity.clock.monotonic();
     }
 }
 
-/// The body of an answer, with the request that it is for.
-struct Answering<B> {
+/// The body of a response, with the request that it is for.
+struct TrackedBody<B> {
     body: B,
-    under_way: UnderWay,
+    in_flight: InFlight,
 }
 
-fn answering<B>(answer: Response<B>, under_way: UnderWay) -> Response<Answering<B>> {
-    under_way.activity.state.lock().sent = false;
-    answer.map(|body| Answering { body, under_way })
+fn track<B>(response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
+    in_flight.activity.state.lock().sent = false;
+    response.map(|body| TrackedBody { body, in_flight })
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Answering<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -286,11 +287,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Answering<B> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
-        let activity = &self.under_way.activity;
-        // The next piece is asked for when the client has taken this one.
+        let activity = &self.in_flight.activity;
+        // The next frame is polled once the client has accepted this one.
         let handed = matches!(polled, Poll::Ready(Some(Ok(_)))).then(|| activity.clock.monotonic());
         // Over HTTP/1 there is no such task: the socket says as much.
-        let _ = HANDED.try_with(|since| since.set(handed));
+        let _ = FRAME_SENT_AT.try_with(|since| since.set(handed));
         activity.state.lock().sent &= polled.is_pending();
         polled
     }
@@ -307,11 +308,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Answering<B> {
 /// The socket, and what is held as long as it is open.
 struct Socket<H: Send + 'static> {
     inner: Option<(Box<dyn Connection>, H)>,
-    /// Nothing more comes, or it is broken.
+    /// The socket reached EOF or failed.
     over: bool,
     refusals: fn(StatusCode) -> Response<Bytes>,
-    /// What is still to be sent in place of hyper's refusal.
-    refusal: Bytes,
+    /// Unsent bytes that replace hyper's own error response.
+    rejection: Bytes,
     activity: Arc<Activity>,
     env: Env,
 }
@@ -352,10 +353,10 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.activity.owes_nothing()
-            && let Some(refusal) = refusal::in_words(bytes, self.refusals)
+        if self.activity.is_drained()
+            && let Some(rejection) = rejection::in_words(bytes, self.refusals)
         {
-            self.refusal = refusal;
+            self.rejection = rejection;
             return Poll::Ready(Ok(bytes.len()));
         }
         let polled = self.io().poll_write(context, bytes);
@@ -364,11 +365,11 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
 
     /// hyper flushes when it has written everything.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.refusal.has_remaining() {
-            let refusal = self.refusal.clone();
-            let polled = self.io().poll_write(context, &refusal);
+        while self.rejection.has_remaining() {
+            let rejection = self.rejection.clone();
+            let polled = self.io().poll_write(context, &rejection);
             let written = ready!(self.wrote(polled))?;
-            self.refusal.advance(written);
+            self.rejection.advance(written);
         }
         self.activity.state.lock().sent = true;
         self.io().poll_flush(context)
@@ -407,9 +408,8 @@ impl<H: Send + 'static> Drop for Socket<H> {
     }
 }
 
-/// Closes a connection of which the client may not have read everything. Closing over bytes that nobody read
-/// makes the kernel reset it, and the client may never see the answer that says why. So what still comes is
-/// read and forgotten, for a moment.
+/// Lingering close: discards input briefly. Closing with unread input resets the connection, and the client
+/// may then miss the last response.
 pub async fn part(mut io: Box<dyn Connection>, env: &Env) {
     let drained = async {
         io.shutdown().await?;
@@ -417,7 +417,7 @@ pub async fn part(mut io: Box<dyn Connection>, env: &Env) {
         while io.read(&mut waste).await? > 0 {}
         io::Result::Ok(())
     };
-    env.timeout(FAREWELL, drained).await;
+    env.timeout(CLOSE_TIMEOUT, drained).await;
 }
 
 #[cfg(test)]
@@ -426,7 +426,7 @@ mod tests {
     use headwater_env::sim::World;
     use http_body_util::Full;
 
-    const PATIENCE: Patience = Patience {
+    const TIMEOUTS: Timeouts = Timeouts {
         first: Duration::from_secs(30),
         between: Duration::from_secs(90),
         stuck: Duration::from_secs(60),
@@ -441,43 +441,43 @@ mod tests {
         let serving = tokio::spawn({
             let env = env.clone();
             async move {
-                let builder = Builder::new(Answerers::new(&env, PATIENCE));
-                let answers = Answers {
+                let builder = Builder::new(Executor::new(&env, TIMEOUTS));
+                let handlers = Handlers {
                     requests: |_| async { Response::new(Full::new(Bytes::from("served"))) },
                     refusals: |_| Response::new(Bytes::new()),
                 };
-                serve(Box::new(server), &builder, &env, PATIENCE, stopped, (), answers).await
+                serve(Box::new(server), &builder, &env, TIMEOUTS, stopped, (), handlers).await
             }
         });
         for _ in 0..2 {
             client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-            let mut answer = vec![0; 1000];
-            let read = client.read(&mut answer).await.unwrap();
-            assert!(String::from_utf8_lossy(&answer[..read]).contains("served"));
+            let mut response = vec![0; 1000];
+            let read = client.read(&mut response).await.unwrap();
+            assert!(String::from_utf8_lossy(&response[..read]).contains("served"));
             env.clock.sleep(Duration::from_secs(61)).await;
         }
         assert_eq!(serving.await.unwrap(), Ended::Quiet);
         assert!(env.clock.monotonic() - begun >= Duration::from_secs(61 + 90));
     }
 
-    /// hyper has the end of an answer, or a refusal, and the client takes a little of it now and then.
+    /// hyper has the end of a response, or a refusal, and the client takes a little of it now and then.
     #[tokio::test(start_paused = true)]
     async fn htp_02_a_connection_that_is_read_slowly_is_looked_at_seldom() {
         let env = World::new(1).env("n");
-        for answered in [true, false] {
+        for responded in [true, false] {
             let activity = Arc::new(Activity::new(env.clock.clone()));
-            if answered {
-                drop(UnderWay::new(&activity));
+            if responded {
+                drop(InFlight::new(&activity));
             }
             for _ in 0..3 {
                 activity.wrote(true);
                 activity.wrote(false);
                 env.clock.sleep(Duration::from_secs(50)).await;
-                assert_eq!(activity.ends(PATIENCE), None);
-                assert!(activity.left(PATIENCE) > Duration::from_secs(5), "{:?}", activity.left(PATIENCE));
+                assert_eq!(activity.ends(TIMEOUTS), None);
+                assert!(activity.left(TIMEOUTS) > Duration::from_secs(5), "{:?}", activity.left(TIMEOUTS));
             }
             activity.wrote(true);
-            assert_eq!(activity.ends(PATIENCE), None, "it has its time to ask for more");
+            assert_eq!(activity.ends(TIMEOUTS), None, "it has its time to ask for more");
         }
     }
 }

@@ -1,19 +1,19 @@
-//! Relays a request to the node that has the stream, and its answer back, both as they come.
+//! Forwards a request to the stream's owner and streams the response back.
 //!
-//! A relayed request arrives at the other node's peer listener, which marks it: it is served there or
-//! answered 503, never relayed or redirected again. Nothing is repeated here, so a byte that was sent is
-//! sent once. Next: `serve.rs`.
+//! The owner serves it or responds 503, and never forwards or redirects it again. There are no retries, so
+//! each byte is sent at most once.
 
-use crate::Shared;
+use super::forward_sse;
 use crate::body::{Body, Upload};
 use crate::error::Problem;
-use crate::{answer, relayed_events};
+use crate::response;
+use crate::shared::Shared;
 use headwater_metadata::NodeId;
 use headwater_node_protocol::headers::names;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header, request};
 use std::sync::Arc;
 
-/// Relays.
+/// Forwards a request to `node`.
 pub async fn forward(
     shared: &Arc<Shared>,
     node: NodeId,
@@ -27,36 +27,36 @@ pub async fn forward(
     let mut uri = http::uri::Parts::default();
     uri.path_and_query = head.uri.path_and_query().cloned();
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
-    *request.headers_mut() = passed_on(head);
+    *request.headers_mut() = forwarded_headers(head);
     request.headers_mut().insert(names::REQUEST_ID, request_id.clone());
-    let left = upload.until().saturating_sub(shared.env.clock.monotonic());
+    let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
     request.headers_mut().insert(names::TIME_LEFT, u64::try_from(left.as_millis()).unwrap_or(0).into());
-    let answer = shared.peers.forward(node, request).await?;
-    let kind = answer.headers().get(header::CONTENT_TYPE);
-    let events = crate::wants_events(head) && kind == Some(&answer::EVENT_STREAM);
-    let mut answer = answer.map(|body| match events {
-        true => relayed_events::events(body, shared.clone()),
+    let response = shared.peers.forward(node, request).await?;
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let events = crate::request::wants_events(head) && kind == Some(&response::EVENT_STREAM);
+    let mut response = response.map(|body| match events {
+        true => forward_sse::events(body, shared.clone()),
         false => Body::Stream(body),
     });
-    strip(answer.headers_mut());
-    *answer.version_mut() = http::Version::HTTP_11;
-    Ok(answer)
+    strip(response.headers_mut());
+    *response.version_mut() = http::Version::HTTP_11;
+    Ok(response)
 }
 
-/// The headers, as another node is to see them.
-fn passed_on(head: &request::Parts) -> HeaderMap {
+/// The headers to forward.
+fn forwarded_headers(head: &request::Parts) -> HeaderMap {
     let mut headers = head.headers.clone();
     strip(&mut headers);
     headers.remove(header::EXPECT);
-    // Over HTTP/2 the address that the client has asked is no header.
-    let asked = head.uri.authority().and_then(|asked| HeaderValue::try_from(asked.as_str()).ok());
-    if let Some(asked) = asked {
-        headers.insert(header::HOST, asked);
+    // HTTP/2 carries the host in the URI.
+    let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
+    if let Some(requested) = requested {
+        headers.insert(header::HOST, requested);
     }
     headers
 }
 
-/// Takes off what belongs to one connection.
+/// Removes hop-by-hop headers.
 fn strip(headers: &mut HeaderMap) {
     let named: Vec<String> = headers
         .get_all(header::CONNECTION)
@@ -98,8 +98,12 @@ mod tests {
 
     #[test]
     fn the_address_that_was_asked_goes_along() {
-        let asked = |request: request::Builder| passed_on(&request.body(()).unwrap().into_parts().0);
-        assert_eq!(asked(Request::get("http://streams.example/a"))["host"], "streams.example");
-        assert_eq!(asked(Request::get("/a").header("host", "streams.example"))["host"], "streams.example");
+        let requested =
+            |request: request::Builder| forwarded_headers(&request.body(()).unwrap().into_parts().0);
+        assert_eq!(requested(Request::get("http://streams.example/a"))["host"], "streams.example");
+        assert_eq!(
+            requested(Request::get("/a").header("host", "streams.example"))["host"],
+            "streams.example"
+        );
     }
 }

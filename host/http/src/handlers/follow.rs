@@ -1,11 +1,10 @@
-//! A live read as server-sent events: reads on as the stream grows, for about a minute, then the client
-//! comes again. `sse.rs` has the form of the events.
+//! Streams a live read as server-sent events until `--sse-life` expires and the client reconnects.
 
-use crate::Shared;
 use crate::body::{Body, BoxError};
 use crate::counters::Gauge;
-use crate::live;
-use crate::serve::Target;
+use crate::handlers::live;
+use crate::shared::Shared;
+use crate::target::Target;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::count;
@@ -18,26 +17,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// About so many bytes are asked of the stream at once.
+/// Approximate size of one read.
 pub const EVENTS: u64 = 256 << 10;
-/// A silent answer gets a comment after this time.
-const SILENCE: Duration = Duration::from_secs(15);
+/// Idle time after which a keep-alive comment is sent.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The rest of a stream as events, for about a minute.
+/// The state of one SSE response.
 pub struct Follower {
     encoder: Encoder,
-    /// Where the read under way ends, or the next one begins.
+    /// Where the read in flight ends, or the next one begins.
     position: Position,
-    /// Whether the client is told there that this is all.
+    /// Whether that position is the tail.
     up_to_date: bool,
     read: Option<Read>,
-    /// When the answer ends so that the client comes again, monotonic.
+    /// Monotonic time at which the response ends.
     end: Duration,
     cursor: u64,
     shared: Arc<Shared>,
     streams: Streams,
     id: StreamId,
-    /// Whose its offsets are.
+    /// Identifies the offset lineage.
     offsets: StreamId,
     over: bool,
     _waiting: Gauge,
@@ -47,11 +46,11 @@ impl Follower {
     /// Begins with what was read already.
     pub fn new(shared: Arc<Shared>, streams: Streams, target: &Target, read: Read, cursor: u64) -> Follower {
         let encoding = Encoding::of(&read.content_type);
-        // Those who came together do not come again together.
+        // Jitter spreads the reconnects.
         let life = shared.options.sse_life;
         let early = live::within(life / 6, shared.env.entropy.u64());
         Follower {
-            encoder: Encoder::new(encoding, target.family.clone(), read.start),
+            encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
             position: read.next,
             up_to_date: read.up_to_date,
             read: Some(read),
@@ -59,14 +58,14 @@ impl Follower {
             cursor,
             streams,
             id: target.id,
-            offsets: target.family.id(),
+            offsets: target.lineage.id(),
             over: false,
             _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
             shared,
         }
     }
 
-    /// The events as the body of an answer.
+    /// The events as the body of a response.
     pub fn into_body(self) -> Body {
         let retry = futures_util::stream::iter([Ok(Frame::data(Bytes::from(self.shared.retry())))]);
         let events = futures_util::stream::unfold(self, |mut follower| async move {
@@ -84,7 +83,7 @@ impl Follower {
             let events = match self.read.take() {
                 Some(read) => match self.piece(read).await {
                     Ok(events) => events,
-                    // Broken off, not ended: what was announced is not there.
+                    // Abort the response: the announced data is missing.
                     Err(error) => {
                         self.over = true;
                         return Some(Err(error.into()));
@@ -118,13 +117,13 @@ impl Follower {
         Ok(events)
     }
 
-    /// Waits for more. Nothing for a while is a comment, which finds out readers that are gone.
+    /// Waits for data. Keep-alive comments detect disconnected readers.
     async fn follow(&mut self) -> Option<String> {
         let left = self.end.saturating_sub(self.shared.env.clock.monotonic());
         if left.is_zero() {
             return None;
         }
-        let wait = left.min(SILENCE);
+        let wait = left.min(KEEPALIVE_INTERVAL);
         let mut stop = self.shared.stop.subscribe();
         let more = self.streams.follow(self.id, self.position, EVENTS, wait);
         let read = tokio::select! {
@@ -133,10 +132,10 @@ impl Follower {
             read = more => read,
         };
         let now = self.shared.log.view().stream(self.id).map(|stream| stream.offsets);
-        // That there is no more may be known only now.
+        // The tail may only now be confirmed.
         let is_news = |read: &Read| !read.is_empty() || read.eof || (read.up_to_date && !self.up_to_date);
         match read {
-            // Elsewhere it has lost something meanwhile: the client comes again and gets the new ones.
+            // Data loss changed the offsets. The client gets the new ones when it reconnects.
             Ok(_) if now.is_some_and(|now| now != self.offsets) => None,
             Ok(read) if !is_news(&read) => Some(":\n\n".to_owned()),
             Ok(read) => {
@@ -145,9 +144,9 @@ impl Follower {
                 self.read = Some(read);
                 Some(String::new())
             }
-            // Moved, fenced, deleted: the client comes again from its last offset and is told.
+            // Transferred, fenced or deleted: the client finds out when it reconnects.
             Err(error) => {
-                tracing::debug!(stream = %self.id, %error, "a live read ends");
+                tracing::debug!(stream = %self.id, %error, "live read ended");
                 self.shared.sent_away().await;
                 None
             }
@@ -156,13 +155,12 @@ impl Follower {
 }
 
 impl Shared {
-    /// What an event source is told first: when to come again.
+    /// The SSE `retry` field that starts a response.
     pub fn retry(&self) -> String {
         live::retry(self.counters.live_readers.load(Relaxed), self.env.entropy.u64())
     }
 
-    /// Readers that all have to go at once go one after the other, so that the node that they come back to
-    /// is not asked by all in one moment.
+    /// Staggers disconnects so that readers do not all reconnect at once.
     pub async fn sent_away(&self) {
         count(&self.counters.sent_away);
         let stay = live::spread(self.counters.live_readers.load(Relaxed), self.env.entropy.u64());

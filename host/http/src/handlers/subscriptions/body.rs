@@ -1,9 +1,7 @@
-//! What clients send to the reserved paths, read: bodies of JSON and what they may say. Pure.
-//!
-//! Next: `mod.rs`, which does what is asked.
+//! Parses and validates the JSON bodies of subscription requests. Pure.
 
 use headwater_metadata::{Delivery, Interest, glob};
-use headwater_node_subscriptions::Said;
+use headwater_node_subscriptions::AckRequest;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -12,7 +10,7 @@ use std::sync::Arc;
 const LEASE_MS: std::ops::RangeInclusive<u64> = 1_000..=600_000;
 const DEFAULT_LEASE_MS: u64 = 30_000;
 
-/// Why a body was refused.
+/// Why a body was rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(String);
@@ -21,15 +19,15 @@ fn invalid<T>(why: impl Into<String>) -> Result<T, Invalid> {
     Err(Invalid(why.into()))
 }
 
-/// What a subscription shall be.
-pub struct Wanted {
+/// The requested configuration of a subscription.
+pub struct SubscriptionSpec {
     /// What it follows.
     pub interest: Interest,
-    /// How its wakes are told.
+    /// How wakes are delivered.
     pub delivery: Delivery,
-    /// How long a worker has a wake without a word.
+    /// Duration of a worker's lease.
     pub lease_ms: u64,
-    /// For people.
+    /// Free-form description.
     pub description: Option<Arc<str>>,
 }
 
@@ -52,7 +50,7 @@ struct Webhook {
 }
 
 /// The subscription that a body describes; its paths are below `root`.
-pub fn subscription(root: &str, body: &[u8]) -> Result<Wanted, Invalid> {
+pub fn subscription(root: &str, body: &[u8]) -> Result<SubscriptionSpec, Invalid> {
     let create: Create = read(body)?;
     let wake_stream = create.wake_stream.as_deref().map(plain).filter(|path| !path.is_empty());
     let delivery = match (create.kind.as_str(), create.webhook, wake_stream) {
@@ -60,7 +58,7 @@ pub fn subscription(root: &str, body: &[u8]) -> Result<Wanted, Invalid> {
         ("webhook", None, _) => return invalid("a webhook subscription needs webhook.url"),
         ("pull-wake", _, Some(path)) => Delivery::WakeStream(path.into()),
         ("pull-wake", _, None) => return invalid("a pull-wake subscription needs wake_stream"),
-        _ => return invalid("type is `webhook` or `pull-wake`"),
+        _ => return invalid("type must be `webhook` or `pull-wake`"),
     };
     let never = match &delivery {
         Delivery::WakeStream(path) => Some(path.clone()),
@@ -68,18 +66,18 @@ pub fn subscription(root: &str, body: &[u8]) -> Result<Wanted, Invalid> {
     };
     let pattern = create.pattern.as_deref().map(plain).filter(|pattern| !pattern.is_empty());
     if pattern.is_some_and(|pattern| !glob::is_pattern(pattern)) {
-        return invalid("in a pattern `*` and `**` stand for whole segments");
+        return invalid("`*` and `**` in a pattern must be whole segments");
     }
     let paths = paths(create.streams.unwrap_or_default())?;
     if pattern.is_none() && paths.is_empty() {
-        return invalid("name a pattern, streams, or both");
+        return invalid("a subscription needs a pattern, streams, or both");
     }
     let lease_ms = create.lease_ttl_ms.unwrap_or(DEFAULT_LEASE_MS);
     if !LEASE_MS.contains(&lease_ms) {
-        return invalid("lease_ttl_ms is between 1000 and 600000");
+        return invalid("lease_ttl_ms must be between 1000 and 600000");
     }
     let interest = Interest { root: root.into(), pattern: pattern.map(Arc::from), paths, never };
-    Ok(Wanted { interest, delivery, lease_ms, description: create.description.map(Arc::from) })
+    Ok(SubscriptionSpec { interest, delivery, lease_ms, description: create.description.map(Arc::from) })
 }
 
 /// The paths of streams that a subscription shall follow, too.
@@ -117,11 +115,11 @@ struct Ack {
     offset: String,
 }
 
-/// What a worker says of its wake. One that gives it back has acknowledged nothing.
-pub fn said(body: &[u8], released: bool) -> Result<Said, Invalid> {
+/// Parses an acknowledgement. A release acknowledges nothing.
+pub fn ack(body: &[u8], released: bool) -> Result<AckRequest, Invalid> {
     let given: Acks = read(body)?;
     let acks = if released { Vec::new() } else { given.acks };
-    Ok(Said {
+    Ok(AckRequest {
         wake: given.wake_id,
         generation: given.generation,
         acks: acks.into_iter().map(|ack| (plain(&ack.stream).to_owned(), ack.offset)).collect(),
@@ -135,7 +133,7 @@ pub fn plain(path: &str) -> &str {
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Invalid> {
-    serde_json::from_slice(body).or_else(|why| invalid(format!("the body is not what is expected: {why}")))
+    serde_json::from_slice(body).or_else(|why| invalid(format!("invalid request body: {why}")))
 }
 
 fn paths(given: Vec<String>) -> Result<BTreeSet<Arc<str>>, Invalid> {

@@ -1,43 +1,41 @@
-//! What hyper refuses by itself, in our words.
+//! Rewrites hyper's own HTTP/1 error responses.
 //!
-//! A head that cannot be read, or is too large, never becomes a request: hyper answers it with a bare
-//! status, which a page of another origin may not even see. `connection.rs` knows those answers by their
-//! place, behind everything that was answered, and puts this in their place. Over HTTP/2 they stay bare.
+//! hyper rejects malformed or oversized headers with a bare status, which lacks a problem body and CORS
+//! headers. `connection.rs` recognises these responses because no request is in flight. HTTP/2 errors stay
+//! bare.
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
 
-/// Why a head is refused under this status.
+/// The error message for a status.
 pub fn why(status: StatusCode) -> &'static str {
     match status {
-        StatusCode::URI_TOO_LONG => "the target of the request is too long",
-        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
-            "the head of the request is too large, or has too many headers"
-        }
-        _ => "the head of the request cannot be read",
+        StatusCode::URI_TOO_LONG => "request target is too long",
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => "request headers are too large or too many",
+        _ => "malformed request line or headers",
     }
 }
 
-/// The answer in place of hyper's; none when that is no refusal.
+/// The replacement for hyper's response, or `None` if it is not an error.
 pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Option<Bytes> {
     let head = std::str::from_utf8(bare.strip_suffix(b"\r\n\r\n")?).ok()?;
     let (first, lines) = head.split_once("\r\n")?;
     let status =
         first.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok().filter(StatusCode::is_client_error)?;
-    let answer = refuse(status);
-    let mut whole = format!("{first}\r\ncontent-length: {}\r\n", answer.body().len()).into_bytes();
-    // That the connection ends, and the date.
+    let response = refuse(status);
+    let mut whole = format!("{first}\r\ncontent-length: {}\r\n", response.body().len()).into_bytes();
+    // Keep hyper's `Connection` and `Date` headers.
     for line in lines.split("\r\n").filter(|line| !line.starts_with("content-length:")) {
         whole.extend_from_slice(line.as_bytes());
         whole.extend_from_slice(b"\r\n");
     }
-    for (name, value) in answer.headers() {
+    for (name, value) in response.headers() {
         for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
             whole.extend_from_slice(part);
         }
     }
     whole.extend_from_slice(b"\r\n");
-    whole.extend_from_slice(answer.body());
+    whole.extend_from_slice(response.body());
     Some(whole.into())
 }
 

@@ -1,16 +1,13 @@
-//! Accepts connections, as many as the node may have, and has each served (`connection.rs`). Knows nothing
-//! of streams.
+//! Accepts client connections up to the connection limit.
 //!
-//! A connection beyond the limit is answered 503 and closed, a few at a time; while those few are busy
-//! nobody is accepted. While the node starts that is said to everybody. An error of `accept` (no descriptors
-//! left, say) is counted and waited out, never the end. At the end no new request is taken, those under way
-//! get their time. Next: `mod.rs`.
+//! Connections beyond the limit, and all connections during startup, get a 503, a bounded number at a time.
+//! `accept` errors are counted and retried. On shutdown, requests in flight get a grace period.
 
 use crate::Frontend;
-use crate::connection::{self, Answerers, Answers, Ended, Patience};
+use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
+use crate::conn::framing::Guarded;
 use crate::counters::Gauge;
 use crate::error::Problem;
-use crate::framing::Guarded;
 use headwater_env::{Connection, Env, Listener, count};
 use headwater_node_protocol::limits::{CLIENT_TIMEOUT, MAX_HEAD};
 use hyper_util::rt::TokioTimer;
@@ -23,25 +20,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 /// After an error of `accept`: long enough for a descriptor to come free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// So many bytes of a body over HTTP/2 come before anybody asks for them,
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// HTTP/2 flow control window of one request.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// and so many of all bodies on the connection: those that wait, for the cluster or for memory, must not stop the
-/// others.
+/// Large enough that requests waiting for the cluster or for memory do not block the others.
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
-/// Time that requests under way get when the node stops.
-const TO_END: Duration = Duration::from_secs(10);
-/// So many connections beyond the limit are told so at a time,
-const TURNED_AWAY: usize = 64;
-/// and get this time to ask something.
-const TO_ASK: Duration = Duration::from_secs(5);
+/// Grace period for requests in flight at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of connections being rejected at once.
+const MAX_REJECTING: usize = 64;
+/// Time that a rejected connection gets to send its request.
+const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves until the front end is told to stop, then lets requests end.
+/// Serves until the frontend is stopped, then waits for requests in flight.
 pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
     let shared = frontend.shared.clone();
-    let builder = Arc::new(builder(&shared.env, Patience::of(shared.options.client_timeout)));
+    let builder = Arc::new(builder(&shared.env, Timeouts::of(shared.options.client_timeout)));
     let places = Arc::new(Semaphore::new(shared.options.max_connections.min(Semaphore::MAX_PERMITS)));
-    let outside = Arc::new(Semaphore::new(TURNED_AWAY));
+    let outside = Arc::new(Semaphore::new(MAX_REJECTING));
     let open = TaskTracker::new();
     let mut stop = shared.stop.subscribe();
     loop {
@@ -55,9 +51,9 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
             Err(error) => {
                 let times = shared.counters.accept_errors.fetch_add(1, Relaxed) + 1;
                 if times.is_power_of_two() {
-                    tracing::warn!(%error, times, "cannot accept a connection");
+                    tracing::warn!(%error, times, "failed to accept connection");
                 }
-                shared.env.clock.sleep(ACCEPT_PAUSE).await;
+                shared.env.clock.sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -71,8 +67,8 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
                     _ = stop.wait_for(|stop| *stop) => break,
                     Ok(place) = outside.clone().acquire_owned() => place,
                 };
-                let why = "this node has as many connections as it may have";
-                open.spawn(turn_away(
+                let why = "connection limit reached; retry later or raise --max-connections";
+                open.spawn(reject(
                     connection,
                     builder.clone(),
                     shared.env.clone(),
@@ -85,12 +81,12 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
     }
     drop(listener);
     open.close();
-    shared.env.timeout(TO_END, open.wait()).await;
+    shared.env.timeout(SHUTDOWN_TIMEOUT, open.wait()).await;
 }
 
-fn builder(env: &Env, patience: Patience) -> Builder<Answerers> {
-    let mut builder = Builder::new(Answerers::new(env, patience));
-    // Heads that do not end are `connection.rs`'s affair.
+fn builder(env: &Env, timeouts: Timeouts) -> Builder<Executor> {
+    let mut builder = Builder::new(Executor::new(env, timeouts));
+    // `connection.rs` enforces the header timeout.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD);
     builder
         .http2()
@@ -107,13 +103,13 @@ fn builder(env: &Env, patience: Patience) -> Builder<Answerers> {
 
 async fn serve(
     connection: Box<dyn Connection>,
-    builder: Arc<Builder<Answerers>>,
+    builder: Arc<Builder<Executor>>,
     frontend: Frontend,
     place: OwnedSemaphorePermit,
 ) {
     let (options, counters) = (&frontend.shared.options, frontend.shared.counters.clone());
     let open = Gauge::new(&counters, |c| &c.connections);
-    let patience = Patience::of(options.client_timeout);
+    let timeouts = Timeouts::of(options.client_timeout);
     let guarded = Guarded::new(connection, {
         let counters = counters.clone();
         move || count(&counters.ambiguous_heads)
@@ -122,9 +118,9 @@ async fn serve(
         let frontend = frontend.clone();
         async move { frontend.handle(request).await }
     };
-    let answers = Answers { requests, refusals: Problem::unreadable };
+    let handlers = Handlers { requests, refusals: Problem::unreadable };
     let (env, stop) = (&frontend.shared.env, frontend.shared.stop.subscribe());
-    match connection::serve(Box::new(guarded), &builder, env, patience, stop, (open, place), answers).await {
+    match connection::serve(Box::new(guarded), &builder, env, timeouts, stop, (open, place), handlers).await {
         Ended::Closed => {}
         Ended::Unreadable => count(&counters.unreadable_heads),
         Ended::Quiet => count(&counters.quiet_connections),
@@ -132,34 +128,33 @@ async fn serve(
     }
 }
 
-/// Says on a connection why nothing is served on it.
-async fn turn_away(
+/// Responds 503 on a connection and closes it.
+async fn reject(
     connection: Box<dyn Connection>,
-    builder: Arc<Builder<Answerers>>,
+    builder: Arc<Builder<Executor>>,
     env: Env,
     why: &'static str,
     stop: watch::Receiver<bool>,
     held: impl Send + Unpin + 'static,
 ) {
-    let patience = Patience { first: TO_ASK, between: TO_ASK, stuck: TO_ASK };
-    let requests = |request| std::future::ready(crate::turn_away(request, why, &env));
-    let answers = Answers { requests, refusals: Problem::unreadable };
-    connection::serve(connection, &builder, &env, patience, stop, held, answers).await;
+    let timeouts = Timeouts { first: REJECT_TIMEOUT, between: REJECT_TIMEOUT, stuck: REJECT_TIMEOUT };
+    let requests = |request| std::future::ready(crate::frontend::reject(request, why, &env));
+    let handlers = Handlers { requests, refusals: Problem::unreadable };
+    connection::serve(connection, &builder, &env, timeouts, stop, held, handlers).await;
 }
 
-/// Answers 503 to whoever comes while the node starts, a few at a time, for as long as it is awaited: a
-/// connection that nobody accepts looks like a node that hangs.
+/// Responds 503 until cancelled. Used during startup, when an unaccepted connection would look like a hang.
 pub async fn not_yet(listener: Arc<dyn Listener>, env: Env) -> Infallible {
-    let builder = Arc::new(builder(&env, Patience::of(CLIENT_TIMEOUT)));
-    let (outside, stop) = (Arc::new(Semaphore::new(TURNED_AWAY)), Arc::new(watch::Sender::new(false)));
+    let builder = Arc::new(builder(&env, Timeouts::of(CLIENT_TIMEOUT)));
+    let (outside, stop) = (Arc::new(Semaphore::new(MAX_REJECTING)), Arc::new(watch::Sender::new(false)));
     loop {
         let place = outside.clone().acquire_owned().await;
         let Ok((connection, _)) = listener.accept().await else {
-            env.clock.sleep(ACCEPT_PAUSE).await;
+            env.clock.sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let (why, held) = ("this node is starting", (place, stop.clone()));
-        tokio::spawn(turn_away(connection, builder.clone(), env.clone(), why, stop.subscribe(), held));
+        tokio::spawn(reject(connection, builder.clone(), env.clone(), why, stop.subscribe(), held));
     }
 }
 
@@ -184,9 +179,9 @@ mod tests {
         World::new(1).env("n")
     }
 
-    async fn answer(request: Request<Incoming>) -> Response<Body> {
+    async fn response(request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let answer = match head.uri.path() {
+        let response = match head.uri.path() {
             "/large" => {
                 let pieces = (0..PIECES).map(|_| Ok(Frame::data(Bytes::from(vec![0; PIECE]))));
                 Body::Stream(StreamBody::new(futures_util::stream::iter(pieces)).boxed_unsync())
@@ -198,18 +193,18 @@ mod tests {
             }
             _ => Body::Full(body.collect().await.unwrap().to_bytes()),
         };
-        Response::new(answer)
+        Response::new(response)
     }
 
     /// One connection of HTTP/2, as a proxy has for all its clients.
     async fn proxy() -> SendRequest<Full<Bytes>> {
         let (client, server) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {
-            let (env, patience) = (env(), Patience::of(CLIENT_TIMEOUT));
+            let (env, timeouts) = (env(), Timeouts::of(CLIENT_TIMEOUT));
             let (_stop, stopped) = watch::channel(false);
-            let builder = builder(&env, patience);
-            let answers = Answers { requests: answer, refusals: Problem::unreadable };
-            connection::serve(Box::new(server), &builder, &env, patience, stopped, (), answers).await
+            let builder = builder(&env, timeouts);
+            let handlers = Handlers { requests: response, refusals: Problem::unreadable };
+            connection::serve(Box::new(server), &builder, &env, timeouts, stopped, (), handlers).await
         });
         let (proxy, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
         tokio::spawn(driver);
@@ -238,11 +233,11 @@ mod tests {
         for _ in 0..20 {
             tokio::spawn(proxy.send_request(post("/late", 1 << 20)));
         }
-        let answer = async {
-            let answer = proxy.send_request(post("/", 1 << 20)).await.unwrap();
-            answer.into_body().collect().await.unwrap().to_bytes().len()
+        let response = async {
+            let response = proxy.send_request(post("/", 1 << 20)).await.unwrap();
+            response.into_body().collect().await.unwrap().to_bytes().len()
         };
-        let answer = env().timeout(Duration::from_secs(100), answer).await;
-        assert_eq!(answer, Some(1 << 20), "it waits for the others");
+        let response = env().timeout(Duration::from_secs(100), response).await;
+        assert_eq!(response, Some(1 << 20), "it waits for the others");
     }
 }

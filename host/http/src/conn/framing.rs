@@ -1,12 +1,11 @@
-//! Refuses requests whose head says twice how long the body is: `Content-Length` and `Transfer-Encoding`
-//! together (RFC 9112, 6.3).
+//! Guards against request smuggling: rejects requests with both `Content-Length` and `Transfer-Encoding` (RFC
+//! 9112, 6.3).
 //!
-//! hyper drops the length and goes on, so what a proxy in front made of the same bytes may be another
-//! request. This stands between the socket and hyper: it follows heads and body framing byte by byte, and
-//! in the second of the two lines puts a byte in the place of the colon that no header name may have, so
-//! that hyper answers 400 and closes. So it does with a bare line feed behind a chunked body: to some that
-//! ends a trailer or the message, to hyper it does not. It takes away and adds nothing; whatever it cannot
-//! follow, hyper refuses by itself. Next: `mod.rs`.
+//! hyper ignores the length in that case, so a proxy may frame the same bytes differently. This wrapper
+//! tracks HTTP/1 framing between the socket and hyper and replaces the colon of the second header with an
+//! invalid byte, which makes hyper respond 400 and close. It does the same to a bare line feed in chunked
+//! trailers, which parsers disagree on. It never adds or removes bytes. Input that it cannot track is
+//! rejected by hyper.
 
 use headwater_env::Connection;
 use std::io;
@@ -14,18 +13,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A connection whose ambiguous heads and trailers hyper refuses.
+/// A connection whose ambiguous heads and trailers hyper rejects.
 pub struct Guarded {
     inner: Box<dyn Connection>,
     framing: Framing,
-    /// Called when something was spoilt.
-    refused: Box<dyn Fn() + Send>,
+    /// Called when a request is invalidated.
+    rejected: Box<dyn Fn() + Send>,
 }
 
 impl Guarded {
-    /// Guards a connection; `refused` is called when something in it is refused.
-    pub fn new(inner: Box<dyn Connection>, refused: impl Fn() + Send + 'static) -> Guarded {
-        Guarded { inner, framing: Framing::default(), refused: Box::new(refused) }
+    /// Guards a connection; `rejected` is called when something in it is rejected.
+    pub fn new(inner: Box<dyn Connection>, rejected: impl Fn() + Send + 'static) -> Guarded {
+        Guarded { inner, framing: Framing::default(), rejected: Box::new(rejected) }
     }
 }
 
@@ -40,7 +39,7 @@ impl AsyncRead for Guarded {
         if let Poll::Ready(Ok(())) = &polled
             && self.framing.follow(&mut buffer.filled_mut()[before..])
         {
-            (self.refused)();
+            (self.rejected)();
         }
         polled
     }
@@ -77,11 +76,11 @@ impl AsyncWrite for Guarded {
 }
 
 /// A byte that no header may have, in its name or its value.
-const SPOILT: u8 = 0;
+const INVALID_BYTE: u8 = 0;
 /// The longer of the two names; longer ones are other headers.
 const LONGEST: usize = "transfer-encoding".len();
 
-/// Where in the bytes of an HTTP/1 connection one is. HTTP/2 has its own framing and is let through.
+/// The parser state of an HTTP/1 connection. HTTP/2 passes through unchanged.
 #[derive(Debug, Default)]
 struct Framing {
     at: At,
@@ -117,7 +116,7 @@ enum At {
     Chunk(u64),
     /// In the lines behind the last chunk.
     Trailer(Trailer),
-    /// Not to be followed: HTTP/2, or something that hyper refuses.
+    /// Not to be followed: HTTP/2, or something that hyper rejects.
     Lost,
 }
 
@@ -136,9 +135,9 @@ enum Trailer {
 const PREFACE: &[u8] = b"PRI * HTTP/2.0";
 
 impl Framing {
-    /// Takes the next bytes; true when something in them was spoilt.
+    /// Scans input. Returns true if it invalidated a byte.
     fn follow(&mut self, bytes: &mut [u8]) -> bool {
-        let mut spoilt = false;
+        let mut invalidated = false;
         let mut next = 0;
         while next < bytes.len() {
             let left = (bytes.len() - next) as u64;
@@ -149,15 +148,15 @@ impl Framing {
                 continue;
             }
             if self.at == At::Lost {
-                return spoilt;
+                return invalidated;
             }
             if self.step(bytes[next]) {
-                bytes[next] = SPOILT;
-                spoilt = true;
+                bytes[next] = INVALID_BYTE;
+                invalidated = true;
             }
             next += 1;
         }
-        spoilt
+        invalidated
     }
 
     fn skip(&mut self, bytes: u64) {
@@ -169,7 +168,7 @@ impl Framing {
         };
     }
 
-    /// One byte outside of a body; true when it must be spoilt.
+    /// Scans one byte outside a body. Returns true if it must be invalidated.
     fn step(&mut self, byte: u8) -> bool {
         self.at = match (self.at, byte) {
             (At::Between, b'\r' | b'\n') => At::Between,
@@ -247,10 +246,10 @@ impl Framing {
                 self.head.length.is_some()
             }
             b"content-length" => {
-                let spoilt = self.head.chunked;
-                // A length that comes to nothing is hyper's to refuse, but it was named.
+                let invalidated = self.head.chunked;
+                // hyper rejects an invalid length, but the header still counts as present.
                 self.head.length = self.head.length.or(Some(0));
-                spoilt
+                invalidated
             }
             _ => false,
         }
@@ -274,13 +273,13 @@ mod tests {
     /// What comes out of a connection that hands out its bytes in pieces of these lengths.
     fn through(input: &[u8], pieces: &[usize]) -> (Vec<u8>, usize) {
         let mut framing = Framing::default();
-        let (mut output, mut spoilt, mut at, mut turn) = (input.to_vec(), 0, 0, 0);
+        let (mut output, mut invalidated, mut at, mut turn) = (input.to_vec(), 0, 0, 0);
         while at < output.len() {
             let end = (at + pieces[turn % pieces.len()].max(1)).min(output.len());
-            spoilt += usize::from(framing.follow(&mut output[at..end]));
+            invalidated += usize::from(framing.follow(&mut output[at..end]));
             (at, turn) = (end, turn + 1);
         }
-        (output, spoilt)
+        (output, invalidated)
     }
 
     const CLEAN: &[&str] = &[
@@ -308,8 +307,8 @@ mod tests {
             which in prop::collection::vec(0..CLEAN.len(), 1..6), pieces in pieces()
         ) {
             let input: String = which.iter().map(|at| CLEAN[*at]).collect();
-            let (output, spoilt) = through(input.as_bytes(), &pieces);
-            prop_assert_eq!(spoilt, 0);
+            let (output, invalidated) = through(input.as_bytes(), &pieces);
+            prop_assert_eq!(invalidated, 0);
             prop_assert_eq!(output, input.as_bytes());
         }
 
@@ -319,12 +318,12 @@ mod tests {
         ) {
             let clean: String = before.iter().map(|at| CLEAN[*at]).collect();
             let input = format!("{clean}{}", BOTH[both]);
-            let (output, spoilt) = through(input.as_bytes(), &pieces);
-            prop_assert_eq!(spoilt, 1);
+            let (output, invalidated) = through(input.as_bytes(), &pieces);
+            prop_assert_eq!(invalidated, 1);
             prop_assert_eq!(&output[..clean.len()], clean.as_bytes());
             let changed: Vec<usize> = (0..input.len()).filter(|at| output[*at] != input.as_bytes()[*at]).collect();
             prop_assert_eq!(changed.len(), 1);
-            prop_assert_eq!((input.as_bytes()[changed[0]], output[changed[0]]), (b':', SPOILT));
+            prop_assert_eq!((input.as_bytes()[changed[0]], output[changed[0]]), (b':', INVALID_BYTE));
         }
 
         #[test]
@@ -352,7 +351,7 @@ mod tests {
                     .replace("1000\n\n", "1000\0\0")
                     .as_bytes()
             );
-            assert_eq!(after.iter().filter(|byte| **byte == SPOILT).count(), 1);
+            assert_eq!(after.iter().filter(|byte| **byte == INVALID_BYTE).count(), 1);
         }
     }
 

@@ -1,10 +1,7 @@
-//! The 307, made in this one place: where the stream is, and nothing about the body.
-//!
-//! `Location` is the owner's advertised address and the request target as it came, byte for byte. Next:
-//! `forward.rs`.
+//! Builds 307 responses. `Location` is the owner's advertised address plus the unchanged request target.
 
-use crate::answer;
 use crate::body::Body;
+use crate::response;
 use headwater_metadata::{Digest, NodeId};
 use headwater_node_protocol::headers::names;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -17,20 +14,19 @@ pub fn redirect(
     policy: Option<Digest>,
 ) -> Option<Response<Body>> {
     let location = [address.trim_end_matches('/').as_bytes(), target.as_bytes()].concat();
-    let mut answer = answer::empty(StatusCode::TEMPORARY_REDIRECT);
-    let headers = answer.headers_mut();
+    let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
+    let headers = response.headers_mut();
     headers.insert(header::LOCATION, HeaderValue::from_maybe_shared(bytes::Bytes::from(location)).ok()?);
-    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
-    explain(&mut answer, owner, policy);
-    Some(answer)
+    headers.insert(header::CACHE_CONTROL, response::NO_STORE);
+    explain(&mut response, owner, policy);
+    Some(response)
 }
 
-/// Says in an answer which node has the stream and which policy decided that: the one that placed the stream for
-/// this request, or else the one that sent the request there. An error is about something else, and the node that
-/// a request was relayed to may have said it.
-pub fn explain(answer: &mut Response<Body>, owner: NodeId, policy: Option<Digest>) {
-    if answer.status().as_u16() < 400 {
-        let headers = answer.headers_mut();
+/// Adds headers naming the owner and the policy that placed or routed the request. Errors and responses that
+/// already have them are left unchanged.
+pub fn explain(response: &mut Response<Body>, owner: NodeId, policy: Option<Digest>) {
+    if response.status().as_u16() < 400 {
+        let headers = response.headers_mut();
         headers.entry(names::OWNER).or_insert_with(|| owner.0.into());
         headers.entry(names::POLICY).or_insert_with(|| short(policy));
     }
@@ -54,29 +50,29 @@ mod tests {
         for target in
             ["/a%20b?x=%26%3D&offset=-1", "/a%2Fb", "/%e2%82%ac?", "/日本?offset=now&live=sse", "/a/../b"]
         {
-            let answer = redirect(NodeId(2), "http://n2:4437", target, Some(Digest([0xab; 32]))).unwrap();
-            let headers = answer.headers();
-            assert_eq!(answer.status(), 307);
+            let response = redirect(NodeId(2), "http://n2:4437", target, Some(Digest([0xab; 32]))).unwrap();
+            let headers = response.headers();
+            assert_eq!(response.status(), 307);
             assert_eq!(headers[header::LOCATION].as_bytes(), format!("http://n2:4437{target}").as_bytes());
             assert_eq!(headers[header::CACHE_CONTROL], "no-store");
             assert_eq!(headers["headwater-owner"], "2");
             assert_eq!(headers["headwater-policy"], "abababababab");
         }
         for native in [None, Some(Digest::BUILTIN)] {
-            let answer = redirect(NodeId(2), "http://n2:4437/", "/x", native).unwrap();
-            assert_eq!(answer.headers()[header::LOCATION], "http://n2:4437/x");
-            assert_eq!(answer.headers()["headwater-policy"], "native-rule");
+            let response = redirect(NodeId(2), "http://n2:4437/", "/x", native).unwrap();
+            assert_eq!(response.headers()[header::LOCATION], "http://n2:4437/x");
+            assert_eq!(response.headers()["headwater-policy"], "native-rule");
         }
     }
 
     #[test]
     fn who_placed_the_stream_is_named_before_who_relayed_the_request() {
-        let mut answer = answer::empty(StatusCode::NO_CONTENT);
-        explain(&mut answer, NodeId(2), Some(Digest([1; 32])));
-        explain(&mut answer, NodeId(1), None);
-        assert_eq!(answer.headers()["headwater-owner"], "2");
-        assert_eq!(answer.headers()["headwater-policy"], "010101010101");
-        let mut error = answer::empty(StatusCode::NOT_FOUND);
+        let mut response = response::empty(StatusCode::NO_CONTENT);
+        explain(&mut response, NodeId(2), Some(Digest([1; 32])));
+        explain(&mut response, NodeId(1), None);
+        assert_eq!(response.headers()["headwater-owner"], "2");
+        assert_eq!(response.headers()["headwater-policy"], "010101010101");
+        let mut error = response::empty(StatusCode::NOT_FOUND);
         explain(&mut error, NodeId(1), None);
         assert!(error.headers().is_empty());
     }

@@ -1,21 +1,20 @@
-//! What the reserved paths answer: clients manage subscriptions there, workers answer wakes. Any node does it.
+//! Handlers of the reserved subscription paths. Any node serves them.
 //!
-//! `path.rs` and `body.rs` read a request. Errors are JSON as the protocol has it, `{"error":{"code":…}}`; the
-//! table is here. Next: `headwater_node_subscriptions`.
+//! Errors use the protocol's format, `{"error":{"code":…}}`.
 
 pub mod body;
 pub mod path;
 
-use crate::Shared;
-use crate::answer;
 use crate::body::{Body, Upload};
 use crate::error::Problem;
-use body::{Invalid, Wanted};
+use crate::response;
+use crate::shared::Shared;
+use body::{Invalid, SubscriptionSpec};
 use headwater_metadata::*;
 use headwater_node_protocol::{headers, time};
-use headwater_node_subscriptions::{BadToken, Refused, Said, shown};
+use headwater_node_subscriptions::{AckRequest, BadToken, Refused, shown};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request};
-use path::{Action, Place};
+use path::{Action, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +24,8 @@ const MAX_BODY: usize = 1 << 20;
 /// Streams that a description lists at most.
 const MAX_LISTED: usize = 10_000;
 
-/// An answer, or an error in the protocol's form.
-type Answered = Result<Response<Body>, Error>;
+/// A response, or an error in the protocol's form.
+type HandlerResult = Result<Response<Body>, Error>;
 
 /// An error in the protocol's form.
 struct Error {
@@ -45,16 +44,16 @@ impl Error {
         Error::new(StatusCode::BAD_REQUEST, "INVALID_REQUEST", message)
     }
 
-    fn answer(self) -> Response<Body> {
+    fn into_response(self) -> Response<Body> {
         let mut error = json!({ "code": self.code, "message": self.message });
         if let (Value::Object(error), Value::Object(more)) = (&mut error, self.more) {
             error.extend(more);
         }
-        let mut answer = json_answer(self.status, &json!({ "error": error }));
+        let mut response = json_response(self.status, &json!({ "error": error }));
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        answer
+        response
     }
 }
 
@@ -64,8 +63,7 @@ impl From<Invalid> for Error {
     }
 }
 
-/// The table from refusals to statuses. After 503 a request may have taken effect: repeat a creation or an
-/// acknowledgement as it was.
+/// After a 503 the request may have taken effect. Creates and acknowledgements are safe to retry.
 impl From<Refused> for Error {
     fn from(why: Refused) -> Error {
         let conflict = |code| Error::new(StatusCode::CONFLICT, code, &why);
@@ -97,108 +95,108 @@ impl From<Refused> for Error {
 
 /// One request to a reserved path.
 pub struct Reserved<'a> {
-    pub(super) shared: &'a Arc<Shared>,
-    pub(super) head: &'a request::Parts,
-    pub(super) root: &'a str,
+    pub shared: &'a Arc<Shared>,
+    pub head: &'a request::Parts,
+    pub root: &'a str,
 }
 
 impl Reserved<'_> {
-    /// Answers it.
-    pub async fn answer(&self, rest: &str, upload: &mut Upload) -> Result<Response<Body>, Problem> {
-        let Some(place) = Place::read(rest) else {
+    /// Handles the request.
+    pub async fn handle(&self, rest: &str, upload: &mut Upload) -> Result<Response<Body>, Problem> {
+        let Some(resource) = Resource::read(rest) else {
             let text = "the reserved paths are __ds/jwks.json and __ds/subscriptions/{id}";
-            return Ok(Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", text).answer());
+            return Ok(Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", text).into_response());
         };
         let method = &self.head.method;
-        let allowed: &[Method] = match place {
-            Place::Keys => &[Method::GET],
-            Place::Subscription(_) => &[Method::GET, Method::PUT, Method::DELETE],
-            Place::Stream(..) => &[Method::DELETE],
-            Place::Streams(_) | Place::Action(..) => &[Method::POST],
+        let allowed: &[Method] = match resource {
+            Resource::Keys => &[Method::GET],
+            Resource::Subscription(_) => &[Method::GET, Method::PUT, Method::DELETE],
+            Resource::Stream(..) => &[Method::DELETE],
+            Resource::Streams(_) | Resource::Action(..) => &[Method::POST],
         };
         if !allowed.contains(method) {
             let allowed = allowed.iter().map(Method::as_str).collect::<Vec<_>>().join(", ");
-            let mut answer =
+            let mut response =
                 Error::new(StatusCode::METHOD_NOT_ALLOWED, "INVALID_REQUEST", format!("use {allowed}"))
-                    .answer();
+                    .into_response();
             let allowed = HeaderValue::try_from(allowed).expect("methods are a header value");
-            answer.headers_mut().insert(header::ALLOW, allowed);
-            return Ok(answer);
+            response.headers_mut().insert(header::ALLOW, allowed);
+            return Ok(response);
         }
         let body = match *method {
             Method::PUT | Method::POST => upload.read().await?,
             _ => bytes::Bytes::new(),
         };
-        let answered = match body.len() > MAX_BODY {
+        let result = match body.len() > MAX_BODY {
             true => {
                 let text = format!("the body is larger than {MAX_BODY} bytes");
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
-            false => self.shared.in_time(upload.until(), self.serve(place, &body)).await?,
+            false => self.shared.with_deadline(upload.deadline(), self.serve(resource, &body)).await?,
         };
-        Ok(answered.unwrap_or_else(Error::answer))
+        Ok(result.unwrap_or_else(Error::into_response))
     }
 
-    async fn serve(&self, place: Place, body: &[u8]) -> Answered {
+    async fn serve(&self, resource: Resource, body: &[u8]) -> HandlerResult {
         let (service, root) = (&self.shared.subscriptions, self.root);
-        match (place, &self.head.method) {
-            (Place::Keys, _) => self.keys().await,
-            (Place::Subscription(id), &Method::PUT) => {
+        match (resource, &self.head.method) {
+            (Resource::Keys, _) => self.keys().await,
+            (Resource::Subscription(id), &Method::PUT) => {
                 self.create(&id, body::subscription(root, body)?).await
             }
-            (Place::Subscription(id), &Method::DELETE) => {
+            (Resource::Subscription(id), &Method::DELETE) => {
                 service.delete(root, &id).await?;
-                Ok(answer::empty(StatusCode::NO_CONTENT))
+                Ok(response::empty(StatusCode::NO_CONTENT))
             }
-            (Place::Subscription(id), _) => {
+            (Resource::Subscription(id), _) => {
                 let (found, tails) = service.find(root, &id).await?;
-                Ok(json_answer(StatusCode::OK, &self.describe(&found, &tails)))
+                Ok(json_response(StatusCode::OK, &self.describe(&found, &tails)))
             }
-            (Place::Streams(id), _) => {
+            (Resource::Streams(id), _) => {
                 service.link(root, &id, body::streams(body)?).await?;
-                Ok(answer::empty(StatusCode::NO_CONTENT))
+                Ok(response::empty(StatusCode::NO_CONTENT))
             }
-            (Place::Stream(id, path), _) => {
+            (Resource::Stream(id, path), _) => {
                 service.unlink(root, &id, &path).await?;
-                Ok(answer::empty(StatusCode::NO_CONTENT))
+                Ok(response::empty(StatusCode::NO_CONTENT))
             }
-            (Place::Action(id, Action::Claim), _) => self.claim(&id, body::worker(body)?).await,
-            (Place::Action(id, action), _) => {
+            (Resource::Action(id, Action::Claim), _) => self.claim(&id, body::worker(body)?).await,
+            (Resource::Action(id, action), _) => {
                 let released = action == Action::Release;
-                self.ack(&id, released, body::said(body, released)?).await
+                self.ack(&id, released, body::ack(body, released)?).await
             }
         }
     }
 
-    async fn keys(&self) -> Answered {
+    async fn keys(&self) -> HandlerResult {
         let set = self.shared.subscriptions.keys().await?;
         let none = set["keys"].as_array().is_none_or(Vec::is_empty);
-        let mut answer = json_answer(StatusCode::OK, &set);
+        let mut response = json_response(StatusCode::OK, &set);
         let kind = HeaderValue::from_static("application/jwk-set+json");
-        answer.headers_mut().insert(header::CONTENT_TYPE, kind);
+        response.headers_mut().insert(header::CONTENT_TYPE, kind);
         // The first key is made with the first subscription that needs it.
-        let kept = if none { answer::NO_STORE } else { HeaderValue::from_static("public, max-age=300") };
-        answer.headers_mut().insert(header::CACHE_CONTROL, kept);
-        Ok(answer)
+        let kept = if none { response::NO_STORE } else { HeaderValue::from_static("public, max-age=300") };
+        response.headers_mut().insert(header::CACHE_CONTROL, kept);
+        Ok(response)
     }
 
-    async fn create(&self, id: &str, wanted: Wanted) -> Answered {
+    async fn create(&self, id: &str, spec: SubscriptionSpec) -> HandlerResult {
         let new = NewSubscription {
             name: id.into(),
-            interest: wanted.interest,
-            delivery: wanted.delivery,
-            lease_ms: wanted.lease_ms,
-            description: wanted.description,
+            interest: spec.interest,
+            delivery: spec.delivery,
+            lease_ms: spec.lease_ms,
+            description: spec.description,
             origin: self.origin(),
             tails: Tails::new(),
             now_ms: 0,
         };
         let (found, new) = self.shared.subscriptions.create(new).await?;
         let status = if new { StatusCode::CREATED } else { StatusCode::OK };
-        Ok(json_answer(status, &self.describe(&found, &Tails::new())))
+        Ok(json_response(status, &self.describe(&found, &Tails::new())))
     }
 
-    /// Where the client has reached the cluster: there its workers will too.
+    /// The address that the client used, which its workers will use too.
     fn origin(&self) -> Origin {
         let Some(url) = headers::asked_at(self.head) else { return Origin::Node(self.shared.node) };
         match url == self.address().trim_end_matches('/') {
@@ -253,7 +251,7 @@ impl Reserved<'_> {
         })
     }
 
-    async fn claim(&self, id: &str, worker: Arc<str>) -> Answered {
+    async fn claim(&self, id: &str, worker: Arc<str>) -> HandlerResult {
         let claimed = self.shared.subscriptions.claim(self.root, id, worker).await?;
         let claimed = json!({
             "wake_id": shown::wake_id(claimed.wake),
@@ -262,26 +260,26 @@ impl Reserved<'_> {
             "streams": claimed.streams.iter().map(shown::in_a_wake).collect::<Vec<_>>(),
             "lease_ttl_ms": claimed.lease_ms,
         });
-        Ok(json_answer(StatusCode::OK, &claimed))
+        Ok(json_response(StatusCode::OK, &claimed))
     }
 
-    async fn ack(&self, id: &str, released: bool, said: Said) -> Answered {
+    async fn ack(&self, id: &str, released: bool, ack: AckRequest) -> HandlerResult {
         let token = bearer(&self.head.headers).ok_or(Refused::Token(BadToken::Invalid))?;
-        let next = self.shared.subscriptions.ack(self.root, id, token, said).await?;
+        let next = self.shared.subscriptions.ack(self.root, id, token, ack).await?;
         Ok(match released {
-            true => answer::empty(StatusCode::NO_CONTENT),
-            false => json_answer(StatusCode::OK, &json!({ "ok": true, "next_wake": next })),
+            true => response::empty(StatusCode::NO_CONTENT),
+            false => json_response(StatusCode::OK, &json!({ "ok": true, "next_wake": next })),
         })
     }
 }
 
-fn json_answer(status: StatusCode, body: &Value) -> Response<Body> {
-    let mut answer = answer::empty(status);
-    *answer.body_mut() = Body::Full(body.to_string().into());
-    let headers = answer.headers_mut();
+fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
+    let mut response = response::empty(status);
+    *response.body_mut() = Body::Full(body.to_string().into());
+    let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(header::CACHE_CONTROL, answer::NO_STORE);
-    answer
+    headers.insert(header::CACHE_CONTROL, response::NO_STORE);
+    response
 }
 
 fn bearer(headers: &HeaderMap) -> Option<&str> {

@@ -1,14 +1,12 @@
-//! Server-sent events on their way through a node that does not have the stream: passed on only when they are
-//! whole, so that a stream of them can end cleanly although the node that sent it is gone. The client comes
-//! again by itself then, from its last offset.
+//! Forwards only complete server-sent events, so that the response ends cleanly if the owner dies and the
+//! client reconnects from its last offset.
 //!
-//! A client counts a `data` event as read once it has the `control` event behind it, so the two are one
-//! piece; see `sse.rs`, which writes them. One that is very large goes out in parts, so that readers cost a
-//! bounded memory here; when it breaks off, so does the answer.
+//! A `data` event and the following `control` event form one unit. A very large event is sent in parts to
+//! bound memory. If it is cut short, the response is aborted.
 
-use crate::Shared;
 use crate::body::Body;
 use crate::counters::Gauge;
+use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use headwater_env::count;
 use headwater_node_peer::ForwardBody;
@@ -37,7 +35,7 @@ pub fn events(body: ForwardBody, shared: Arc<Shared>) -> Body {
                 }
                 Err(error) if pieces.parted => return Some((Err(error), (body, pieces, shared, waiting))),
                 Err(error) => {
-                    tracing::debug!(%error, "relayed events broke off");
+                    tracing::debug!(%error, "forwarded event stream was interrupted");
                     count(&shared.counters.mended);
                     shared.sent_away().await;
                     return None;
@@ -48,7 +46,7 @@ pub fn events(body: ForwardBody, shared: Arc<Shared>) -> Body {
     Body::Stream(StreamBody::new(frames).boxed_unsync())
 }
 
-/// What came and is not passed on yet.
+/// Buffered bytes of incomplete events.
 #[derive(Default)]
 struct Pieces {
     held: BytesMut,
@@ -63,7 +61,7 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// Takes what came next; answers what is whole by now.
+    /// Appends input and returns the bytes that are ready to send.
     fn take(&mut self, bytes: &[u8]) -> Bytes {
         self.held.extend_from_slice(bytes);
         let mut whole = 0;
@@ -75,10 +73,10 @@ impl Pieces {
             }
             (self.event, self.seen) = (end, end);
         }
-        // Half of an end may have come.
+        // The terminator may be split across frames.
         self.seen = self.seen.max(self.held.len().saturating_sub(1));
-        if self.held.len() - whole > MOST {
-            // But for the last byte, with which half of an end may have come.
+        if self.held.len() - whole > MAX_BUFFERED {
+            // Keep the last byte, which may start a terminator.
             whole = self.held.len() - 1;
             self.headless |= self.event < whole;
             (self.parted, self.event) = (true, self.event.max(whole));
@@ -90,8 +88,8 @@ impl Pieces {
 }
 
 const DATA: &[u8] = b"event: data\n";
-/// What is held of one reader's events, in bytes.
-const MOST: usize = 1 << 20;
+/// Buffer limit per reader, in bytes.
+const MAX_BUFFERED: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -121,7 +119,7 @@ mod tests {
         let control = all.find("event: control").unwrap();
         for part in all.as_bytes().chunks(70_001) {
             passed.extend_from_slice(&relay.take(part));
-            assert!(relay.held.len() <= MOST);
+            assert!(relay.held.len() <= MAX_BUFFERED);
             parts += usize::from(relay.parted);
             assert_eq!(relay.parted, passed.len() > 100 && passed.len() < control, "after {}", passed.len());
         }

@@ -1,0 +1,14 @@
+//! The libFuzzer entry point that `tests/fuzz/run` builds.
+
+#![no_main]
+
+use headwater_node_http::fuzz;
+use std::sync::LazyLock;
+
+static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
+    Ok("json") => fuzz::json,
+    Ok("requests") => fuzz::requests,
+    _ => panic!("set FUZZ_TARGET to json or requests"),
+});
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| TARGET(input));

@@ -1,0 +1,214 @@
+//! The entry point of every request.
+
+use crate::body::{Body, Upload};
+use crate::counters::CounterSnapshot;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::handlers::{live, subscriptions};
+use crate::request::{Sender, check_target, is_event_source, parse_head};
+use crate::response;
+use crate::route::Router;
+use crate::settings::Options;
+use crate::shared::Shared;
+use arc_swap::ArcSwapOption;
+use headwater_env::{Env, count};
+use headwater_metadata::NodeId;
+use headwater_node_peer::{ForwardBody, Peers, Watermarks};
+use headwater_node_protocol::headers::{self, names};
+use headwater_node_protocol::limits::{MAX_NAME, MAX_UPLOADS, REQUEST_TIMEOUT};
+use headwater_node_protocol::name::BadName;
+use headwater_node_stream::{Log, Streams};
+use headwater_node_subscriptions::Subscriptions;
+use headwater_policy::Policies;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::TaskTracker;
+use tracing::Instrument;
+
+/// The dependencies of a [`Frontend`].
+pub struct Parts {
+    /// This node.
+    pub node: NodeId,
+    /// The replicated metadata.
+    pub log: Arc<dyn Log>,
+    /// The other nodes.
+    pub peers: Arc<dyn Peers>,
+    /// The policies of this node.
+    pub policies: Arc<Policies>,
+    /// Applied indexes of the other nodes.
+    pub horizon: Arc<Watermarks>,
+    /// The subscriptions.
+    pub subscriptions: Subscriptions,
+    /// Clock, network and disk.
+    pub env: Env,
+    /// Settings.
+    pub options: Options,
+}
+
+/// The frontend of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Frontend {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl Frontend {
+    /// Creates a frontend that responds 503 until [`set_streams`](Self::set_streams) is called.
+    pub fn new(parts: Parts) -> Frontend {
+        let Parts { node, log, peers, policies, horizon, subscriptions, env, options } = parts;
+        let uploads = Arc::new(Semaphore::new(MAX_UPLOADS));
+        let id_prefix = env.entropy.u64();
+        let shared = Shared {
+            node,
+            log,
+            peers,
+            policies,
+            watermarks: horizon,
+            subscriptions,
+            env,
+            options,
+            streams: ArcSwapOption::empty(),
+            uploads,
+            counters: Arc::default(),
+            forwarded: TaskTracker::new(),
+            stop: watch::Sender::new(false),
+            id_prefix,
+        };
+        Frontend { shared: Arc::new(shared) }
+    }
+
+    /// Serves the streams of this session from now on; `None` when it has ended.
+    pub fn set_streams(&self, streams: Option<Streams>) {
+        self.shared.streams.store(streams.map(Arc::new));
+    }
+
+    /// Ends live reads and [`listen`](crate::listen). Requests in flight finish.
+    pub fn stop(&self) {
+        self.shared.stop.send_replace(true);
+    }
+
+    /// The current counter values.
+    pub fn counters(&self) -> CounterSnapshot {
+        self.shared.counters.snapshot()
+    }
+
+    /// Handles a client request.
+    pub async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
+        count(&self.shared.counters.requests);
+        self.respond(Sender::Client, request).await
+    }
+
+    /// Handles a request that another node forwarded.
+    pub async fn serve_forward(&self, request: Request<Incoming>) -> Response<ForwardBody> {
+        count(&self.shared.counters.relayed_here);
+        let in_flight = self.shared.forwarded.token();
+        let response = self.respond(Sender::Peer, request).await;
+        // The request ends with the body of its response.
+        let ends = move |error| {
+            let _ = &in_flight;
+            error
+        };
+        response.map(|body| body.map_err(ends).boxed_unsync())
+    }
+
+    /// Waits for all forwarded requests to finish.
+    pub async fn relayed_end(&self) {
+        self.shared.forwarded.close();
+        self.shared.forwarded.wait().await;
+    }
+
+    async fn respond(&self, sender: Sender, request: Request<Incoming>) -> Response<Body> {
+        let (head, incoming) = request.into_parts();
+        let id =
+            response::request_id(&head.headers, || self.shared.id_prefix ^ self.shared.env.entropy.u64());
+        let deadline = self.shared.env.clock.monotonic() + self.timeout(sender, &head.headers);
+        let mut upload = Upload::new(&head, incoming, self.shared.clone(), deadline);
+        let span = tracing::debug_span!(
+            "request",
+            id = id.to_str().unwrap_or_default(),
+            method = %head.method,
+            target = %head.uri,
+            relayed = sender == Sender::Peer,
+        );
+        let handler = self.dispatch(sender, &head, &id, &mut upload).instrument(span);
+        // Proposals carry the request id to the leader's log.
+        let result = headwater_raft::as_request(id.clone(), handler).await;
+        let mut response = result.unwrap_or_else(|problem| {
+            if problem.is_retryable() && is_event_source(&head) {
+                count(&self.shared.counters.put_off);
+                return live::reconnect(self.shared.retry());
+            }
+            problem.into_response(&head.method)
+        });
+        if response.status().as_u16() >= 400 {
+            count(&self.shared.counters.refused);
+        }
+        if response.status().is_server_error() {
+            count(&self.shared.counters.failed);
+        }
+        // An SSE client may have vanished, so do not keep its connection.
+        let is_sse = response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
+        if is_sse && head.version < Version::HTTP_2 {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response::restrict_caching(&head.headers, &mut response);
+        response::finish(&mut response, id);
+        upload.finish().await;
+        response
+    }
+
+    /// The request timeout. A forwarded request inherits the sender's deadline.
+    fn timeout(&self, sender: Sender, headers: &HeaderMap) -> Duration {
+        let left = headers.get(names::TIME_LEFT).filter(|_| sender == Sender::Peer);
+        let left = left.and_then(|left| left.to_str().ok()?.parse().ok()).map(Duration::from_millis);
+        left.map_or(REQUEST_TIMEOUT, |left| left.min(REQUEST_TIMEOUT))
+    }
+
+    /// Handles preflights and reserved paths, and routes stream requests.
+    async fn dispatch(
+        &self,
+        sender: Sender,
+        head: &request::Parts,
+        id: &HeaderValue,
+        upload: &mut Upload,
+    ) -> Result<Response<Body>, Problem> {
+        if sender == Sender::Client {
+            headers::check_framing(head)?;
+        }
+        if head.method == Method::OPTIONS {
+            return Ok(response::preflight(&head.headers));
+        }
+        check_target(head)?;
+        if let Some((root, rest)) = subscriptions::path::split(head.uri.path()) {
+            // The root is a prefix of every name that a subscription follows.
+            if root.len() > MAX_NAME {
+                return Err(BadName::TooLong.into());
+            }
+            let reserved = subscriptions::Reserved { shared: &self.shared, head, root };
+            return reserved.handle(rest, upload).await;
+        }
+        let request = parse_head(head)?;
+        Router { shared: &self.shared, sender, head, id, upload, request, placed_by: None }.run().await
+    }
+}
+
+/// A 503 that also closes the connection.
+pub fn reject(request: Request<Incoming>, why: &'static str, env: &Env) -> Response<Body> {
+    let (head, _) = request.into_parts();
+    let mut response = match is_event_source(&head) {
+        true => live::reconnect(live::retry(0, env.entropy.u64())),
+        false => Problem::unavailable(why, RETRY_AFTER).into_response(&head.method),
+    };
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response::finish(&mut response, response::request_id(&head.headers, || env.entropy.u64()));
+    response
+}
+
+/// The response to a request that is forwarded to a node that is starting.
+pub fn starting(method: &Method) -> Response<ForwardBody> {
+    Problem::unavailable("this node is starting", RETRY_AFTER)
+        .into_response(method)
+        .map(BodyExt::boxed_unsync)
+}

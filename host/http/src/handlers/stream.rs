@@ -1,0 +1,388 @@
+//! Handlers of the stream operations on the node that serves the request.
+//!
+//! If the stream has another owner, a handler returns [`Failure::Moved`] and the request is routed again.
+
+use super::{data, live};
+use crate::body::{Body, Upload};
+use crate::counters::Gauge;
+use crate::error::Problem;
+use crate::handlers::follow::{EVENTS, Follower};
+use crate::response;
+use crate::shared::Shared;
+use crate::target::Target;
+use headwater_env::count;
+use headwater_metadata::{Digest, NodeId, Position};
+use headwater_node_protocol::headers::{self, Fork, names};
+use headwater_node_protocol::json::{self, EmptyArray};
+use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
+use headwater_node_protocol::media::is_json;
+use headwater_node_protocol::offset::{Lineage, Offset, Token};
+use headwater_node_protocol::query::{Live, Query};
+use headwater_node_protocol::sse::Encoding;
+use headwater_node_stream::{
+    Append, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
+};
+use http::{HeaderValue, Response, StatusCode, header, request};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Why a request was not served here.
+#[derive(Debug)]
+pub enum Failure {
+    /// The request failed.
+    Problem(Problem),
+    /// The stream belongs to the given node.
+    Moved(NodeId),
+}
+
+impl Failure {
+    /// Whether the same request may succeed later, or elsewhere.
+    fn is_retryable(&self) -> bool {
+        match self {
+            Failure::Problem(problem) => problem.is_retryable(),
+            Failure::Moved(_) => true,
+        }
+    }
+}
+
+impl<P: Into<Problem>> From<P> for Failure {
+    fn from(problem: P) -> Failure {
+        Failure::Problem(problem.into())
+    }
+}
+
+type HandlerResult = Result<Response<Body>, Failure>;
+
+/// One request at the node that serves it.
+pub struct Handler<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub streams: &'a Streams,
+    pub head: &'a request::Parts,
+    /// Monotonic deadline, before any extension for reading the body.
+    pub deadline: Duration,
+}
+
+impl Handler<'_> {
+    fn failed(&self, error: StreamError, target: Option<&Target>) -> Failure {
+        match error {
+            StreamError::Moved(node) => Failure::Moved(node),
+            StreamError::NotFound | StreamError::SourceNotFound | StreamError::BeyondTail { .. }
+                if target.is_some_and(|requested| self.is_stale(requested)) =>
+            {
+                Failure::Moved(self.shared.node)
+            }
+            error => {
+                let lineage = target.map(|target| self.lineage(target)).unwrap_or_default();
+                Failure::Problem(Problem::stream(&error, &lineage, &self.head.method))
+            }
+        }
+    }
+
+    /// Whether the lookup is stale: the stream was re-created, or data loss changed its offsets.
+    fn is_stale(&self, requested: &Target) -> bool {
+        let now = self.shared.log.view().stream_by_name(&requested.name).map(|stream| stream.offsets);
+        now.is_some_and(|now| now != requested.lineage.id())
+    }
+
+    /// The stream's current offset lineage.
+    fn lineage(&self, target: &Target) -> Lineage {
+        let view = self.shared.log.view();
+        view.stream(target.id).map_or_else(|| target.lineage.clone(), |stream| Lineage::of(&view, stream))
+    }
+
+    /// Checks a read result. A stale lookup routes the request again.
+    fn read_of(&self, read: Result<Read, StreamError>, target: &Target) -> Result<Read, Failure> {
+        let read = read.map_err(|e| self.failed(e, Some(target)))?;
+        if self.is_stale(target) { Err(Failure::Moved(self.shared.node)) } else { Ok(read) }
+    }
+
+    /// Where a read of this stream begins.
+    async fn begin(&self, offset: Offset, target: &Target) -> Result<ReadFrom, Failure> {
+        Ok(match offset {
+            Offset::Start => ReadFrom::Start,
+            Offset::Now => ReadFrom::Now,
+            Offset::Token(token) => ReadFrom::At(self.position(token, target).await?),
+        })
+    }
+
+    /// Resolves a token. A foreign token may belong to a re-created stream, so it is rejected only after
+    /// confirming that this stream still exists.
+    async fn position(&self, token: Token, target: &Target) -> Result<Position, Failure> {
+        let bad = match token.position(&target.lineage) {
+            Ok(position) => return Ok(position),
+            Err(bad) => bad,
+        };
+        let there = self.shared.with_deadline(self.deadline, self.streams.look(target.id)).await?;
+        there.map_err(|error| self.failed(error, Some(target)))?;
+        Err(if self.is_stale(target) { Failure::Moved(self.shared.node) } else { bad.into() })
+    }
+
+    /// Has the stream placed; see [`Streams::place`].
+    pub async fn place(&self, target: &Target) -> Result<Option<(NodeId, Digest)>, Failure> {
+        let placed = self.shared.with_deadline(self.deadline, self.streams.place(target.id)).await?;
+        placed.map_err(|e| self.failed(e, Some(target)))
+    }
+
+    /// PUT.
+    pub async fn create(
+        &self,
+        upload: &mut Upload,
+        known: Option<&Target>,
+        fork: Option<&Fork>,
+    ) -> HandlerResult {
+        let requested = &self.head.headers;
+        let source = fork.and_then(|fork| Target::find(&self.shared.log.view(), &fork.source));
+        let given = headers::content_type(requested)?;
+        let content_type: Arc<str> = match (given, &source) {
+            (None, Some(source)) => source.content_type.clone(),
+            (given, _) => given.unwrap_or(headers::DEFAULT_CONTENT_TYPE).into(),
+        };
+        let (expiry, retention) = (headers::expiry(requested)?, headers::retention(requested)?);
+        let eof = headers::closes(requested);
+        let mut body = upload.read().await?;
+        if is_json(&content_type) && !body.is_empty() {
+            let split = json::split(&body, EmptyArray::Allowed);
+            body = split.map_err(|e| Problem::stream(&e.into(), &Lineage::default(), &self.head.method))?;
+        }
+        let name: Arc<str> = self.head.uri.path().into();
+        let fork = match fork {
+            None => None,
+            Some(fork) => Some(ForkFrom {
+                source: fork.source.clone(),
+                id: source.as_ref().map(|source| source.id),
+                at: match (fork.offset, &source) {
+                    (Offset::Now, _) => ReadFrom::Now,
+                    // The fork exists, so an invalid offset is reported as a conflict with it.
+                    (Offset::Token(token), Some(source)) if known.is_some() => {
+                        ReadFrom::At(token.position(&source.lineage).unwrap_or(NOWHERE))
+                    }
+                    (Offset::Token(token), Some(source)) => ReadFrom::At(self.position(token, source).await?),
+                    // The missing source is reported instead of the offset.
+                    (Offset::Start | Offset::Token(_), _) => ReadFrom::Start,
+                },
+                past: fork.sub_offset,
+                inherits_content_type: given.is_none(),
+            }),
+        };
+        let create = Create { name, content_type, expiry, eof, body, fork, retention };
+        let created = self.shared.with_deadline(upload.deadline(), self.streams.create(create)).await?;
+        // Offsets in the error of a fork refer to its source.
+        let created = created.map_err(|e| self.failed(e, source.as_ref().or(known)))?;
+        let (status, info) = match created {
+            Created::New(info) => (StatusCode::CREATED, info),
+            Created::Existing(info) => (StatusCode::OK, info),
+        };
+        let mut response = response::empty(status);
+        let now = Target::find(&self.shared.log.view(), self.head.uri.path());
+        let lineage = now.filter(|t| t.id == info.id).map_or(info.id.into(), |target| target.lineage);
+        data::describe(&info, &lineage, &mut response);
+        if status == StatusCode::CREATED
+            && let Some(location) = self.own_url()
+        {
+            response.headers_mut().insert(header::LOCATION, location);
+        }
+        Ok(response)
+    }
+
+    /// The URL that the client used, for 201.
+    fn own_url(&self) -> Option<HeaderValue> {
+        let address = match headers::asked_at(self.head) {
+            Some(address) => address,
+            None => self.shared.log.view().node(self.shared.node)?.live.as_ref()?.info.address.clone(),
+        };
+        HeaderValue::from_bytes(format!("{address}{}", self.head.uri.path()).as_bytes()).ok()
+    }
+
+    /// POST.
+    pub async fn append(&self, upload: &mut Upload, target: &Target) -> HandlerResult {
+        let requested = &self.head.headers;
+        let producer = headers::producer(requested)?;
+        let seq = headers::seq(requested)?.map(str::to_owned);
+        let expected = headers::expected_offset(requested)?;
+        let eof = headers::closes(requested);
+        let body = upload.read().await?;
+        // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
+        // offset is an ordinary mismatch: duplicates and closed streams are reported first.
+        let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
+        // A close without a body ignores the content type.
+        let content_type = if body.is_empty() { None } else { headers::content_type(requested)? };
+        let body = match content_type {
+            Some(kind) if is_json(kind) && is_json(&target.content_type) => {
+                json::split(&body, EmptyArray::Rejected)
+            }
+            _ => Ok(body),
+        };
+        // Producers get 200 for new data and 204 for a close without data.
+        let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
+        let content_type = content_type.map(str::to_owned);
+        let append = Append { content_type, body, eof, producer, seq, expected };
+        let appended =
+            self.shared.with_deadline(upload.deadline(), self.streams.append(target.id, append)).await;
+        let appended =
+            appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
+        let appended = appended.map_err(|e| self.failed(e, Some(target)))?;
+        Ok(data::appended(appended, &self.lineage(target), sends_data))
+    }
+
+    /// HEAD.
+    pub async fn inspect(&self, target: &Target) -> HandlerResult {
+        let info = self.shared.with_deadline(self.deadline, self.streams.info(target.id)).await?;
+        let info = info.map_err(|e| self.failed(e, Some(target)))?;
+        let mut response = response::empty(StatusCode::OK);
+        data::describe(&info, &self.lineage(target), &mut response);
+        response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
+        Ok(response)
+    }
+
+    /// DELETE.
+    pub async fn delete(&self, target: &Target) -> HandlerResult {
+        let deleted = self.shared.with_deadline(self.deadline, self.streams.delete(target.id)).await?;
+        deleted.map_err(|e| self.failed(e, Some(target)))?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    /// GET.
+    pub async fn read(&self, upload: &mut Upload, query: Query, target: &Target) -> HandlerResult {
+        let from = self.begin(query.offset, target).await?;
+        match query.live {
+            Live::No => self.catch_up(from, target).await,
+            Live::LongPoll => self.long_poll(upload, from, query.cursor, target).await,
+            Live::Sse => self.sse(from, query.cursor, target).await,
+        }
+    }
+
+    async fn catch_up(&self, from: ReadFrom, target: &Target) -> HandlerResult {
+        let read = self.streams.read(target.id, from, READ);
+        let read = self.read_of(self.shared.with_deadline(self.deadline, read).await?, target)?;
+        if from == ReadFrom::Now {
+            let mut response = data::data(read, &target.lineage);
+            response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
+            return Ok(response);
+        }
+        let etag = data::etag(&read, &target.lineage);
+        let kept = self
+            .head
+            .headers
+            .get_all(header::IF_NONE_MATCH)
+            .iter()
+            .any(|requested| data::matches(requested, &etag));
+        let cache = data::cache_control(read.up_to_date, self.lifetime(&read));
+        let mut response =
+            if kept { data::not_modified(&read, &target.lineage) } else { data::data(read, &target.lineage) };
+        response.headers_mut().insert(header::ETAG, etag);
+        response.headers_mut().insert(header::CACHE_CONTROL, cache);
+        Ok(response)
+    }
+
+    /// Seconds until the stream expires.
+    fn lifetime(&self, read: &Read) -> Option<u64> {
+        read.expires_ms.map(|at| at.saturating_sub(self.shared.env.now_ms()) / 1000)
+    }
+
+    fn cursor(&self, client: Option<u64>) -> u64 {
+        live::cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
+    }
+
+    /// The initial read of a live request.
+    async fn first(&self, from: ReadFrom, limit: u64, target: &Target) -> Result<Read, Failure> {
+        let read = async {
+            match from {
+                ReadFrom::Start | ReadFrom::Now => self.streams.read(target.id, from, limit).await,
+                ReadFrom::At(position) => {
+                    self.streams.follow(target.id, position, limit, Duration::ZERO).await
+                }
+            }
+        };
+        self.read_of(self.shared.with_deadline(self.deadline, read).await?, target)
+    }
+
+    async fn long_poll(
+        &self,
+        upload: &mut Upload,
+        from: ReadFrom,
+        client: Option<u64>,
+        target: &Target,
+    ) -> HandlerResult {
+        count(&self.shared.counters.long_polls);
+        let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
+        let mut read = self.first(from, READ, target).await?;
+        if read.is_empty() && !read.eof {
+            let mut stop = self.shared.stop.subscribe();
+            let long_poll = self.shared.options.long_poll;
+            let wait = self.streams.follow(target.id, read.next, READ, long_poll);
+            let begun = self.shared.env.clock.monotonic();
+            let deadline = begun + long_poll + REQUEST_TIMEOUT;
+            let more = tokio::select! {
+                biased;
+                more = self.shared.with_deadline(deadline, wait) => {
+                    more.map_err(Failure::from).and_then(|more| self.read_of(more, target))
+                }
+                _ = stop.wait_for(|stop| *stop) => Err(stopping().into()),
+            };
+            // Waiting for data does not count against the deadline of a rerouted request.
+            upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
+            read = match more {
+                // Return the resolved offset: a retry would resolve `now` later and skip appends. It may no
+                // longer be the tail.
+                Err(failure) if from == ReadFrom::Now && failure.is_retryable() => {
+                    Read { up_to_date: false, ..read }
+                }
+                more => more?,
+            };
+        }
+        let cursor = self.cursor(client);
+        if read.is_empty() {
+            return Ok(live::nothing_new(&read, &target.lineage, cursor));
+        }
+        // `now` differs per request, so it is not cacheable.
+        let kept = (from != ReadFrom::Now)
+            .then(|| (data::etag(&read, &target.lineage), data::cache_control(false, self.lifetime(&read))));
+        let open = !read.eof;
+        let mut response = data::data(read, &target.lineage);
+        let headers = response.headers_mut();
+        if open {
+            headers.insert(names::CURSOR, HeaderValue::from(cursor));
+        }
+        match kept {
+            Some((etag, cache)) => {
+                headers.insert(header::ETAG, etag);
+                headers.insert(header::CACHE_CONTROL, cache);
+            }
+            None => {
+                headers.insert(header::CACHE_CONTROL, response::NO_STORE);
+            }
+        }
+        Ok(response)
+    }
+
+    async fn sse(&self, from: ReadFrom, client: Option<u64>, target: &Target) -> HandlerResult {
+        // An event source reconnects with its original query. The event id has its position.
+        let resumed = headers::last_event_id(&self.head.headers)?;
+        let from = match resumed {
+            Some(offset) => self.begin(offset, target).await?,
+            None => from,
+        };
+        let read = self.first(from, EVENTS, target).await?;
+        let cursor = self.cursor(client);
+        if resumed.is_some() && read.is_empty() && read.eof {
+            // Only 204 stops it from reconnecting.
+            return Ok(live::nothing_new(&read, &target.lineage, cursor));
+        }
+        let encoding = Encoding::of(&read.content_type);
+        count(&self.shared.counters.sse_streams);
+        let follower = Follower::new(self.shared.clone(), self.streams.clone(), target, read, cursor);
+        let mut response = Response::new(follower.into_body());
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-transform"));
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+        if encoding == Encoding::Binary {
+            headers.insert(names::SSE_ENCODING, HeaderValue::from_static("base64"));
+        }
+        Ok(response)
+    }
+}
+
+fn stopping() -> Problem {
+    Problem::unavailable("the node is stopping", Duration::from_secs(1))
+}

@@ -1,0 +1,76 @@
+//! Parses the parts of a request that do not depend on the stream. Pure.
+
+use crate::error::Problem;
+use headwater_node_protocol::headers::{self, Fork};
+use headwater_node_protocol::limits::MAX_TARGET;
+use headwater_node_protocol::name;
+use headwater_node_protocol::query::{self, Live, Query};
+use headwater_policy::Operation;
+use http::{Method, header, request};
+
+/// Who sent a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    Client,
+    /// Another node forwarded it. It must not be forwarded or redirected again.
+    Peer,
+}
+
+/// A well-formed stream request.
+pub struct StreamRequest {
+    pub operation: Operation,
+    pub query: Query,
+    pub fork: Option<Fork>,
+}
+
+/// Checks the combined length of path and query.
+pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
+    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
+}
+
+/// Parses and validates a stream request.
+pub fn parse_head(head: &request::Parts) -> Result<StreamRequest, Problem> {
+    let expect = head.headers.get(header::EXPECT);
+    if expect.is_some_and(|expect| !expect.as_bytes().eq_ignore_ascii_case(b"100-continue")) {
+        return Err(Problem::expectation());
+    }
+    name::check(head.uri.path())?;
+    let query = match head.method {
+        Method::GET => query::parse(head.uri.query())?,
+        _ => query::parse(None)?,
+    };
+    let operation = operation(&head.method, query.live);
+    let operation = operation.ok_or_else(|| Problem::method(&head.method))?;
+    if matches!(operation, Operation::Create | Operation::Append) && headers::is_encoded(&head.headers) {
+        return Err(Problem::encoded());
+    }
+    let fork = match operation {
+        Operation::Create => headers::fork(&head.headers)?,
+        _ => None,
+    };
+    Ok(StreamRequest { operation, query, fork })
+}
+
+/// Maps a method to the policy's operation.
+fn operation(method: &Method, live: Live) -> Option<Operation> {
+    match *method {
+        Method::PUT => Some(Operation::Create),
+        Method::POST => Some(Operation::Append),
+        Method::GET if live != Live::No => Some(Operation::Tail),
+        Method::GET => Some(Operation::Read),
+        Method::HEAD => Some(Operation::Inspect),
+        Method::DELETE => Some(Operation::Delete),
+        _ => None,
+    }
+}
+
+/// Whether the request is an SSE read.
+pub fn wants_events(head: &request::Parts) -> bool {
+    head.method == Method::GET && query::parse(head.uri.query()).is_ok_and(|query| query.live == Live::Sse)
+}
+
+/// Whether the request is an SSE read by a browser's `EventSource`.
+pub fn is_event_source(head: &request::Parts) -> bool {
+    headers::is_event_source(&head.headers) && wants_events(head)
+}

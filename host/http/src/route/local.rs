@@ -1,0 +1,78 @@
+//! Serves a request on this node: places the stream if needed and selects the handler.
+
+use super::{Router, redirect};
+use crate::body::Body;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::handlers::stream::{Failure, Handler};
+use crate::target::Target;
+use headwater_env::count;
+use headwater_metadata::View;
+use headwater_policy::Operation;
+use http::Response;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+impl Router<'_> {
+    pub(super) async fn serve(
+        &mut self,
+        view: &View,
+        needs_placement: bool,
+        known: Option<&Target>,
+    ) -> Result<Response<Body>, Failure> {
+        let Some(streams) = self.shared.streams.load_full() else {
+            return Err(
+                Problem::unavailable("this node is not serving: it has no session", RETRY_AFTER).into()
+            );
+        };
+        count(&self.shared.counters.served);
+        let (head, deadline) = (self.head, self.upload.deadline());
+        let serve = Handler { shared: self.shared, streams: &streams, head, deadline };
+        // Placed before the body is read, so that it is not sent twice.
+        if let Some(target) = known.filter(|_| needs_placement)
+            && let Some((node, by)) = serve.place(target).await?
+        {
+            self.placed_by = Some(by);
+            if node != self.shared.node {
+                return Err(Failure::Moved(node));
+            }
+        }
+        let mut response = match (self.request.operation, known) {
+            (Operation::Create, _) => {
+                let fork = self.request.fork.as_ref();
+                let source = fork.map(|fork| &*fork.source).filter(|_| known.is_none());
+                match source.filter(|source| view.stream_by_name(source).is_none()) {
+                    Some(source) => Err(self.missing(source, Problem::source_not_found(), deadline).await),
+                    None => serve.create(self.upload, known, fork).await,
+                }
+            }
+            (_, None) => Err(self.missing(head.uri.path(), Problem::not_found(), deadline).await),
+            (Operation::Append, Some(target)) => serve.append(self.upload, target).await,
+            (Operation::Inspect, Some(target)) => serve.inspect(target).await,
+            (Operation::Delete, Some(target)) => serve.delete(target).await,
+            (Operation::Tail, _)
+                if self.shared.counters.live_readers.load(Relaxed) >= self.shared.options.max_live =>
+            {
+                Err(Problem::unavailable("too many live readers", RETRY_AFTER).into())
+            }
+            (Operation::Read | Operation::Tail, Some(target)) => {
+                serve.read(self.upload, self.request.query, target).await
+            }
+        }?;
+        if self.placed_by.is_some() {
+            redirect::explain(&mut response, self.shared.node, self.placed_by);
+        }
+        Ok(response)
+    }
+
+    /// Confirms with a read barrier that a stream does not exist.
+    async fn missing(&self, name: &str, problem: Problem, deadline: Duration) -> Failure {
+        if let Err(late) = self.shared.read_barrier(deadline).await {
+            return late.into();
+        }
+        match self.shared.log.view().stream_by_name(name) {
+            // The view was stale: route again.
+            Some(_) => Failure::Moved(self.shared.node),
+            None => problem.into(),
+        }
+    }
+}

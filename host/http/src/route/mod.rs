@@ -1,0 +1,116 @@
+//! Routes a stream request. `step.rs` and `policy.rs` decide, and [`Router`] does the I/O.
+
+mod forward;
+mod forward_sse;
+mod local;
+mod policy;
+mod redirect;
+mod remote;
+mod step;
+
+use crate::body::{Body, Upload};
+use crate::error::{Problem, RETRY_AFTER};
+use crate::handlers::stream::Failure;
+use crate::request::{Sender, StreamRequest};
+use crate::shared::Shared;
+use crate::target::Target;
+use headwater_env::count;
+use headwater_metadata::{Digest, Effective, View};
+use headwater_node_stream::has_to_be_placed;
+use headwater_policy::Ownership;
+use http::{HeaderValue, Response, request};
+use policy::Route;
+use std::sync::Arc;
+use step::{Attempts, Facts, Retry, Step};
+
+/// One request being routed.
+pub struct Router<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub sender: Sender,
+    pub head: &'a request::Parts,
+    pub id: &'a HeaderValue,
+    pub upload: &'a mut Upload,
+    pub request: StreamRequest,
+    /// The policy that placed the stream, if this request caused the placement.
+    pub placed_by: Option<Digest>,
+}
+
+impl Router<'_> {
+    /// Routes the request until it has a response.
+    pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
+        let (shared, mut attempts) = (self.shared, Attempts::default());
+        loop {
+            let view = shared.log.view();
+            let target = Target::find(&view, self.head.uri.path());
+            let (route, facts) = self.inspect(&view, target.as_ref());
+            match attempts.next_step(facts) {
+                Step::CatchUp => self.catch_up().await?,
+                Step::Barrier => shared.read_barrier(self.upload.deadline()).await?,
+                Step::Send(node) => return self.send(&view, route, node).await,
+                Step::Serve => match self.serve(&view, facts.needs_placement, target.as_ref()).await {
+                    Ok(response) => return Ok(response),
+                    Err(Failure::Problem(problem)) => return Err(problem),
+                    Err(Failure::Moved(owner)) => {
+                        count(&shared.counters.moved);
+                        if shared.env.clock.monotonic() >= self.upload.deadline() {
+                            return Err(Problem::unavailable(
+                                "timed out waiting for stream transfer",
+                                RETRY_AFTER,
+                            ));
+                        }
+                        match attempts.moved(shared.node, owner) {
+                            Retry::After(delay) => shared.env.clock.sleep(delay).await,
+                            Retry::Send(node) => return self.send(&view, route, node).await,
+                        }
+                    }
+                },
+            }
+        }
+    }
+
+    fn inspect(&self, view: &View, target: Option<&Target>) -> (Route, Facts) {
+        let operation = self.request.operation;
+        let stream = target.and_then(|target| view.stream(target.id));
+        // A new fork is created by the owner of its source.
+        let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
+        let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
+        let ownership = policy::ownership(effective);
+        let route = self.call_policy(view, ownership);
+        tracing::debug!(?effective, decision = ?route.decision, "routed");
+        let facts = Facts {
+            sender: self.sender,
+            operation,
+            decision: route.decision,
+            exists: target.is_some(),
+            has_owner: policy::owner(ownership).is_some(),
+            needs_placement: has_to_be_placed(view, effective, self.shared.node)
+                && stream.is_some_and(|stream| policy::needs_owner(operation, stream.expiry)),
+            view_is_behind: view.index() < self.shared.watermarks.heard(),
+        };
+        (route, facts)
+    }
+
+    fn call_policy(&self, view: &View, ownership: Ownership) -> Route {
+        let (policies, operation) = (&self.shared.policies, self.request.operation);
+        let is_live = |node| view.session_of(node).is_some();
+        let call = |memory, node| policies.route_with(memory, node, operation, ownership, is_live);
+        let route = policy::route(self.shared.node, ownership, call);
+        if route.overruled {
+            count(&self.shared.counters.overruled);
+        }
+        policies.routed(operation, ownership, route.decision);
+        route
+    }
+
+    /// Waits for the entries that peers have announced: one of them may be why the client was sent here.
+    async fn catch_up(&self) -> Result<(), Problem> {
+        count(&self.shared.counters.caught_up);
+        let watermark = self.shared.watermarks.heard();
+        let mut views = self.shared.log.views();
+        let left = self.upload.deadline().saturating_sub(self.shared.env.clock.monotonic());
+        match self.shared.env.timeout(left, views.wait_for(|index| *index >= watermark)).await {
+            Some(Ok(_)) => Ok(()),
+            _ => Err(Problem::unavailable("this node's view of the cluster is behind", RETRY_AFTER)),
+        }
+    }
+}

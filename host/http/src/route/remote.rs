@@ -1,0 +1,72 @@
+//! Sends a request to another node, by redirect where that is safe and by forwarding otherwise.
+
+use super::policy::Route;
+use super::{Router, forward, redirect};
+use crate::body::{Body, Upload};
+use crate::error::{Problem, RETRY_AFTER};
+use crate::request::{Sender, is_event_source};
+use crate::settings::Routing;
+use headwater_env::{add, count};
+use headwater_metadata::{NodeId, View};
+use headwater_node_protocol::headers;
+use headwater_policy::{Decision, Operation};
+use http::{HeaderMap, Response};
+
+impl Router<'_> {
+    pub(super) async fn send(
+        &mut self,
+        view: &View,
+        route: Route,
+        owner: NodeId,
+    ) -> Result<Response<Body>, Problem> {
+        let counters = &self.shared.counters;
+        let (head, operation) = (self.head, self.request.operation);
+        if self.sender == Sender::Peer {
+            count(&counters.relays_refused);
+            return Err(Problem::unavailable(
+                "request was forwarded to a node that does not own the stream",
+                RETRY_AFTER,
+            ));
+        }
+        let live = view.node(owner).and_then(|node| node.live.as_ref());
+        let Some(live) = live else {
+            return Err(Problem::unavailable("stream owner is not registered", RETRY_AFTER));
+        };
+        let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
+        let announced = self.shared.watermarks.tell(env, peers, owner, view.index()).await;
+        add(&counters.told_first, u64::from(announced));
+        let own = view.node(self.shared.node).and_then(|node| node.live.as_ref());
+        let policy = self.placed_by.or(route.policy);
+        let forward_requested = matches!(route.decision, Decision::Forward(_))
+            || self.shared.options.routing == Routing::Forward
+            // Two nodes with one address: a redirect would come back here.
+            || own.is_some_and(|own| own.info.address == live.info.address);
+        let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload) || is_event_source(head);
+        if forward_requested || unsafe_to_follow {
+            count(&counters.forwards);
+            add(&counters.forwards_for_safety, u64::from(!forward_requested));
+            let mut stop = self.shared.stop.subscribe();
+            let mut response = tokio::select! {
+                biased;
+                response = forward::forward(self.shared, owner, head, self.upload, self.id) => response?,
+                // A long-poll may have long to wait.
+                _ = stop.wait_for(|stop| *stop), if operation == Operation::Tail => {
+                    return Err(Problem::unavailable("the node is stopping", RETRY_AFTER));
+                }
+            };
+            redirect::explain(&mut response, owner, policy);
+            return Ok(response);
+        }
+        count(&counters.redirects);
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        let redirect = redirect::redirect(owner, &live.info.address, target, policy);
+        redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+}
+
+/// Whether the request would succeed even if the client dropped its body when following a redirect.
+fn may_lose_body(operation: Operation, headers: &HeaderMap, upload: &Upload) -> bool {
+    let body_is_optional =
+        operation == Operation::Create || (operation == Operation::Append && headers::closes(headers));
+    body_is_optional && !upload.is_empty()
+}

@@ -1,0 +1,68 @@
+//! State shared by all requests of a frontend.
+
+use crate::counters::Counters;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::settings::Options;
+use arc_swap::ArcSwapOption;
+use headwater_env::{Env, count};
+use headwater_metadata::NodeId;
+use headwater_node_peer::{Peers, Watermarks};
+use headwater_node_stream::{Log, Streams};
+use headwater_node_subscriptions::Subscriptions;
+use headwater_policy::Policies;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::TaskTracker;
+
+/// Lets a step report its own, more specific timeout before the request deadline does.
+const DEADLINE_GRACE: Duration = Duration::from_millis(500);
+
+pub struct Shared {
+    pub node: NodeId,
+    pub log: Arc<dyn Log>,
+    pub peers: Arc<dyn Peers>,
+    pub policies: Arc<Policies>,
+    pub watermarks: Arc<Watermarks>,
+    pub subscriptions: Subscriptions,
+    pub env: Env,
+    pub options: Options,
+    /// The streams of the current session, if there is one.
+    pub streams: ArcSwapOption<Streams>,
+    /// Memory budget of request bodies, in bytes.
+    pub uploads: Arc<Semaphore>,
+    pub counters: Arc<Counters>,
+    /// Requests in flight that other nodes forwarded.
+    pub forwarded: TaskTracker,
+    pub stop: watch::Sender<bool>,
+    /// Mixed into generated request ids.
+    pub id_prefix: u64,
+}
+
+impl Shared {
+    /// Waits until the local view includes every acknowledged metadata change.
+    pub async fn read_barrier(&self, deadline: Duration) -> Result<(), Problem> {
+        self.with_deadline(deadline, self.log.barrier()).await?.map_err(|error| {
+            Problem::unavailable(format!("cannot determine whether the stream exists: {error}"), RETRY_AFTER)
+        })
+    }
+
+    /// Runs one step of a request under the request's deadline.
+    pub fn with_deadline<'a, T: Send>(
+        &'a self,
+        deadline: Duration,
+        step: impl Future<Output = T> + Send + 'a,
+    ) -> impl Future<Output = Result<T, Problem>> + Send + 'a {
+        // Boxed so that the step is not stored in both this future and its caller.
+        let step = Box::pin(step);
+        async move {
+            let left = deadline.saturating_sub(self.env.clock.monotonic());
+            let done = self.env.timeout(left + DEADLINE_GRACE, step).await;
+            done.ok_or_else(|| {
+                count(&self.counters.late);
+                let text = "request deadline exceeded; it may still take effect";
+                Problem::unavailable(text, RETRY_AFTER)
+            })
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Resolves a stream name in a metadata view.
+
+use headwater_metadata::{StreamId, View};
+use headwater_node_protocol::offset::Lineage;
+use std::sync::Arc;
+
+/// The stream that a request addresses.
+#[derive(Clone)]
+pub struct Target {
+    /// Its id.
+    pub id: StreamId,
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its offset lineage.
+    pub lineage: Lineage,
+    /// Its content type.
+    pub content_type: Arc<str>,
+}
+
+impl Target {
+    /// Finds a stream by name.
+    pub fn find(view: &View, name: &str) -> Option<Target> {
+        let stream = view.stream_by_name(name)?;
+        let lineage = Lineage::of(view, stream);
+        let (name, content_type) = (stream.name.clone(), stream.content_type.clone());
+        Some(Target { id: stream.id, name, lineage, content_type })
+    }
+}
