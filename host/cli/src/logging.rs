@@ -1,5 +1,4 @@
-//! Where log lines go: stderr, filtered by `HEADWATER_LOG`, as text or as JSON. Never stdout, which
-//! is for data.
+//! Configures logging to stderr, as text or JSON, filtered by `HEADWATER_LOG`.
 
 use headwater_node_server::config::LogFormat;
 use std::io::IsTerminal;
@@ -25,9 +24,57 @@ pub fn init(format: LogFormat) {
     };
 }
 
-/// Maps the public `headwater_node::*` paths to the crates that emit the events.
+/// Log targets of released versions and their current names, applied in order.
+const TARGET_ALIASES: &[(&str, &str)] = &[
+    ("headwater_node::node", "headwater_node_server"),
+    ("headwater_node::", "headwater_node_"),
+    ("_http::horizon", "_peer::watermark"),
+    ("_server::patience", "_server::store_probe"),
+    ("_server::routing", "_server::policy_sync"),
+    ("_server::belong", "_server::bootstrap"),
+    ("_admin::change", "_admin::resources"),
+    ("_admin::policies", "_admin::resources::policies"),
+    ("_admin::shadow", "_admin::resources::shadow"),
+    ("_http::follow", "_http::handlers::follow"),
+    ("_http::relayed_events", "_http::route::forward_sse"),
+    ("_http::listener", "_http::conn::listener"),
+    ("_http::connection", "_http::conn::connection"),
+    ("_control::guard", "_control::rollback"),
+    ("_control::upkeep", "_control::maintenance"),
+    ("_control::collect", "_control::gc"),
+    ("_stream::commit", "_stream::write::commit"),
+    ("_stream::close", "_stream::lifecycle::release"),
+    ("_stream::owner", "_stream::lifecycle::acquire"),
+    ("_stream::fork", "_stream::lifecycle::fork"),
+    ("_stream::create", "_stream::lifecycle::create"),
+    ("_stream::delete", "_stream::lifecycle::delete"),
+    ("_stream::recover", "_stream::lifecycle::recover"),
+    ("_stream::sweep", "_stream::maintenance::sweep"),
+    ("_stream::trim", "_stream::maintenance::trim"),
+    ("_stream::compact", "_stream::maintenance::compact"),
+    ("_stream::relocate", "_stream::maintenance::relocate"),
+    ("_policy::code::kept", "_policy::code::cache"),
+    ("_raft::agreement", "_raft::consistency"),
+];
+
 fn expand_targets(filter: &str) -> String {
-    filter
-        .replace("headwater_node::node", "headwater_node_server")
-        .replace("headwater_node::", "headwater_node_")
+    TARGET_ALIASES.iter().fold(filter.to_owned(), |filter, (alias, target)| filter.replace(alias, target))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_targets_select_the_current_modules() {
+        for (released, current) in [
+            ("info,headwater_node=debug", "info,headwater_node=debug"),
+            ("headwater_node::http=debug", "headwater_node_http=debug"),
+            ("headwater_node::node::belong=off", "headwater_node_server::bootstrap=off"),
+            ("headwater_node::stream::commit", "headwater_node_stream::write::commit"),
+        ] {
+            assert_eq!(expand_targets(released), current);
+            assert_eq!(expand_targets(current), current);
+        }
+    }
 }

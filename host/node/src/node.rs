@@ -1,7 +1,9 @@
 //! Starts and runs a node.
 
 pub use headwater_node_api::Phase;
-pub use headwater_node_server::{Addresses, BelongError, Node, NodeError, Parts, SessionError};
+pub use headwater_node_server::{
+    Addresses, BootstrapError as BelongError, Node, NodeError, Parts, SessionError,
+};
 
 /// Node RPCs, called with a node's [`Parts`]. Any failure is reported as `None`.
 pub mod peer {

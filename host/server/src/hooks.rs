@@ -1,9 +1,9 @@
 //! Callbacks from the Raft layer: new policies, forwarded requests and node RPCs.
 
 use crate::peer_service::LocalService;
-use crate::routing;
+use crate::policy_sync;
 use bytes::Bytes;
-use headwater_env::BoxFuture;
+use headwater_env::{BoxFuture, Env};
 use headwater_metadata::Digest;
 use headwater_node_http::{Frontend, starting};
 use headwater_node_peer::{self as peer, Watermarks};
@@ -18,6 +18,7 @@ pub struct NodeHooks {
     service: Arc<LocalService>,
     watermarks: Arc<Watermarks>,
     store: Store,
+    env: Env,
     /// Notified when a policy compilation finishes or fails.
     pub compiled: Arc<Notify>,
     frontend: OnceLock<Frontend>,
@@ -25,11 +26,12 @@ pub struct NodeHooks {
 
 impl NodeHooks {
     /// Forwarded requests get 503 until [`attach`](Self::attach) is called.
-    pub fn new(service: LocalService, watermarks: Arc<Watermarks>, store: Store) -> NodeHooks {
+    pub fn new(service: LocalService, watermarks: Arc<Watermarks>, store: Store, env: Env) -> NodeHooks {
         NodeHooks {
             service: Arc::new(service),
             watermarks,
             store,
+            env,
             compiled: Arc::default(),
             frontend: OnceLock::new(),
         }
@@ -48,9 +50,9 @@ impl Hooks for NodeHooks {
         let policies = self.service.policies.clone();
         policies.arrive(digest, component.clone());
         let compiled = self.compiled.clone();
-        let compiling = routing::compile(policies, digest, component.clone());
+        let (env, component) = (self.env.clone(), component.clone());
         tokio::spawn(async move {
-            compiling.await;
+            policy_sync::compile(&env, policies, digest, component).await;
             compiled.notify_one();
         });
     }

@@ -1,22 +1,21 @@
-//! The composition root: builds a node from its settings, runs it, and takes it down in reverse.
+//! Builds a node from its configuration, runs it and shuts it down.
 //!
-//! In the order of a start: data directory (its lock is the first thing taken) → store, proven →
-//! which cluster (`belong.rs`) → policies → metadata log and peer listener → session (`session.rs`) →
-//! streams → client listener. The admin listener is up from the beginning, so that whoever waits for
-//! the node sees what it waits for. `serving.rs` is what a session serves, until it ends.
+//! Startup order: lock the data directory, probe the store, bootstrap or join (`bootstrap.rs`), start Raft
+//! and the peer listener, register a session (`session.rs`), then serve (`serving.rs`). The admin listener
+//! starts first so that operators can see what a node is waiting for.
 
-mod belong;
+mod bootstrap;
 pub mod config;
 mod hooks;
 mod parts;
-mod patience;
 mod peer_service;
-mod routing;
+mod policy_sync;
 pub mod secret;
 mod serving;
 mod session;
+mod store_probe;
 
-pub use belong::BelongError;
+pub use bootstrap::BootstrapError;
 pub use parts::{Parts, controller, peer_client};
 pub use session::SessionError;
 
@@ -34,20 +33,20 @@ use headwater_policy::Policies;
 use headwater_raft::{DataDir, DirError, Fatal, Metadata, StartError};
 use headwater_store::{Store, StoreError};
 use hooks::NodeHooks;
-use patience::{patiently, prove, publish};
 use peer_service::LocalService;
-use session::Applicant;
+use session::Registration;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use store_probe::{probe, publish, retry};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// Why a node did not start, or ended with an error.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The settings.
+    /// Invalid configuration.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A file with a secret.
@@ -61,15 +60,15 @@ pub enum NodeError {
     Listen {
         /// The setting that named the address.
         flag: &'static str,
-        /// What the system said.
+        /// The underlying error.
         error: io::Error,
     },
     /// The store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Which cluster it belongs to.
+    /// Bootstrapping or joining failed.
     #[error(transparent)]
-    Belong(#[from] BelongError),
+    Belong(#[from] BootstrapError),
     /// The engines of policies.
     #[error("policies: {0}")]
     Policies(String),
@@ -80,7 +79,7 @@ pub enum NodeError {
     #[error(transparent)]
     Session(#[from] SessionError),
     /// The raft member stopped while the node ran.
-    #[error("the node has stopped: {0}")]
+    #[error("node stopped: {0}")]
     Fatal(Fatal),
 }
 
@@ -89,7 +88,7 @@ pub struct Node {
     parts: Arc<Parts>,
     client: Arc<dyn Listener>,
     epoch: Epoch,
-    founder: bool,
+    bootstrapped: bool,
     tasks: JoinSet<()>,
 }
 
@@ -103,8 +102,7 @@ pub struct Addresses {
 }
 
 impl Node {
-    /// Builds everything up to the metadata log. `store`: one that is there already, for tests;
-    /// otherwise the one that the settings name.
+    /// Starts everything up to and including Raft. `store` overrides the configured store.
     pub async fn start(config: ServeConfig, env: Env, store: Option<Store>) -> Result<Node, NodeError> {
         config.check()?;
         let epoch = Epoch(env.now_ms());
@@ -117,9 +115,9 @@ impl Node {
         let client: Arc<dyn Listener> = listen(&env, config.listen, "--listen").await?.into();
         let address = config.advertise_for(client.local())?;
         let mut tasks = JoinSet::new();
-        // Until the node is built, which takes as long as its store and the other nodes take.
-        let mut porch = JoinSet::new();
-        porch.spawn(headwater_node_http::not_yet(client.clone(), env.clone()));
+        // Respond 503 during startup, which may wait for the store and for other nodes.
+        let mut startup_listener = JoinSet::new();
+        startup_listener.spawn(headwater_node_http::not_yet(client.clone(), env.clone()));
         let admin = Admin::new(env.clone(), token, config.client_timeout);
         let admin_listener = listen(&env, config.admin, "--admin").await?;
         tasks.spawn(admin.clone().serve(admin_listener));
@@ -127,12 +125,12 @@ impl Node {
             Some(store) => store,
             None => Store::open(&config.store, env.clone())?,
         };
-        let has_room = prove(&env, &store, dir.has_log()).await?;
-        let peers = belong::settle(&env, &mut dir, &store, &config.join).await?;
-        let reached = patiently(&env, || store.reached()).await?;
+        let has_space = probe(&env, &store, dir.has_log()).await?;
+        let peers = bootstrap::resolve_cluster(&env, &mut dir, &store, &config.join).await?;
+        let reached = retry(&env, || store.reached()).await?;
         let policies = Arc::new(policies(&env, &config.data)?);
         let streams = Arc::new(ArcSwapOption::empty());
-        let horizon = Arc::new(Watermarks::default());
+        let watermarks = Arc::new(Watermarks::default());
         let movement = Arc::new(Movement::default());
         let service = LocalService {
             policies: policies.clone(),
@@ -140,18 +138,18 @@ impl Node {
             movement: movement.clone(),
             metadata: std::sync::OnceLock::new(),
         };
-        let hooks = Arc::new(NodeHooks::new(service, horizon.clone(), store.clone()));
-        let (lock, founder) = (dir.lock(), dir.is_founder());
+        let hooks = Arc::new(NodeHooks::new(service, watermarks.clone(), store.clone(), env.clone()));
+        let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
         let options = headwater_raft::Options { reached, ..raft_options(&config, peers, secret.clone()) };
         let metadata =
             Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone()).await?;
-        let told = config.advertise_peer_for(metadata.listening())?;
-        if has_room {
-            patiently(&env, || store.put_peer(config.node, &told)).await?;
+        let peer_address = config.advertise_peer_for(metadata.listening())?;
+        if has_space {
+            retry(&env, || store.put_peer(config.node, &peer_address)).await?;
         } else {
-            tasks.spawn(publish(env.clone(), store.clone(), config.node, told));
+            tasks.spawn(publish(env.clone(), store.clone(), config.node, peer_address));
         }
-        let follow = routing::follow(
+        let follow = policy_sync::follow(
             env.clone(),
             metadata.clone(),
             policies.clone(),
@@ -173,7 +171,7 @@ impl Node {
             secret,
             loopback: config.allow_loopback_webhooks,
         });
-        let frontend = frontend(&config, &env, &metadata, &policies, horizon, &subscriptions);
+        let frontend = frontend(&config, &env, &metadata, &policies, watermarks, &subscriptions);
         hooks.attach(frontend.clone(), metadata.clone());
         let parts = Arc::new(Parts {
             config,
@@ -192,7 +190,7 @@ impl Node {
             nonce,
         });
         admin.show(parts.clone());
-        Ok(Node { parts, client, epoch, founder, tasks })
+        Ok(Node { parts, client, epoch, bootstrapped, tasks })
     }
 
     /// The addresses that it really listens on.
@@ -200,15 +198,15 @@ impl Node {
         Addresses { client: self.client.local(), peer: self.parts.metadata.listening() }
     }
 
-    /// What its parts share.
+    /// The node's components.
     pub fn parts(&self) -> &Arc<Parts> {
         &self.parts
     }
 
     /// Serves until `stop` resolves or the node may not serve any more.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<Exit, NodeError> {
-        let Node { parts, client, epoch, founder, mut tasks } = self;
-        let ended = serving::serve(&parts, client, epoch, founder, stop).await.or_else(|why| {
+        let Node { parts, client, epoch, bootstrapped, mut tasks } = self;
+        let ended = serving::serve(&parts, client, epoch, bootstrapped, stop).await.or_else(|why| {
             let exit = match &why {
                 NodeError::Fatal(Fatal::PlaceTaken) | NodeError::Session(SessionError::Replaced { .. }) => {
                     Exit::Replaced
@@ -216,7 +214,7 @@ impl Node {
                 NodeError::Fatal(Fatal::Differs(_)) => Exit::Differs,
                 _ => return Err(why),
             };
-            tracing::error!("this process ends: {why}");
+            tracing::error!("exiting: {why}");
             Ok(exit)
         });
         parts.frontend.stop();
@@ -230,8 +228,8 @@ impl Node {
 }
 
 impl Parts {
-    /// What this process says of itself when it registers.
-    fn applicant(&self) -> Applicant {
+    /// The data that this process registers with.
+    fn registration(&self) -> Registration {
         let config = &self.config;
         let info = NodeInfo {
             address: self.address.clone(),
@@ -243,39 +241,39 @@ impl Parts {
             lock: self.lock.clone(),
             evict_after: config.evict_after,
         };
-        Applicant { node: config.node, nonce: self.nonce, info }
+        Registration { node: config.node, nonce: self.nonce, info }
     }
 
-    /// Says where the settings of the log differ from the flags: those of the log count.
-    fn tell_differences(&self) {
+    /// Warns about flags that the replicated node settings override.
+    fn warn_of_ignored_flags(&self) {
         let view = self.metadata.view();
         let Some(node) = view.node(self.config.node) else { return };
-        // One slot and no label are what counts when nobody says anything.
+        // The defaults do not count as explicit flags.
         if node.slots != self.config.slots && self.config.slots != 1 {
             tracing::warn!(
                 flag = self.config.slots,
                 cluster = node.slots,
-                "--slots counts at the first registration alone: `headwater slots` changes it"
+                "ignoring --slots: it applies only at first registration; use `headwater slots`"
             );
         }
         if *node.labels != self.config.labels && !self.config.labels.is_empty() {
             tracing::warn!(
                 flags = ?self.config.labels, cluster = ?node.labels,
-                "--label counts at the first registration alone: `headwater label` changes it"
+                "ignoring --label: it applies only at first registration; use `headwater label`"
             );
         }
     }
 
-    /// The first node of a cluster gives it the embedded policy; later changes are the operators'.
-    async fn embed_policy(&self) {
+    /// Installs the built-in policy in a new cluster.
+    async fn install_builtin_policy(&self) {
         let view = self.metadata.view();
         if view.audit().next().is_some() || view.active_policy().policy != Digest::BUILTIN {
             return;
         }
         let (digest, component) = headwater_policy::builtin();
-        let checked = tokio::task::spawn_blocking(move || headwater_policy::check(component, 3)).await;
+        let checked = self.env.spawn_blocking(move || headwater_policy::check(component, 3)).await;
         let Ok(Ok(report)) = checked else {
-            tracing::error!("the embedded policy does not pass its own check; the native rule stays");
+            tracing::error!("built-in policy failed validation; using the native rule");
             return;
         };
         let put = Command::PutPolicy {
@@ -289,7 +287,7 @@ impl Parts {
         let activate = Command::ActivatePolicy { policy: digest, after: Some(view.active_policy().index) };
         for command in [put, activate] {
             if let Err(why) = self.metadata.propose(command).await {
-                tracing::warn!(%why, "the embedded policy is not active yet; the native rule decides");
+                tracing::warn!(%why, "failed to activate the built-in policy; using the native rule");
                 return;
             }
         }
@@ -307,15 +305,15 @@ fn read_file(env: &Env, file: &std::path::Path) -> Result<String, NodeError> {
 fn policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
     let code = headwater_policy::Kept::open(env, &data.join("policies"));
     let options = headwater_policy::Options {
-        // To answer otherwise than the other nodes would fork the state: better no node than a wrong one.
+        // Continuing could make this node's state diverge.
         on_host_failure: Arc::new(|failure| {
-            eprintln!("headwater: {failure}: the node stops");
+            eprintln!("headwater: {failure}; exiting");
             std::process::exit(1);
         }),
         clock: env.clock.clone(),
         code: code
             .inspect_err(
-                |error| tracing::warn!(%error, "no folder for compiled policies: each start compiles"),
+                |error| tracing::warn!(%error, "cannot open the policy cache; policies will be compiled at every start"),
             )
             .ok(),
         ..headwater_policy::Options::default()
@@ -328,7 +326,7 @@ fn frontend(
     env: &Env,
     metadata: &Metadata,
     policies: &Arc<Policies>,
-    horizon: Arc<Watermarks>,
+    watermarks: Arc<Watermarks>,
     subscriptions: &Subscriptions,
 ) -> Frontend {
     let options = headwater_node_http::Options {
@@ -344,15 +342,14 @@ fn frontend(
         log: Arc::new(metadata.clone()),
         peers: Arc::new(metadata.clone()),
         policies: policies.clone(),
-        horizon,
+        horizon: watermarks,
         subscriptions: subscriptions.clone(),
         env: env.clone(),
         options,
     })
 }
 
-/// Connections of clients must not take the last descriptors: a node that cannot open a file can store
-/// nothing.
+/// Reserves file descriptors for storage, so that client connections cannot exhaust them.
 fn max_connections(config: &ServeConfig) -> usize {
     let files = headwater_env::open_files();
     let most = usize::try_from(files - files / 8).unwrap_or(usize::MAX);
@@ -362,7 +359,7 @@ fn max_connections(config: &ServeConfig) -> usize {
                 wanted,
                 most,
                 files,
-                "--max-connections is lowered: raise the limit of open files"
+                "lowered --max-connections to fit the open file limit; raise that limit"
             );
             most
         }

@@ -1,4 +1,4 @@
-//! Secrets, which come in files: a command line can be seen by everybody on the machine.
+//! Reads secrets from files, because command lines are visible to other users.
 
 use anyhow::{Context, bail};
 use headwater_env::Env;

@@ -1,11 +1,10 @@
-//! What a node serves, session by session: registers, opens for clients, and says why it ended.
+//! The session loop: register, serve, and shut down or register again.
 //!
-//! A session that was evicted or sealed is followed by another one of the same process, unless a later
-//! process of the node exists or `--no-rejoin` says otherwise. Nothing moves from one session to the
-//! next: the new one recovers what the old one left.
+//! An evicted or sealed session is followed by a new one, unless a later process replaced it or `--no-rejoin`
+//! is set. No state carries over: the new session recovers the old one.
 
 use super::session::register;
-use super::{NodeError, Parts, Phase, routing};
+use super::{NodeError, Parts, Phase, policy_sync};
 use headwater_env::Listener;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
 use headwater_node_api::Exit;
@@ -20,22 +19,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long a stopping node waits for the log to take its farewell.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// Timeout of the last steps of a shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node that is done goes on voting for so long: when all are told to stop at once, the others close
-/// their streams in this time.
+/// A stopped node keeps voting this long, so that nodes stopping together can release their streams.
 const LINGER: Duration = Duration::from_millis(700);
 
-/// Between two tries of a store that takes nothing.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Delay between store probes.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Memory for committed bytes that readers ask for again, and the size of its blocks.
+/// Capacity of the read cache.
 const CACHE_BYTES: u64 = 128 << 20;
 const CACHE_BLOCK: u64 = 256 << 10;
 
-/// Two nodes with one address send clients in circles. Told, not refused: after a restart with other
-/// addresses the record of the other node may merely be old.
+/// Only warns, because the other node's record may be stale after a restart with new addresses.
 fn warn_of_shared_address(parts: &Parts, session: Session) {
     let view = parts.metadata.view();
     let same = |node: &&headwater_metadata::Node| {
@@ -43,25 +40,25 @@ fn warn_of_shared_address(parts: &Parts, session: Session) {
     };
     for other in view.nodes().filter(same) {
         tracing::warn!(
-            "node {} advertises the same address {}: clients may be sent in circles. Give one of the two \
-             another --advertise",
+            "node {} advertises the same address {}, which may cause redirect loops; change --advertise \
+             on one of them",
             other.id,
             parts.address
         );
     }
 }
 
-/// Why a session does not go on, unless somebody wants the node to stop.
+/// Why a session ended without a shutdown request.
 enum End {
     /// The session is over.
     Over(Option<RetiredBy>),
-    /// The state here is not the cluster's: the session must end before another one takes its place.
-    Apart,
+    /// The local state diverged and must be replaced between sessions.
+    Diverged,
     /// The raft member has stopped.
     Fatal(Fatal),
 }
 
-/// The lease of one session, as its streams ask for it.
+/// The lease of one session.
 struct SessionLease {
     lease: headwater_raft::Lease,
     session: Session,
@@ -86,31 +83,31 @@ pub async fn serve(
     parts: &Arc<Parts>,
     client: Arc<dyn Listener>,
     mut epoch: Epoch,
-    founder: bool,
+    bootstrapped: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<Exit, NodeError> {
     let mut stop = pin!(stop);
     let cache = BlockCache::new(&parts.store, CACHE_BYTES, CACHE_BLOCK);
     let mut continues = None;
-    // Accepted from now on: what comes before there is a session is answered 503, not left hanging.
+    // Accept now, so that requests before registration get 503 instead of hanging.
     let mut front = JoinSet::new();
     front.spawn(headwater_node_http::listen(client, parts.frontend.clone()));
     loop {
         parts.phase.send_replace(Phase::Registering);
         let session = start_session(parts, epoch, continues, stop.as_mut()).await?;
         let Some(session) = session else { return Ok(Exit::Done) };
-        parts.tell_differences();
-        if founder {
-            parts.embed_policy().await;
+        parts.warn_of_ignored_flags();
+        if bootstrapped {
+            parts.install_builtin_policy().await;
         }
-        let (streams, mut tasks) = open_up(parts, &cache, session, continues).await;
+        let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
             let until = parts.env.clock.monotonic() + parts.config.drain_timeout;
             if !parts.config.drain_timeout.is_zero() {
-                give_away(parts, &streams, session, until).await;
+                drain(parts, &streams, session, until).await;
             }
             tasks.shutdown().await;
-            close_down(parts, &streams, session, &mut front, until).await;
+            shut_down(parts, &streams, session, &mut front, until).await;
             return Ok(Exit::Done);
         };
         tasks.shutdown().await;
@@ -118,7 +115,7 @@ pub async fn serve(
         parts.streams.store(None);
         parts.phase.send_replace(Phase::Registering);
         streams.shutdown(Duration::ZERO).await;
-        if let Some(exit) = verdict(end, session, parts.config.no_rejoin)? {
+        if let Some(exit) = exit_code(end, session, parts.config.no_rejoin)? {
             return Ok(exit);
         }
         continues = Some(session.epoch);
@@ -126,8 +123,8 @@ pub async fn serve(
     }
 }
 
-/// Opens the streams of a session for clients, with the tasks that go on until it ends.
-async fn open_up(
+/// Starts serving a session and spawns its background tasks.
+async fn start_serving(
     parts: &Arc<Parts>,
     cache: &BlockCache,
     session: Session,
@@ -150,7 +147,7 @@ async fn open_up(
     control::report_first(&controller).await;
     parts.phase.send_replace(Phase::Serving(session));
     let peer = parts.metadata.listening();
-    tracing::info!(%session, address = %parts.address, %peer, "serves");
+    tracing::info!(%session, address = %parts.address, %peer, "serving");
     warn_of_shared_address(parts, session);
     let mut tasks = JoinSet::new();
     tasks.spawn(control::run(controller.clone(), streams.clone(), session));
@@ -163,41 +160,41 @@ async fn open_up(
     (streams, tasks)
 }
 
-/// What the end of a session means for its process; `None`: it registers anew.
-fn verdict(end: End, session: Session, no_rejoin: bool) -> Result<Option<Exit>, NodeError> {
+/// The exit code after a session ends, or `None` to register again.
+fn exit_code(end: End, session: Session, no_rejoin: bool) -> Result<Option<Exit>, NodeError> {
     let why = match end {
         End::Fatal(why) => return Err(NodeError::Fatal(why)),
         End::Over(Some(RetiredBy::Replaced)) => {
-            tracing::error!(%session, "a later process of this node has registered: this one ends");
+            tracing::error!(%session, "replaced by a later process of this node; exiting");
             return Ok(Some(Exit::Replaced));
         }
         End::Over(_) if no_rejoin => {
-            tracing::error!(%session, "the session was evicted or sealed, and --no-rejoin is given");
+            tracing::error!(%session, "session was evicted or sealed and --no-rejoin is set; exiting");
             return Ok(Some(Exit::Fenced));
         }
         End::Over(why) => why,
-        End::Apart => None,
+        End::Diverged => None,
     };
-    tracing::warn!(%session, ?why, "the session is over: this process registers anew");
+    tracing::warn!(%session, ?why, "session ended; registering again");
     Ok(None)
 }
 
-/// The next session, in a state that is the cluster's; `None` when the node shall stop before it has one.
+/// Repairs the local state if needed and registers. Returns `None` on shutdown.
 async fn start_session(
     parts: &Parts,
     epoch: Epoch,
     continues: Option<Epoch>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Session>, NodeError> {
-    let applicant = parts.applicant();
+    let registration = parts.registration();
     let mut fatal = parts.metadata.fatal();
     let registered = async {
         parts.metadata.repair().await;
         if continues.is_some() {
-            store_works(parts).await;
+            wait_for_store(parts).await;
         }
-        catches_up(parts).await;
-        register(&parts.env, &parts.metadata, &parts.store, &applicant, epoch, continues).await
+        catch_up(parts).await;
+        register(&parts.env, &parts.metadata, &parts.store, &registration, epoch, continues).await
     };
     tokio::select! {
         biased;
@@ -207,49 +204,54 @@ async fn start_session(
     }
 }
 
-/// Waits until this node has everything that is in the metadata log and runs the policy that places. Before, it
-/// would not hear of its own registration until it is evicted for silence.
-async fn catches_up(parts: &Parts) {
-    let mut told = false;
+/// Catches up with the log and compiles the active policy. A node that registered earlier could be evicted
+/// for missed heartbeats before it applied its own registration.
+async fn catch_up(parts: &Parts) {
+    let mut logged = false;
     while let Err(why) = parts.metadata.barrier().await {
-        if !std::mem::replace(&mut told, true) {
-            tracing::warn!(%why, "cannot register yet: waits for the metadata log");
+        if !std::mem::replace(&mut logged, true) {
+            tracing::warn!(%why, "cannot register yet: waiting for the metadata log");
         }
-        parts.env.clock.sleep(PAUSE / 2).await;
+        parts.env.clock.sleep(RETRY_INTERVAL / 2).await;
     }
     let view = parts.metadata.view();
     if let Some(active) = view.policy(view.active_policy().policy) {
-        routing::compile_first(parts.policies.clone(), active.digest, active.component.clone()).await;
+        policy_sync::compile_first(
+            &parts.env,
+            parts.policies.clone(),
+            active.digest,
+            active.component.clone(),
+        )
+        .await;
     }
 }
 
-/// Waits until the shared store takes something from this node. It may be cut off from the store alone: a session
-/// without that would be given streams, serve none of them and be evicted, again and again.
-async fn store_works(parts: &Parts) {
+/// Waits until the store accepts writes. Otherwise the node would be assigned streams and evicted repeatedly.
+async fn wait_for_store(parts: &Parts) {
     parts.phase.send_replace(Phase::Probing);
-    let mut told = false;
+    let mut logged = false;
     while let Err(why) = parts.store.probe().await {
-        // It takes nothing from the others either, and has to be emptied.
+        // A full store affects all nodes, and only running nodes can free space.
         if matches!(why, StoreError::Full(_)) {
             break;
         }
-        if !std::mem::replace(&mut told, true) {
-            tracing::warn!(%why, "does not register yet: waits until the shared store takes what this node writes");
-            // The session before may be registered still, and its streams are to go elsewhere.
+        if !std::mem::replace(&mut logged, true) {
+            tracing::warn!(%why, "cannot register yet: waiting for the store to accept writes");
+            // The previous session may still be registered. Let the leader evict it.
             parts.metadata.lease().store_seen(StoreSeen::Fails);
         }
-        parts.env.clock.sleep(PAUSE).await;
+        parts.env.clock.sleep(RETRY_INTERVAL).await;
     }
-    // The next session is not to blame for what the store did before.
+    // Earlier failures do not count against the next session.
     parts.metadata.lease().store_seen(StoreSeen::Nothing);
     parts.phase.send_replace(Phase::Registering);
 }
 
 fn reason(why: Option<&Option<Fatal>>) -> Fatal {
-    why.cloned().flatten().unwrap_or_else(|| Fatal::Raft("the metadata log is gone".to_owned()))
+    why.cloned().flatten().unwrap_or_else(|| Fatal::Raft("the metadata log has shut down".to_owned()))
 }
 
-/// Waits for the end of the session; `None` when the node shall stop before.
+/// Waits for the session to end. Returns `None` on shutdown.
 async fn session_ends(
     parts: &Parts,
     streams: &Streams,
@@ -261,26 +263,25 @@ async fn session_ends(
     Some(tokio::select! {
         biased;
         Ok(why) = fatal.wait_for(Option::is_some) => End::Fatal(reason(Some(&why))),
-        Ok(_) = standing.wait_for(|standing| *standing == Standing::Apart) => End::Apart,
+        Ok(_) = standing.wait_for(|standing| *standing == Standing::Apart) => End::Diverged,
         Ok(why) = end.wait_for(Option::is_some) => End::Over(*why),
-        // The write-ahead log was sealed, or failed. Which later process did it, if any, is what the
-        // next registration learns.
+        // The WAL was sealed or failed. The next registration detects a replacement.
         Ok(_) = over.wait_for(|over| *over) => End::Over(None),
         () = stop => return None,
     })
 }
 
-/// Tells the cluster that this session is about to end and waits until its streams are with other nodes,
-/// up to the deadline. It goes on serving meanwhile; `control` does the moving.
-async fn give_away(parts: &Parts, streams: &Streams, session: Session, until: Duration) {
+/// Announces the shutdown and keeps serving until the control loop has transferred all streams, or the
+/// deadline.
+async fn drain(parts: &Parts, streams: &Streams, session: Session, until: Duration) {
     parts.phase.send_replace(Phase::Draining);
     let clock = &parts.env.clock;
     let gone = async {
         if let Err(why) = parts.metadata.propose(Command::Leave).await {
-            tracing::debug!(%why, "the cluster does not hear that this node is about to stop");
+            tracing::debug!(%why, "failed to announce shutdown to the cluster");
             return;
         }
-        tracing::info!(%session, open = streams.open_count(), "stops: gives its streams to other nodes");
+        tracing::info!(%session, open = streams.open_count(), "shutting down: transferring streams to other nodes");
         let mut views = parts.metadata.views();
         loop {
             views.borrow_and_update();
@@ -294,22 +295,21 @@ async fn give_away(parts: &Parts, streams: &Streams, session: Session, until: Du
             }
         }
     };
-    // A part of the time is for closing what is left.
+    // Leave time to release the remaining streams.
     let limit = until.saturating_sub(clock.monotonic()) / 4 * 3;
     tokio::select! {
         biased;
         done = parts.env.timeout(limit, gone) => if done.is_none() {
             let left = control::assignment::left(&parts.metadata.view(), session.node);
-            tracing::warn!(?left, "not every stream found another node in time: the rest is closed");
+            tracing::warn!(?left, "timed out transferring streams; releasing the rest");
         },
         () = quorum_lost(parts) => {}
     }
 }
 
-/// Lets requests end, flushes and closes within the deadline, then says farewell: a session that ends in
-/// order leaves nothing to wait for. Without time for that (`--drain-timeout 0s`) it keeps its streams: the
-/// node's next session has them, and what was acknowledged is in the log.
-async fn close_down(
+/// Finishes requests, releases streams and retires the session, so that no recovery is needed. With
+/// `--drain-timeout 0s` the streams stay assigned and the next session recovers them from the WAL.
+async fn shut_down(
     parts: &Parts,
     streams: &Streams,
     session: Session,
@@ -318,35 +318,35 @@ async fn close_down(
 ) {
     parts.phase.send_replace(Phase::Draining);
     parts.frontend.stop();
-    let answered = async { tokio::join!(front.join_next(), parts.frontend.relayed_end()) };
+    let finished = async { tokio::join!(front.join_next(), parts.frontend.relayed_end()) };
     if parts.config.drain_timeout.is_zero() {
-        tracing::info!(%session, open = streams.open_count(), "stops and keeps its streams for its next start");
-        parts.env.timeout(FAREWELL, answered).await;
+        tracing::info!(%session, open = streams.open_count(), "shutting down: keeping streams for the next start");
+        parts.env.timeout(SHUTDOWN_TIMEOUT, finished).await;
         streams.shutdown(Duration::ZERO).await;
         return;
     }
     let left = || until.saturating_sub(parts.env.clock.monotonic());
-    tracing::info!(%session, open = streams.open_count(), "stops: flushes and closes its streams");
-    parts.env.timeout(left() / 2, answered).await;
+    tracing::info!(%session, open = streams.open_count(), "shutting down: flushing and releasing streams");
+    parts.env.timeout(left() / 2, finished).await;
     let closed = tokio::select! {
         biased;
         closed = streams.shutdown(left()) => closed,
         () = quorum_lost(parts) => false,
     };
     if !closed {
-        tracing::warn!("some streams could not be closed in time: the next session recovers them");
+        tracing::warn!("timed out releasing streams; the next session will recover them");
         return;
     }
-    let farewell = parts.metadata.propose(Command::Evict { session, silent: false });
-    if !matches!(parts.env.timeout(FAREWELL, farewell).await, Some(Ok(_))) {
-        tracing::debug!("the farewell was not heard");
+    let retire = parts.metadata.propose(Command::Evict { session, silent: false });
+    if !matches!(parts.env.timeout(SHUTDOWN_TIMEOUT, retire).await, Some(Ok(_))) {
+        tracing::debug!("failed to retire the session");
     }
     if parts.metadata.view().sessions().next().is_some() {
         parts.env.clock.sleep(LINGER).await;
     }
 }
 
-/// Resolves when nothing can be closed any more, as when all nodes stop at once.
+/// Resolves when the quorum is lost, for example because all nodes are stopping.
 async fn quorum_lost(parts: &Parts) {
     while parts.metadata.barrier().await.is_ok() {
         parts.env.clock.sleep(Duration::from_millis(500)).await;

@@ -1,8 +1,6 @@
-//! Starts a session: registers the process in the metadata log, and says in plain words why that was
-//! refused.
+//! Registers a session in the metadata log.
 //!
-//! An epoch is the wall clock at the start of the process, so a clock that went backwards shows here
-//! and nowhere else. `mod.rs` runs what a session serves.
+//! The epoch is the wall clock at process start, so registration detects a clock that went backwards.
 
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, NodeInfo, Register, Rejection, Session, WalForm};
@@ -10,17 +8,16 @@ use headwater_raft::{Metadata, RegisterError};
 use headwater_store::{Store, StoreError};
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why there is no session.
+/// Why registration failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// The clock of this machine is behind the one that the last process of this node had.
     #[error(
-        "this machine's clock went backwards: it gives epoch {offered}, but node {node} has already had \
-         epoch {highest}, {ahead} later. A lower epoch is never registered, since it would bring an ended \
-         session back. Ways out: mend the clock, wait until it has passed {highest}, or start with a new \
-         --node-id and an empty data directory"
+        "cannot register: the clock went backwards. It gives epoch {offered}, but node {node} already \
+         used epoch {highest}, {ahead} later. Correct the clock, wait until it has passed {highest}, \
+         or start with a new --node-id and an empty data directory"
     )]
     ClockWentBackwards {
         /// The node.
@@ -29,18 +26,18 @@ pub enum SessionError {
         offered: Epoch,
         /// What is recorded.
         highest: Epoch,
-        /// The difference, for people.
+        /// The formatted difference.
         ahead: String,
     },
     /// Another process of this node exists.
-    #[error("node {node} was taken over by a later process, at epoch {epoch}")]
+    #[error("node {node} was replaced by a later process at epoch {epoch}")]
     Replaced {
         /// The node.
         node: NodeId,
         /// Of the later process.
         epoch: Epoch,
     },
-    /// Anything else that the log said.
+    /// Any other rejection.
     #[error("the registration of node {0} was rejected: {1}")]
     Rejected(NodeId, Rejection),
     /// The raft member ended.
@@ -48,14 +45,14 @@ pub enum SessionError {
     Stopped(String),
 }
 
-/// What a process says of itself whenever it registers.
+/// The data that a process registers with.
 #[derive(Clone, Debug)]
-pub struct Applicant {
+pub struct Registration {
     /// The node.
     pub node: NodeId,
     /// Random number of the process.
     pub nonce: u128,
-    /// Address, slots, labels, engine, and the form of the write-ahead log that it wishes.
+    /// Address, slots, labels, engine and preferred WAL format.
     pub info: NodeInfo,
 }
 
@@ -65,17 +62,17 @@ pub async fn register(
     env: &Env,
     metadata: &Metadata,
     store: &Store,
-    who: &Applicant,
+    who: &Registration,
     mut epoch: Epoch,
     mut continues: Option<Epoch>,
 ) -> Result<Session, SessionError> {
-    let mut told = false;
+    let mut logged = false;
     let mut info = who.info.clone();
     let mut prepared = None;
     loop {
         let session = Session { node: who.node, epoch };
         if prepared != Some(session) {
-            // The log of append files needs its folder before anybody may look for it.
+            // The WAL directory must exist before recovery can look for it.
             info.wal = match store.prepare_log(session, who.info.wal).await {
                 Ok(form) => form,
                 Err(StoreError::Taken { .. }) => {
@@ -83,7 +80,7 @@ pub async fn register(
                     continue;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the write-ahead log will be objects");
+                    tracing::warn!(%error, "cannot use the file WAL; falling back to the object WAL");
                     WalForm::Objects
                 }
             };
@@ -93,30 +90,29 @@ pub async fn register(
         match metadata.register(register).await {
             Ok(()) => return Ok(session),
             Err(RegisterError::Rejected(Rejection::EpochTaken(taken))) => {
-                // The own registration may have been applied, and have ended for silence before this process
-                // heard of it: then it goes on from that one.
+                // The session may have been registered and evicted before the response arrived.
                 let ended = metadata.view().retired(Session { epoch: taken, ..session }).cloned();
                 if ended.is_some_and(|ended| ended.nonce == who.nonce) {
-                    tracing::info!(%session, "was registered and evicted unheard: registers anew");
+                    tracing::info!(%session, "session was evicted during registration; registering again");
                     continues = Some(taken);
                 }
                 epoch = Epoch(taken.0 + 1);
             }
-            Err(RegisterError::Rejected(why)) => return Err(refusal(who.node, why, env.now_ms())),
+            Err(RegisterError::Rejected(why)) => return Err(registration_error(who.node, why, env.now_ms())),
             Err(RegisterError::Stopped(why)) => return Err(SessionError::Stopped(why)),
             Err(RegisterError::Unavailable(why)) => {
-                if !std::mem::replace(&mut told, true) {
-                    tracing::warn!(%why, "cannot register yet: waits for a quorum");
+                if !std::mem::replace(&mut logged, true) {
+                    tracing::warn!(%why, "cannot register yet: waiting for a quorum");
                 }
-                env.clock.sleep(PAUSE).await;
+                env.clock.sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
-fn refusal(node: NodeId, why: Rejection, now_ms: u64) -> SessionError {
+fn registration_error(node: NodeId, why: Rejection, now_ms: u64) -> SessionError {
     match why {
-        // The clock is past it: this process had to wait, and a later one was faster.
+        // The clock is fine: a later process registered first.
         Rejection::LowerEpoch { highest: epoch, .. } if now_ms >= epoch.0 => {
             SessionError::Replaced { node, epoch }
         }
@@ -124,15 +120,15 @@ fn refusal(node: NodeId, why: Rejection, now_ms: u64) -> SessionError {
             node,
             offered,
             highest,
-            ahead: apart(highest.0.saturating_sub(offered.0)),
+            ahead: format_skew(highest.0.saturating_sub(offered.0)),
         },
         Rejection::LaterProcess(epoch) => SessionError::Replaced { node, epoch },
         why => SessionError::Rejected(node, why),
     }
 }
 
-/// A difference of milliseconds for people.
-fn apart(ms: u64) -> String {
+/// Formats a clock difference.
+fn format_skew(ms: u64) -> String {
     match ms / 1_000 {
         0 => format!("{ms} ms"),
         s @ 1..=119 => format!("{s} s"),
@@ -149,8 +145,8 @@ mod tests {
     #[test]
     fn a_clock_that_went_backwards_is_explained() {
         let why = Rejection::LowerEpoch { offered: Epoch(1_000), highest: Epoch(3_601_000 + 3_600_000) };
-        let text = refusal(NodeId(7), why, 2_000).to_string();
-        for word in ["epoch 1000", "epoch 7201000", "2 h later", "mend the clock", "--node-id"] {
+        let text = registration_error(NodeId(7), why, 2_000).to_string();
+        for word in ["epoch 1000", "epoch 7201000", "2 h later", "Correct the clock", "--node-id"] {
             assert!(text.contains(word), "{word} is missing: {text}");
         }
     }
@@ -158,7 +154,7 @@ mod tests {
     #[test]
     fn a_process_that_was_overtaken_while_it_waited_is_not_told_to_mend_its_clock() {
         let why = Rejection::LowerEpoch { offered: Epoch(200), highest: Epoch(300) };
-        let refused = refusal(NodeId(7), why, 400);
+        let refused = registration_error(NodeId(7), why, 400);
         assert!(matches!(refused, SessionError::Replaced { epoch: Epoch(300), .. }), "{refused}");
     }
 }

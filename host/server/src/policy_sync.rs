@@ -1,11 +1,10 @@
-//! Keeps the policy that routes on this node equal to the one that the metadata log names, and the one that
-//! is only asked.
+//! Keeps this node's routing and shadow policies in sync with the metadata.
 //!
-//! Placement follows the log by itself, inside apply; routing follows the published view, as soon as
-//! the policy is compiled here. Until then the one before goes on: a request is never held up.
+//! Placement switches inside apply. Routing switches once the policy is compiled, and uses the previous
+//! policy until then, so requests never wait.
 
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_env::{Backoff, Env};
 use headwater_metadata::{Digest, NodeId, View};
 use headwater_policy::{NotReady, Policies};
 use headwater_raft::Metadata;
@@ -14,13 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A policy that used up its budget for compiling is compiled again after so long, and then after twice as
-/// long each time: the machine may have been busy.
-const AGAIN: Duration = Duration::from_secs(5);
-/// But at least this often.
-const AT_LEAST: Duration = Duration::from_secs(600);
+/// A compilation that exceeded its budget is retried, because the machine may have been busy.
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+/// Upper bound of the backoff.
+const MAX_RETRY: Duration = Duration::from_secs(600);
 
-/// Follows the log for ever.
+/// Runs until the metadata log shuts down.
 pub async fn follow(
     env: Env,
     metadata: Metadata,
@@ -30,20 +28,21 @@ pub async fn follow(
 ) {
     let mut views = metadata.views();
     let mut known = BTreeSet::new();
-    let mut pause = AGAIN;
-    let mut due = env.clock.monotonic() + pause;
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    let mut due = env.clock.monotonic() + backoff.next_delay();
     loop {
         let view = metadata.view();
-        align(&view, &policies);
-        // One that is not compiled yet is on its way: `compiled` rings. A broken one judges nothing.
+        activate_routing(&view, &policies);
+        // Retried when compilation finishes. A broken shadow policy is ignored.
         let _ = policies.set_shadow(view.active_policy().shadow, here);
-        forget(&view, &policies, &mut known);
+        unload_removed(&view, &policies, &mut known);
         tokio::select! {
             biased;
             () = env.clock.sleep(due.saturating_sub(env.clock.monotonic())) => {
-                let tried = again(&metadata, &policies, &compiled);
-                pause = if tried { (pause * 2).min(AT_LEAST) } else { AGAIN };
-                due = env.clock.monotonic() + pause;
+                if !retry_missing(&env, &metadata, &policies, &compiled) {
+                    backoff.reset();
+                }
+                due = env.clock.monotonic() + backoff.next_delay();
             }
             () = compiled.notified() => {}
             changed = views.changed() => if changed.is_err() { return },
@@ -57,16 +56,17 @@ fn missing(view: &View, policies: &Policies) -> Vec<(Digest, Bytes)> {
     all.filter(|(digest, _)| !policies.is_ready(*digest) && policies.broken(*digest).is_none()).collect()
 }
 
-/// Compiles once more what is not ready here; whether there is any.
-fn again(metadata: &Metadata, policies: &Arc<Policies>, compiled: &Arc<Notify>) -> bool {
+/// Retries failed compilations. Returns whether there were any.
+fn retry_missing(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compiled: &Arc<Notify>) -> bool {
     let missing = missing(&metadata.view(), policies);
     let any = !missing.is_empty();
     let (metadata, policies, compiled) = (metadata.clone(), policies.clone(), compiled.clone());
+    let env = env.clone();
     tokio::spawn(async move {
         for (digest, component) in missing {
             // The cluster may have removed it while those before it were compiled.
             if metadata.view().policy(digest).is_some() {
-                compile(policies.clone(), digest, component).await;
+                compile(&env, policies.clone(), digest, component).await;
                 compiled.notify_one();
             }
         }
@@ -74,52 +74,55 @@ fn again(metadata: &Metadata, policies: &Arc<Policies>, compiled: &Arc<Notify>) 
     any
 }
 
-/// Compiles a policy of the log on a thread for it, after others that are being compiled. One that is broken, or
-/// ready, costs nothing.
-pub async fn compile(policies: Arc<Policies>, digest: Digest, component: Bytes) {
-    compile_by(digest, move || policies.prepare(digest, component)).await;
+/// Queues a policy for compilation. Does nothing if it is ready or broken.
+pub async fn compile(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
+    compile_by(env, digest, move || policies.prepare(digest, component)).await;
 }
 
-/// The same without waiting for others.
-pub async fn compile_first(policies: Arc<Policies>, digest: Digest, component: Bytes) {
-    compile_by(digest, move || policies.prepare_first(digest, component)).await;
+/// Compiles a policy ahead of the queue.
+pub async fn compile_first(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
+    compile_by(env, digest, move || policies.prepare_first(digest, component)).await;
 }
 
-async fn compile_by(digest: Digest, prepare: impl FnOnce() -> Result<(), NotReady> + Send + 'static) {
-    let done = tokio::task::spawn_blocking(move || {
+async fn compile_by(
+    env: &Env,
+    digest: Digest,
+    prepare: impl FnOnce() -> Result<(), NotReady> + Send + 'static,
+) {
+    let done = env.spawn_blocking(move || {
         headwater_env::fail_point_blocking!("policy.compile", {
             return Err(NotReady::TooCostly(digest, "fail point policy.compile".into()));
         });
         prepare()
     });
-    // What was removed meanwhile is none of the cluster's.
+    // Not an error if the policy was removed meanwhile.
     if let Ok(Err(why)) = done.await
         && !matches!(why, NotReady::NotArrived(_))
     {
-        tracing::error!(%digest, %why, "a policy of the cluster cannot run here");
+        tracing::error!(%digest, %why, "failed to compile policy");
     }
 }
 
-fn align(view: &View, policies: &Policies) {
+fn activate_routing(view: &View, policies: &Policies) {
     let wanted = view.active_policy().policy;
     if policies.active().unwrap_or(Digest::BUILTIN) == wanted {
         return;
     }
     if wanted == Digest::BUILTIN {
         policies.set_native();
-        tracing::info!("routes by the native rule");
+        tracing::info!("routing by the native rule");
         return;
     }
     match policies.set_active(wanted) {
-        Ok(()) => tracing::info!(policy = %wanted, "routes by a policy"),
-        // It is on its way: `compiled` rings.
+        Ok(()) => tracing::info!(policy = %wanted, "routing by policy"),
+        // Retried when compilation finishes.
         Err(NotReady::NotArrived(_) | NotReady::NotCompiled(_) | NotReady::TooCostly(..)) => {}
         Err(NotReady::Broken(..)) => policies.set_native(),
     }
 }
 
-/// Lets go of what the cluster has removed.
-fn forget(view: &View, policies: &Policies, known: &mut BTreeSet<Digest>) {
+/// Unloads policies that the cluster has removed.
+fn unload_removed(view: &View, policies: &Policies, known: &mut BTreeSet<Digest>) {
     let now: BTreeSet<Digest> = view.policies().map(|policy| policy.digest).collect();
     for removed in known.difference(&now) {
         policies.remove(*removed);
