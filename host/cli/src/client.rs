@@ -1,28 +1,27 @@
-//! A small client of the admin API: one request, one connection, JSON back.
-//!
-//! Never retries: a person reads the answer. Errors carry what the node said (`detail` of a problem
-//! document) instead of a bare status.
+//! The admin API client. It never retries or follows redirects.
 
-use super::table::plain;
-use anyhow::{Context, anyhow, bail};
+use crate::output::format::sanitize;
+use crate::transport::{ErrorBody, Transport, parse_url};
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_server::secret;
-use http::{Method, Request, StatusCode, header};
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http::{Method, Request, StatusCode, Uri, header};
+use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 use url::Url;
 
-/// Where the admin API is, and how its output is written.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Connection and output flags of the admin commands.
 #[derive(Args, Clone, Debug)]
 pub struct AdminArgs {
-    /// Admin API of any node.
+    /// Admin API URL of any node.
     #[arg(
         long = "admin",
         env = "HEADWATER_ADMIN_URL",
@@ -31,119 +30,144 @@ pub struct AdminArgs {
         global = true
     )]
     pub url: String,
-    /// File with the token that the admin API asks for.
+    /// File containing the bearer token for the admin API.
     #[arg(long = "token-file", env = "HEADWATER_ADMIN_TOKEN_FILE", value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
-    /// Write JSON, for scripts.
+    /// Print JSON.
     #[arg(long, env = "HEADWATER_JSON", global = true, value_parser = clap::builder::FalseyValueParser::new())]
     pub json: bool,
 }
 
-/// A connection to the host of a URL. `another` is how to name another host, for who hears that nothing listens.
-pub(super) async fn connect(
-    env: &Env,
-    url: &Url,
-    another: Option<&str>,
-) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-    let host = url.host_str().unwrap_or_default();
-    let port = url.port_or_known_default().unwrap_or(80);
-    let connection = env.net.connect(&format!("{host}:{port}")).await;
-    let connection = connection.map_err(|error| match another {
-        Some(another) if error.kind() == ErrorKind::ConnectionRefused => anyhow!(
-            "nothing listens there. `headwater dev` starts a cluster on this machine; {another} of another"
-        ),
-        _ => error.into(),
-    })?;
-    let (sender, driver) = handshake(TokioIo::new(connection)).await?;
-    tokio::spawn(driver);
-    Ok(sender)
-}
-
-/// A client of one admin listener.
+/// A client for one node's admin API.
 pub struct AdminClient {
     env: Env,
+    transport: Transport,
     base: Url,
     token: Option<String>,
-    patience: Duration,
+    timeout: Duration,
 }
 
-/// What a node answered.
-pub struct Answer {
-    /// The status.
+/// An admin API response.
+pub struct Response {
+    /// The status code.
     pub status: StatusCode,
-    /// The body; `Null` when it has none or is no JSON.
+    /// The body, or `Null` if it is empty or not JSON.
     pub body: Value,
 }
 
+/// Alias of [`Response`].
+pub use Response as Answer;
+
 impl AdminClient {
-    /// A client of the admin API that the flags name.
+    /// Creates a client and reads its token file, if any.
     pub fn new(env: Env, args: &AdminArgs) -> anyhow::Result<AdminClient> {
-        let base = Url::parse(&args.url).with_context(|| format!("`{}` is not a URL", args.url))?;
-        if base.scheme() != "http" || base.host().is_none() {
-            bail!("`{}` is not the URL of an admin API: write http://HOST:PORT", args.url);
-        }
-        let token = match &args.token_file {
-            Some(file) => Some(secret::read(&env, file)?),
-            None => None,
-        };
-        Ok(AdminClient { env, base, token, patience: Duration::from_secs(30) })
+        let base = parse_url(&args.url)?;
+        let token = args.token_file.as_ref().map(|file| secret::read(&env, file)).transpose()?;
+        let transport = Transport::new(env.clone(), "--admin");
+        Ok(AdminClient { env, transport, base, token, timeout: DEFAULT_TIMEOUT })
     }
 
-    /// Gives up after this time instead of 30 s.
-    pub fn patience(mut self, patience: Duration) -> AdminClient {
-        self.patience = patience;
+    /// Sets the request timeout. The default is 30 s.
+    pub fn timeout(mut self, timeout: Duration) -> AdminClient {
+        self.timeout = timeout;
         self
     }
 
-    /// Sends a request and gives whatever came back.
-    pub async fn request(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Answer> {
-        let asked = format!("{method} {}{path}", self.base.as_str().trim_end_matches('/'));
-        match self.env.timeout(self.patience, self.exchange(method, path, body)).await {
-            Some(answer) => answer.with_context(|| asked),
-            None => bail!("{asked}: no answer within {:?}", self.patience),
+    /// Alias of [`AdminClient::timeout`].
+    pub fn patience(self, timeout: Duration) -> AdminClient {
+        self.timeout(timeout)
+    }
+
+    /// Sends a request and returns the response, whatever its status.
+    pub async fn request(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Response> {
+        let operation = format!("{method} {}{path}", self.base.as_str().trim_end_matches('/'));
+        match self.env.timeout(self.timeout, self.exchange(method, path, body)).await {
+            Some(result) => result.context(operation),
+            None => bail!("{operation}: timed out after {:?}", self.timeout),
         }
     }
 
-    /// Sends a request and gives the body of a success; anything else is an error with what the node said.
+    /// Sends a request and returns the body. A non-2xx status is an error that carries the server's message.
     pub async fn call(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Value> {
-        let answer = self.request(method, path, body).await?;
-        if answer.status.is_success() {
-            return Ok(answer.body);
+        let response = self.request(method, path, body).await?;
+        if response.status.is_success() {
+            return Ok(response.body);
         }
-        let text = |key: &str| answer.body.get(key).and_then(Value::as_str).map(plain);
-        match text("detail").or_else(|| text("title")) {
-            Some(why) => bail!("{why}"),
-            None => bail!("the node answered {}", answer.status),
+        let problem = ErrorBody::deserialize(response.body).unwrap_or_default();
+        match problem.detail.or(problem.title) {
+            Some(message) => bail!("{}", sanitize(&message)),
+            None => bail!("the admin API returned {}", response.status),
         }
     }
 
-    /// `GET`.
+    /// Sends a `GET` request.
     pub async fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.call(Method::GET, path, Bytes::new()).await
     }
 
-    /// `POST` of a JSON value.
+    /// Sends a `POST` request with a JSON body.
     pub async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.call(Method::POST, path, Bytes::from(body.to_string())).await
+        self.submit(path, body).await
     }
 
-    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Answer> {
-        let mut sender = connect(&self.env, &self.base, Some("--admin URL names the admin API")).await?;
-        let host = self.base.authority();
-        let mut request = Request::builder().method(method).uri(path).header(header::HOST, host);
+    /// Sends a `POST` request with a typed body.
+    pub(crate) async fn submit(&self, path: &str, request: &impl Serialize) -> anyhow::Result<Value> {
+        self.call(Method::POST, path, serde_json::to_vec(request)?.into()).await
+    }
+
+    pub(crate) async fn delete(&self, path: &str) -> anyhow::Result<Value> {
+        self.call(Method::DELETE, path, Bytes::new()).await
+    }
+
+    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Response> {
+        let uri =
+            Uri::builder().scheme(self.base.scheme()).authority(self.base.authority()).path_and_query(path);
+        let mut request = Request::builder().method(method).uri(uri.build()?);
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = sender.send_request(request.body(Full::new(body))?).await?;
-        // Any page may ask for streams, and none may ask here.
+        let response = self.transport.send(request.body(body)?).await?;
+        // Only the client listener sends CORS headers.
         if response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
-            bail!(
-                "clients of streams connect there. This command needs the admin API of a node: --admin URL, \
-                 port 4537 unless it was given another"
-            );
+            bail!("this is a client listener; pass the admin API with --admin URL (default port 4537)");
         }
         let status = response.status();
         let bytes = response.into_body().collect().await?.to_bytes();
-        Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or(Value::Null) })
+        Ok(Response { status, body: serde_json::from_slice(&bytes).unwrap_or(Value::Null) })
+    }
+}
+
+/// Decodes a response body. Print `--json` output from `body` itself: `T` drops a newer server's fields.
+pub(crate) fn decode<T: DeserializeOwned>(body: &Value) -> anyhow::Result<T> {
+    T::deserialize(body).context("unexpected response from the admin API")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::mock::MockServer;
+    use crate::paths;
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_names_are_not_normalized() {
+        let server = MockServer::start().await;
+        let (client, path) = (server.admin_client(), paths::admin_stream("/../nodes/1"));
+        let (_, request) =
+            tokio::join!(async { client.get(&path).await.unwrap() }, server.respond("200 OK", ""));
+        assert!(request.starts_with("GET /admin/streams/../nodes/1 HTTP/1.1\r\n"), "{request}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn errors_carry_the_most_specific_message() {
+        let server = MockServer::start().await;
+        let client = server.admin_client();
+        for (head, body, message) in [
+            ("409 Conflict", r#"{"title":"Conflict","detail":"busy\u001b"}"#, "busy\u{fffd}"),
+            ("409 Conflict", r#"{"title":"Conflict"}"#, "Conflict"),
+            ("502 Bad Gateway", "<html>", "the admin API returned 502 Bad Gateway"),
+            ("302 Found\r\nlocation: /login", "", "the admin API returned 302 Found"),
+        ] {
+            let (result, _) = tokio::join!(client.get("/health"), server.respond(head, body));
+            assert_eq!(result.unwrap_err().to_string(), message);
+        }
     }
 }

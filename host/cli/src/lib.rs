@@ -1,19 +1,22 @@
-//! The commands of the binary: parse, run, end with the right exit code.
+//! The `headwater` command line: argument parsing, dispatch and exit codes.
 //!
-//! One file for each group of commands; `serve.rs` is the node itself, the others are clients.
-//! Data goes to stdout, everything else to stderr.
+//! Commands write data to stdout and diagnostics to stderr.
 
 mod bench;
 pub mod client;
 mod cluster;
 mod dev;
+mod local_cluster;
 pub mod logging;
-mod moves;
-mod out;
+#[cfg(test)]
+mod mock;
+mod output;
+mod paths;
 mod policy;
 mod serve;
+mod shutdown;
 mod stream;
-mod table;
+mod transport;
 
 use clap::{Parser, Subcommand};
 use headwater_env::Env;
@@ -31,7 +34,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a cluster on this machine, each node a process of its own.
+    /// Run a local development cluster, with one process per node.
     Dev(dev::DevArgs),
     /// Run a node.
     Serve(Box<headwater_node_server::config::ServeArgs>),
@@ -39,10 +42,9 @@ enum Command {
     Stream(stream::StreamCommand),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
-    /// Push, list, activate and roll back policies.
+    /// Develop and manage placement and routing policies.
     Policy(policy::PolicyArgs),
-    /// Load a running cluster and print rates and percentiles, beside what this machine's HTTP and
-    /// flushed writes cost.
+    /// Benchmark a running cluster against this machine's HTTP and fsync baselines.
     Bench(bench::BenchArgs),
 }
 
@@ -55,26 +57,26 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(e) => {
             let _ = e.print();
-            // Help and version were asked for: that is success.
+            // clap reports --help and --version as errors.
             return if e.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
         }
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("headwater: cannot start: {e}");
+            eprintln!("headwater: cannot start the async runtime: {e}");
             return Exit::Error.into();
         }
     };
     let exit = runtime.block_on(run(cli.command));
-    // A blocking thread that hangs (a disk that does not answer) must not keep the process.
+    // A thread stuck in disk I/O must not prevent exit.
     runtime.shutdown_background();
     exit.into()
 }
 
 async fn run(command: Command) -> Exit {
     let env = Env::real();
-    let done = match command {
+    let result = match command {
         Command::Dev(args) => dev::run(args, env).await,
         Command::Serve(args) => serve::run(*args, env).await,
         Command::Stream(command) => stream::run(command, env).await,
@@ -82,10 +84,10 @@ async fn run(command: Command) -> Exit {
         Command::Policy(args) => policy::run(args, env).await,
         Command::Bench(args) => bench::run(args, env).await,
     };
-    done.unwrap_or_else(|e| {
-        // It may quote what others have written, such as names in a component.
-        let speaks = |c: char| c.is_control() && c != '\n';
-        eprintln!("headwater: {}", format!("{e:#}").replace(speaks, "\u{fffd}"));
+    result.unwrap_or_else(|e| {
+        // Errors can quote untrusted text, such as names in a component.
+        let is_unprintable = |c: char| c.is_control() && c != '\n';
+        eprintln!("headwater: {}", format!("{e:#}").replace(is_unprintable, "\u{fffd}"));
         match e.downcast_ref::<headwater_node_server::config::ConfigError>() {
             Some(_) => Exit::Usage,
             None => Exit::Error,

@@ -1,5 +1,5 @@
-//! One lane of the load: a request at a time, over connections that it keeps, one for each node that it
-//! was led to. Follows redirects and never repeats a request.
+//! The HTTP client of one benchmark worker. It keeps one connection per node, sends one request at a time and
+//! never retries.
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
@@ -11,66 +11,66 @@ use hyper_util::rt::TokioIo;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(30);
-const MAX_HOPS: usize = 5;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_REDIRECTS: usize = 5;
 
-/// What a node answered.
+/// A response whose body has been read and discarded.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     /// The status.
     pub status: StatusCode,
-    /// Where the answer came from, without the query.
+    /// The final URL, without its query.
     pub url: String,
     /// `Stream-Next-Offset`, empty when there is none.
     pub next: String,
     /// `Stream-Up-To-Date`.
     pub up_to_date: bool,
-    /// Bytes of the body.
+    /// Body length in bytes.
     pub length: usize,
 }
 
-impl Answer {
-    /// Itself when the status is one of these.
-    pub fn expect(self, statuses: &[u16]) -> anyhow::Result<Answer> {
-        ensure!(statuses.contains(&self.status.as_u16()), "{} answered {}", self.url, self.status);
+impl Response {
+    /// Fails unless the status is one of `statuses`.
+    pub fn expect(self, statuses: &[u16]) -> anyhow::Result<Response> {
+        ensure!(statuses.contains(&self.status.as_u16()), "{} returned {}", self.url, self.status);
         Ok(self)
     }
 }
 
-/// The connections of one lane.
+/// The connections of one worker.
 pub struct Connection {
     env: Env,
     open: BTreeMap<String, SendRequest<Full<Bytes>>>,
 }
 
 impl Connection {
-    /// No connection yet.
+    /// Creates a client that connects on first use.
     pub fn new(env: &Env) -> Connection {
         Connection { env: env.clone(), open: BTreeMap::new() }
     }
 
     /// Sends a request and follows redirects.
-    pub async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Answer> {
+    pub async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let env = self.env.clone();
-        let called = env.timeout(LIMIT, self.follow(method, url, body)).await;
-        called.with_context(|| format!("{url}: no answer within {LIMIT:?}"))?
+        let result = env.timeout(REQUEST_TIMEOUT, self.follow(method, url, body)).await;
+        result.with_context(|| format!("{url}: timed out after {REQUEST_TIMEOUT:?}"))?
     }
 
-    /// Sends a request and follows nothing; the status of the answer.
+    /// Sends a request and returns its status, without following redirects.
     pub async fn once(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<StatusCode> {
         let env = self.env.clone();
-        let sent = env.timeout(LIMIT, self.send(method, url, body)).await;
-        Ok(match sent.with_context(|| format!("{url}: no answer within {LIMIT:?}"))?? {
-            Reply::Answer(answer) => answer.status,
+        let sent = env.timeout(REQUEST_TIMEOUT, self.send(method, url, body)).await;
+        Ok(match sent.with_context(|| format!("{url}: timed out after {REQUEST_TIMEOUT:?}"))?? {
+            Reply::Response(response) => response.status,
             Reply::Redirect(_) => StatusCode::TEMPORARY_REDIRECT,
         })
     }
 
-    async fn follow(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Answer> {
+    async fn follow(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let mut url = url.to_owned();
-        for _ in 0..=MAX_HOPS {
+        for _ in 0..=MAX_REDIRECTS {
             match self.send(method.clone(), &url, body.clone()).await {
-                Ok(Reply::Answer(answer)) => return Ok(answer),
+                Ok(Reply::Response(response)) => return Ok(response),
                 Ok(Reply::Redirect(next)) => url = next,
                 Err(error) => {
                     // The next request starts on a fresh connection.
@@ -79,12 +79,13 @@ impl Connection {
                 }
             }
         }
-        bail!("{url}: more than {MAX_HOPS} redirects")
+        bail!("{url}: more than {MAX_REDIRECTS} redirects")
     }
 
     async fn send(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Reply> {
         let uri: Uri = url.parse()?;
-        let authority = uri.authority().context("a URL without a host")?.to_string();
+        ensure!(uri.scheme_str() != Some("https"), "{url}: `headwater bench` does not support HTTPS");
+        let authority = uri.authority().context("URL has no host")?.to_string();
         let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
         let request = Request::builder()
             .method(method)
@@ -103,7 +104,7 @@ impl Connection {
         if response.status() == StatusCode::TEMPORARY_REDIRECT {
             return Ok(Reply::Redirect(text("location").to_owned()));
         }
-        Ok(Reply::Answer(Answer {
+        Ok(Reply::Response(Response {
             status: response.status(),
             url: url.split('?').next().unwrap_or(url).to_owned(),
             next: text("stream-next-offset").to_owned(),
@@ -119,11 +120,11 @@ impl Connection {
             tokio::spawn(driver);
             self.open.insert(authority.clone(), sender);
         }
-        self.open.get_mut(&authority).context("a connection just made")
+        self.open.get_mut(&authority).context("connection missing from the pool")
     }
 }
 
 enum Reply {
-    Answer(Answer),
+    Response(Response),
     Redirect(String),
 }

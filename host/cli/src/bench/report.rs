@@ -1,63 +1,14 @@
-//! What was measured, as a table for people or as JSON for scripts.
+//! Prints the throughput benchmark as a table or JSON. Scripts select rows and ratios by name.
 
-use super::Histogram;
-use crate::table::{json, table};
+use super::measurement::Measurement;
+use crate::output::{out, print_json, print_table};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// One measurement.
-#[derive(Clone, Debug, Default)]
-pub struct Row {
-    /// Times of what went well.
-    pub times: Histogram,
-    /// Bytes of payload that went with it.
-    pub bytes: u64,
-    /// How much went wrong.
-    pub errors: u64,
-    /// The first thing that went wrong.
-    pub error: Option<String>,
-    /// From the first request to the last answer.
-    pub elapsed: Duration,
-}
-
-impl Row {
-    /// Counts one request.
-    pub fn count<T>(&mut self, outcome: anyhow::Result<T>, time: Duration, bytes: usize) {
-        match outcome {
-            Ok(_) => {
-                self.times.add(time);
-                self.bytes += bytes as u64;
-            }
-            Err(error) => {
-                self.errors += 1;
-                self.error.get_or_insert_with(|| format!("{error:#}"));
-            }
-        }
-    }
-
-    /// Adds what another lane measured at the same time.
-    pub fn merge(&mut self, other: &Row) {
-        self.times.merge(&other.times);
-        self.bytes += other.bytes;
-        self.errors += other.errors;
-        if self.error.is_none() {
-            self.error.clone_from(&other.error);
-        }
-    }
-
-    fn rate(&self) -> f64 {
-        self.times.count() as f64 / self.elapsed.as_secs_f64().max(1e-9)
-    }
-
-    fn megabytes(&self) -> f64 {
-        self.bytes as f64 / 1e6 / self.elapsed.as_secs_f64().max(1e-9)
-    }
-}
-
-/// All measurements of a run, in their order.
+/// All measurements of a run, in order.
 #[derive(Default)]
 pub struct Report {
-    rows: Vec<(&'static str, Row)>,
+    rows: Vec<(&'static str, Measurement)>,
 }
 
 const HEADING: [&str; 10] =
@@ -69,7 +20,7 @@ fn milliseconds(time: Duration) -> f64 {
 
 impl Report {
     /// Adds a measurement.
-    pub fn add(&mut self, name: &'static str, row: Row) {
+    pub fn add(&mut self, name: &'static str, row: Measurement) {
         eprintln!("{name}: {:.0} per second", row.rate());
         if let Some(error) = &row.error {
             eprintln!("{name}: {} errors, the first: {error}", row.errors);
@@ -77,33 +28,33 @@ impl Report {
         self.rows.push((name, row));
     }
 
-    /// Prints all of it.
+    /// Prints the measurements and ratios.
     pub fn print(&self, as_json: bool) {
         if as_json {
-            return json(&self.json());
+            return print_json(&self.json());
         }
-        let cells = |(name, row): &(&str, Row)| {
-            let time = |per_mille| format!("{:.2}", milliseconds(row.times.at(per_mille)));
+        let cells = |(name, row): &(&str, Measurement)| {
+            let time = |quantile| format!("{:.2}", milliseconds(row.latencies.quantile(quantile)));
             vec![
                 (*name).to_owned(),
-                row.times.count().to_string(),
+                row.latencies.count().to_string(),
                 format!("{:.0}", row.rate()),
-                format!("{:.1}", row.megabytes()),
-                time(500),
-                time(900),
-                time(990),
-                time(999),
-                format!("{:.2}", milliseconds(row.times.max())),
+                format!("{:.1}", row.megabytes_per_second()),
+                time(0.5),
+                time(0.9),
+                time(0.99),
+                time(0.999),
+                format!("{:.2}", milliseconds(row.latencies.max())),
                 row.errors.to_string(),
             ]
         };
-        table(&HEADING, &self.rows.iter().map(cells).collect::<Vec<_>>());
+        print_table(&HEADING, &self.rows.iter().map(cells).collect::<Vec<_>>());
         for (name, ratio) in self.ratios() {
-            println!("{name}: {ratio:.3}");
+            out!("{name}: {ratio:.3}");
         }
     }
 
-    /// What can be compared between machines.
+    /// Ratios to the baselines, which are comparable between machines.
     fn ratios(&self) -> Vec<(String, f64)> {
         let row = |name: &str| self.rows.iter().find(|(n, _)| *n == name).map(|(_, row)| row);
         let mut ratios = Vec::new();
@@ -111,8 +62,9 @@ impl Report {
             ratios.push(("append rate / bare HTTP rate".to_owned(), append.rate() / bare.rate()));
             for put in ["flushed put of 4 KiB", "flushed overwrite of 4 KiB"] {
                 if let Some(put_row) = row(put) {
-                    let (ours, floor) = (append.times.at(500), put_row.times.at(500));
-                    let ratio = ours.as_secs_f64() / floor.as_secs_f64().max(1e-9);
+                    let (latency, baseline) =
+                        (append.latencies.quantile(0.5), put_row.latencies.quantile(0.5));
+                    let ratio = latency.as_secs_f64() / baseline.as_secs_f64().max(1e-9);
                     ratios.push((format!("append p50 / {put} p50"), ratio));
                 }
             }
@@ -124,14 +76,14 @@ impl Report {
         let rows = self.rows.iter().map(|(name, row)| {
             json!({
                 "what": name,
-                "count": row.times.count(),
+                "count": row.latencies.count(),
                 "per_second": row.rate(),
-                "megabytes_per_second": row.megabytes(),
-                "p50_ms": milliseconds(row.times.at(500)),
-                "p90_ms": milliseconds(row.times.at(900)),
-                "p99_ms": milliseconds(row.times.at(990)),
-                "p999_ms": milliseconds(row.times.at(999)),
-                "max_ms": milliseconds(row.times.max()),
+                "megabytes_per_second": row.megabytes_per_second(),
+                "p50_ms": milliseconds(row.latencies.quantile(0.5)),
+                "p90_ms": milliseconds(row.latencies.quantile(0.9)),
+                "p99_ms": milliseconds(row.latencies.quantile(0.99)),
+                "p999_ms": milliseconds(row.latencies.quantile(0.999)),
+                "max_ms": milliseconds(row.latencies.max()),
                 "errors": row.errors,
             })
         });

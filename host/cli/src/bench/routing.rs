@@ -1,17 +1,18 @@
-//! `headwater bench routing`: what it costs that a component decides where requests go. Two nodes of its own
-//! are asked by turns under the built-in policy, a component, and under the native rule, which are the same
-//! rule. The turns are short, so that whatever else the machine does meets both.
+//! `headwater bench routing`: measures the overhead of routing through a component.
+//!
+//! Alternates between the built-in component and the equivalent native rule. Rounds are short, so that
+//! background noise affects both equally.
 
 use super::client::Connection;
-use super::report::Row;
-use crate::client::{AdminArgs, AdminClient};
-use crate::dev::{self, DevArgs, DevNode};
-use crate::table::{json, table};
+use super::measurement::{Measurement, run_workers};
+use crate::local_cluster::{LocalCluster, LocalNode};
+use crate::output::{print_json, print_table};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
+use headwater_node_api::policies::ActivateRequest;
 use http::{Method, StatusCode};
 use serde_json::json;
 use std::path::PathBuf;
@@ -19,114 +20,110 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::Child;
 
-/// The flags of `headwater bench routing`.
+/// Arguments of `headwater bench routing`.
 #[derive(Args, Clone, Debug)]
 pub struct RoutingArgs {
-    /// Connections, each with one request in flight.
+    /// Number of connections, each with one request in flight.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
-    /// Turns of each rule; a turn takes half a second for each kind of request.
+    /// Rounds per policy. Each round runs each request type for half a second.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     turns: u16,
-    /// Where the nodes keep everything.
+    /// Directory for all cluster data.
     #[arg(long, value_name = "DIR", default_value = "headwater-routing")]
     dir: PathBuf,
-    /// Client port of the first node; the others follow as those of `headwater dev`.
+    /// Client port of the first node. Other ports are assigned as in `headwater dev`.
     #[arg(long, value_name = "PORT", default_value_t = 5637)]
     port: u16,
-    /// Write JSON, for scripts.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
-const TURN: Duration = Duration::from_millis(500);
+const ROUND: Duration = Duration::from_millis(500);
 const STREAMS: usize = 64;
-/// Linux shows times of processes in these, whatever its own clock does.
+/// The unit of CPU times in /proc (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// Names that `activate` knows: the same rule, as a component and as a part of the host.
+/// The same rule as a component and as native code.
 const RULES: [&str; 2] = ["least-ratio", "native"];
 
-/// What the node was asked under one rule.
+/// Totals for one workload under one rule.
 #[derive(Default)]
-struct Asked {
+struct Totals {
     requests: u64,
     elapsed: Duration,
-    /// Processor time of the node.
-    worked: Duration,
+    /// CPU time used by the node.
+    cpu_time: Duration,
 }
 
-impl Asked {
+impl Totals {
     fn rate(&self) -> f64 {
         self.requests as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
 
-    fn micros_each(&self) -> f64 {
-        self.worked.as_secs_f64() * 1e6 / self.requests.max(1) as f64
+    fn cpu_micros_per_request(&self) -> f64 {
+        self.cpu_time.as_secs_f64() * 1e6 / self.requests.max(1) as f64
     }
 }
 
-/// A kind of request, and what it cost under each of [`RULES`].
-struct Kind {
-    what: &'static str,
+/// A request type and its totals under each of [`RULES`].
+struct Workload {
+    name: &'static str,
     method: Method,
-    answer: StatusCode,
+    status: StatusCode,
     urls: Arc<Vec<String>>,
-    asked: [Asked; 2],
+    totals: [Totals; 2],
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub async fn run(args: RoutingArgs, env: Env) -> anyhow::Result<Exit> {
-    let nodes = dev::plan(2, args.port)?;
-    dev::free(&env, &nodes).await?;
-    let dir = dev::prepare(&env, &args.dir)?;
-    let serve = DevArgs { nodes: 2, dir: args.dir.clone(), port: args.port, slots: vec![1], serve: vec![] };
-    let (mut children, mut pipes) = (Vec::new(), Vec::new());
-    for node in &nodes {
-        let mut child = dev::start(&serve, &dir, &nodes, node)?;
-        pipes.extend(child.stdin.take());
-        children.push(child);
+    let mut cluster = LocalCluster::prepare(&env, &args.dir, 2, args.port).await?.start()?;
+    let results = async {
+        cluster.wait_ready().await?;
+        measure(&args, &env, &cluster.nodes[0], &cluster.children[0]).await
     }
-    let measured = async {
-        dev::all_ready(&env, &nodes, &mut children).await?;
-        measure(&args, &env, &nodes[0], &children[0]).await
-    };
-    let measured = measured.await;
-    dev::end(&env, children, pipes).await;
-    report(&measured?, args.json);
+    .await;
+    cluster.stop().await;
+    report(&results?, args.json);
     Ok(Exit::Done)
 }
 
-async fn measure(args: &RoutingArgs, env: &Env, node: &DevNode, child: &Child) -> anyhow::Result<Vec<Kind>> {
-    let admin = AdminArgs { url: format!("http://{}", node.admin), token_file: None, json: false };
-    let admin = AdminClient::new(env.clone(), &admin)?;
-    let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has ended")?));
+async fn measure(
+    args: &RoutingArgs,
+    env: &Env,
+    node: &LocalNode,
+    child: &Child,
+) -> anyhow::Result<Vec<Workload>> {
+    let admin = node.admin_client(env)?;
+    let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has exited")?));
     let (own, others) = streams(env, node).await?;
-    let kind = |what, method, answer, urls| {
-        let (urls, asked) = (Arc::new(urls), Default::default());
-        Kind { what, method, answer, urls, asked }
+    let workload = |name, method, status, urls| {
+        let (urls, totals) = (Arc::new(urls), Default::default());
+        Workload { name, method, status, urls, totals }
     };
-    let mut kinds = [
-        kind("redirect", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, others),
-        kind("append of 1 KiB", Method::POST, StatusCode::NO_CONTENT, own),
+    let mut workloads = [
+        workload("redirect", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, others),
+        workload("append of 1 KiB", Method::POST, StatusCode::NO_CONTENT, own),
     ];
-    for turn in 0..usize::from(args.turns) * 2 {
-        // One, two, two, one: what grows with time grows for both.
-        let rule = (turn + turn / 2) % 2;
-        admin.post("/admin/policies/activate", &json!({ "digest": RULES[rule] })).await?;
-        for kind in &mut kinds {
-            let before = worked(env, &stat)?;
-            let row = load(args, env, kind).await?;
-            let asked = &mut kind.asked[rule];
-            asked.worked += worked(env, &stat)?.saturating_sub(before);
-            asked.elapsed += row.elapsed;
-            asked.requests += row.times.count();
+    for round in 0..usize::from(args.turns) * 2 {
+        // ABBA order cancels out drift.
+        let rule = (round + round / 2) % 2;
+        let request = ActivateRequest { digest: RULES[rule].to_owned(), rollback_after: None };
+        admin.submit("/admin/policies/activate", &request).await?;
+        for workload in &mut workloads {
+            let before = cpu_time(env, &stat)?;
+            let row = load(args, env, workload).await?;
+            let totals = &mut workload.totals[rule];
+            totals.cpu_time += cpu_time(env, &stat)?.saturating_sub(before);
+            totals.elapsed += row.elapsed;
+            totals.requests += row.latencies.count();
         }
     }
-    Ok(kinds.into())
+    Ok(workloads.into())
 }
 
-/// Creates streams and opens them; the URLs at this node of those that it has, and of the others.
-async fn streams(env: &Env, node: &DevNode) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+/// Creates and opens streams. Returns their URLs on `node`: those it owns, then the others.
+async fn streams(env: &Env, node: &LocalNode) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     let (mut client, prefix) =
         (Connection::new(env), format!("http://{}/bench/{}", node.client, env.now_ms()));
     let (mut own, mut others) = (Vec::new(), Vec::new());
@@ -136,76 +133,76 @@ async fn streams(env: &Env, node: &DevNode) -> anyhow::Result<(Vec<String>, Vec<
         let first = client.call(Method::POST, &url, Bytes::from_static(b"first")).await?.expect(&[204])?;
         if first.url == url { own.push(url) } else { others.push(url) }
     }
-    ensure!(!own.is_empty() && !others.is_empty(), "one node has all streams");
+    ensure!(!own.is_empty() && !others.is_empty(), "all streams were placed on one node");
     Ok((own, others))
 }
 
-/// Sends requests of one kind for a turn.
-async fn load(args: &RoutingArgs, env: &Env, kind: &Kind) -> anyhow::Result<Row> {
+/// Runs a workload for one round.
+async fn load(args: &RoutingArgs, env: &Env, workload: &Workload) -> anyhow::Result<Measurement> {
     let connections = usize::from(args.connections);
-    let (method, wanted, urls) = (kind.method.clone(), kind.answer, kind.urls.clone());
-    let row = super::each_connection(connections, env, move |lane, env| {
+    let (method, expected, urls) = (workload.method.clone(), workload.status, workload.urls.clone());
+    let row = run_workers(connections, env, move |worker, env| {
         let (method, urls) = (method.clone(), urls.clone());
         let body = if method == Method::POST { Bytes::from_static(&[b'x'; 1024]) } else { Bytes::new() };
         async move {
-            let (mut client, mut row) = (Connection::new(&env), Row::default());
-            let end = env.clock.monotonic() + TURN;
-            for number in (lane..).step_by(connections) {
+            let (mut client, mut row) = (Connection::new(&env), Measurement::default());
+            let end = env.clock.monotonic() + ROUND;
+            for number in (worker..).step_by(connections) {
                 let start = env.clock.monotonic();
                 if start >= end {
                     break;
                 }
                 let url = &urls[number % urls.len()];
-                let answer = client.once(method.clone(), url, body.clone()).await.and_then(|status| {
-                    ensure!(status == wanted, "{url} answered {status}");
+                let result = client.once(method.clone(), url, body.clone()).await.and_then(|status| {
+                    ensure!(status == expected, "{url} returned {status}");
                     Ok(())
                 });
-                row.count(answer, env.clock.monotonic() - start, body.len());
+                row.record(result, env.clock.monotonic() - start, body.len());
             }
             row
         }
     })
     .await?;
-    ensure!(row.errors == 0, "{}: {}", kind.what, row.error.unwrap_or_default());
+    ensure!(row.errors == 0, "{}: {}", workload.name, row.error.unwrap_or_default());
     Ok(row)
 }
 
-/// Processor time that a process has used, in its own code and in the kernel.
-fn worked(env: &Env, stat: &std::path::Path) -> anyhow::Result<Duration> {
+/// User plus system CPU time of a process.
+fn cpu_time(env: &Env, stat: &std::path::Path) -> anyhow::Result<Duration> {
     let text = String::from_utf8(env.disk.read(stat)?)?;
-    // The name of the program, in brackets, may have spaces.
-    let (_, fields) = text.rsplit_once(')').context("not the state of a process")?;
+    // The parenthesized command name can contain spaces.
+    let (_, fields) = text.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
     let ticks = ticks.sum::<Result<u64, _>>()?;
     Ok(TICK * u32::try_from(ticks)?)
 }
 
-fn report(kinds: &[Kind], as_json: bool) {
+fn report(workloads: &[Workload], as_json: bool) {
     if as_json {
-        let row = |kind: &Kind| {
-            let [component, native] = &kind.asked;
+        let row = |workload: &Workload| {
+            let [component, native] = &workload.totals;
             json!({
-                "what": kind.what,
+                "what": workload.name,
                 "component_per_second": component.rate(),
                 "native_per_second": native.rate(),
                 "ratio": component.rate() / native.rate(),
-                "component_node_us": component.micros_each(),
-                "native_node_us": native.micros_each(),
+                "component_node_us": component.cpu_micros_per_request(),
+                "native_node_us": native.cpu_micros_per_request(),
             })
         };
-        return json(&json!({ "rows": kinds.iter().map(row).collect::<Vec<_>>() }));
+        return print_json(&json!({ "rows": workloads.iter().map(row).collect::<Vec<_>>() }));
     }
-    let row = |kind: &Kind| {
-        let [component, native] = &kind.asked;
+    let row = |workload: &Workload| {
+        let [component, native] = &workload.totals;
         vec![
-            kind.what.to_owned(),
+            workload.name.to_owned(),
             format!("{:.0}", component.rate()),
             format!("{:.0}", native.rate()),
             format!("{:.3}", component.rate() / native.rate()),
-            format!("{:.1}", component.micros_each()),
-            format!("{:.1}", native.micros_each()),
+            format!("{:.1}", component.cpu_micros_per_request()),
+            format!("{:.1}", native.cpu_micros_per_request()),
         ]
     };
     let heading = ["", "component /s", "native /s", "ratio", "component node µs", "native node µs"];
-    table(&heading, &kinds.iter().map(row).collect::<Vec<_>>());
+    print_table(&heading, &workloads.iter().map(row).collect::<Vec<_>>());
 }

@@ -1,14 +1,14 @@
-//! Bars in the terminal, in eighths of a character.
+//! Terminal bar charts with a resolution of one eighth of a character.
 
 const EIGHTHS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
 
-/// A bar of up to `width` characters for `value` of `most`.
-pub fn bar(value: f64, most: f64, width: usize) -> String {
-    if value <= 0.0 || most <= 0.0 {
+/// Draws `value` on a scale where `max` fills `width` characters.
+pub fn bar(value: f64, max: f64, width: usize) -> String {
+    if value <= 0.0 || max <= 0.0 {
         return String::new();
     }
-    let eighths = ((value / most).min(1.0) * width as f64 * 8.0).round() as usize;
-    // What is there is seen, however little.
+    let eighths = ((value / max).min(1.0) * width as f64 * 8.0).round() as usize;
+    // Keep small non-zero values visible.
     let eighths = eighths.max(1);
     "█".repeat(eighths / 8) + EIGHTHS[eighths % 8]
 }

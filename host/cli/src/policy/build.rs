@@ -1,24 +1,23 @@
-//! `headwater policy build`: makes a component, of a crate or of a core module that another compiler made.
-//! Needs no cluster; for a crate, cargo and the Wasm target.
+//! `headwater policy build`: builds a component from a crate or a core module.
+//!
+//! Building a crate requires cargo and the `wasm32-unknown-unknown` target.
 
-use super::super::Exit;
-use super::super::out::out;
-use super::super::table::json;
+use crate::output::{out, print_json};
 use anyhow::Context;
 use clap::Args;
 use headwater_env::Env;
 use headwater_guest_build::{Toolchain, build_outside, wrap};
+use headwater_node_api::Exit;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The flags of `headwater policy build`.
+/// Arguments of `headwater policy build`.
 #[derive(Args, Clone, Debug)]
 pub struct BuildArgs {
-    /// The folder of a policy's crate, or a core module that exports the functions of a policy.
+    /// Directory of a policy crate, or a core Wasm module that exports the policy functions.
     #[arg(default_value = ".")]
     source: PathBuf,
-    /// The file to write; by default one with the name of the crate in its folder, or the module's with
-    /// `.policy.wasm` at its end.
+    /// Output file. Defaults to CRATE.wasm in the crate directory, or MODULE.policy.wasm next to the module.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -29,7 +28,8 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let (component, file) = match env.disk.read(source) {
         Ok(module) => {
             let wrapped = wrap(&module);
-            let component = wrapped.with_context(|| format!("{} is no policy", source.display()))?;
+            let component =
+                wrapped.with_context(|| format!("{} is not a valid policy module", source.display()))?;
             (component, source.with_extension("policy.wasm"))
         }
         Err(_) => {
@@ -41,7 +41,7 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     env.disk.write_atomic(file, &component).with_context(|| format!("cannot write {}", file.display()))?;
     let digest = headwater_policy::digest_of(&component).to_string();
     match as_json {
-        true => json(&json!({ "file": file, "size": component.len(), "digest": digest })),
+        true => print_json(&json!({ "file": file, "size": component.len(), "digest": digest })),
         false => out!("{}: {} bytes, {digest}", file.display(), component.len()),
     }
     Ok(Exit::Done)

@@ -1,8 +1,7 @@
-//! `headwater policy check`: would a cluster take this component, and what is it? Needs no cluster.
+//! `headwater policy check`: validates and describes a component.
 
-use super::super::Exit;
-use super::super::out::out;
-use super::super::table::json;
+use crate::output::{out, print_json};
+use headwater_node_api::Exit;
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -11,13 +10,13 @@ pub fn run(component: &[u8], nodes: usize, as_json: bool) -> anyhow::Result<Exit
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
     let place_limit = limits.place_fuel(nodes.max(1) * 10);
-    let about = report.description;
+    let description = report.description;
     if as_json {
-        json(&json!({
-            "name": about.name,
-            "version": about.version,
-            "summary": about.summary,
-            "needs": { "labels": about.needs.labels, "load": about.needs.load },
+        print_json(&json!({
+            "name": description.name,
+            "version": description.version,
+            "summary": description.summary,
+            "needs": { "labels": description.needs.labels, "load": description.needs.load },
             "digest": digest,
             "exports": report.exports,
             "size": report.size,
@@ -26,17 +25,17 @@ pub fn run(component: &[u8], nodes: usize, as_json: bool) -> anyhow::Result<Exit
         }));
         return Ok(Exit::Done);
     }
-    out!("{} {}: {}", about.name, about.version, about.summary);
+    out!("{} {}: {}", description.name, description.version, description.summary);
     out!("digest       {digest}");
     out!("size         {} bytes of {}", report.size, headwater_policy::MAX_COMPONENT_BYTES);
     out!("exports      {}", report.exports.join(", "));
-    let needs: Vec<_> = [("labels", about.needs.labels), ("load", about.needs.load)]
+    let needs: Vec<_> = [("labels", description.needs.labels), ("load", description.needs.load)]
         .into_iter()
-        .filter_map(|(what, needed)| needed.then_some(what))
+        .filter_map(|(input, needed)| needed.then_some(input))
         .collect();
     out!("needs        {}", if needs.is_empty() { "nothing".to_owned() } else { needs.join(", ") });
     out!("place        {} fuel of {place_limit}", report.place_fuel);
     out!("route        {} fuel of {}", report.route_fuel, limits.route_fuel);
-    out!("imports nothing; answers alike on fresh instances and two engines");
+    out!("no imports; deterministic across fresh instances and two engines");
     Ok(Exit::Done)
 }

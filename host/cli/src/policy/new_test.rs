@@ -1,23 +1,23 @@
 use super::*;
 
 #[test]
-fn names() {
-    for right in ["a", "spread", "by-zone-2"] {
-        assert!(is_name(right), "{right}");
+fn validates_names() {
+    for valid in ["a", "spread", "by-zone-2"] {
+        assert!(is_valid_name(valid), "{valid}");
     }
-    for wrong in ["", "-a", "a-", "2a", "Spread", "a_b", "a b", "../a", &"a".repeat(65)] {
-        assert!(!is_name(wrong), "{wrong}");
+    for invalid in ["", "-a", "a-", "2a", "Spread", "a_b", "a b", "../a", &"a".repeat(65)] {
+        assert!(!is_valid_name(invalid), "{invalid}");
     }
 }
 
 #[test]
-fn everything_is_filled_in_and_the_scenario_is_one() {
+fn templates_render_to_a_valid_manifest_and_scenario() {
     let git = Sdk::Git("https://example.org/headwater".to_owned());
     for sdk in [Sdk::Checkout("/src/headwater".into()), git] {
-        let files = contents("spread", &sdk);
+        let files = render("spread", &sdk);
         for (path, text) in &files {
-            for hole in ["{name}", "{sdk}"] {
-                assert!(!text.contains(hole), "{path} has {hole}");
+            for placeholder in ["{name}", "{sdk}"] {
+                assert!(!text.contains(placeholder), "{path} has {placeholder}");
             }
         }
         let find = |name| files.iter().find(|(path, _)| *path == name).map(|(_, text)| text.as_str());
@@ -33,7 +33,7 @@ fn everything_is_filled_in_and_the_scenario_is_one() {
 }
 
 #[tokio::test]
-async fn a_folder_with_something_in_it_stays_as_it_is() {
+async fn non_empty_directory_is_not_overwritten() {
     let env = Env::real();
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("spread");

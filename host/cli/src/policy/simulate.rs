@@ -1,59 +1,58 @@
-//! `headwater policy simulate`: how a component spreads many streams over described nodes, and what moves
-//! when nodes join, leave, drain or change their slots. Needs no cluster. `report.rs` writes it for people.
+//! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots.
 
-use super::super::Exit;
-use super::super::out::out;
-use super::super::stream::StreamClient;
-use super::super::table::json;
-use super::{report, say_names, trial};
+use super::files::{load_policy, read_scenario, read_text};
+use super::report;
+use crate::output::{out, print_json};
+use crate::paths;
 use anyhow::Context;
 use clap::Args;
 use headwater_env::Env;
+use headwater_node_api::Exit;
 use headwater_policy::History;
-use headwater_policy::scenario::Scenario;
 use headwater_policy::simulate::{
     Event, Named, Setup, Simulated, agreement, parse_event, parse_nodes, recorded, replay, simulate,
 };
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// The flags of `headwater policy simulate`.
+/// Arguments of `headwater policy simulate`.
 #[derive(Args, Clone, Debug)]
 pub struct SimulateArgs {
-    /// The component; `builtin` is the one in this program.
+    /// Component file, or `builtin` for the built-in policy.
     file: PathBuf,
-    /// The nodes, with commas between: NAME, NAME:SLOTS or NAME:SLOTS:LABEL=VALUE. A name of digits is the
-    /// node's id. Values with commas need a file: see --nodes-from.
+    /// Comma-separated nodes: NAME, NAME:SLOTS or NAME:SLOTS:LABEL=VALUE. A numeric name is the node ID. Use
+    /// --nodes-from for label values that contain commas.
     #[arg(long, value_name = "NODES", default_value = "1,2,3")]
     nodes: String,
-    /// Take the nodes of this scenario file instead.
+    /// Read the nodes from a scenario file.
     #[arg(long, value_name = "FILE", conflicts_with = "nodes")]
     nodes_from: Option<PathBuf>,
-    /// How many streams are placed.
+    /// Number of streams to place.
     #[arg(long, default_value_t = 1000)]
     streams: u64,
-    /// The streams' paths, with the number of each where the braces are, and that of its tenant for {tenant}. By
-    /// default /tenant-3/stream-1, /tenant-1/stream-2 ...
-    // The value's name shows the placeholder: in the text of a help it would be a line break.
+    /// Stream name template. The placeholder is replaced by the stream number, and {tenant} by the tenant
+    /// number. Defaults to names like /tenant-3/stream-1.
+    // The placeholder appears in the value name because clap renders it as a newline in help text.
     #[arg(long, value_name = "/logs/{n}")]
     names: Option<String>,
-    /// The streams belong to so many tenants, mixed.
+    /// Number of tenants to spread the streams across.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     tenants: u64,
-    /// All requests arrive at this node; by default at all of them, mixed.
+    /// Node that receives every request. By default, requests are spread across all nodes.
     #[arg(long, value_name = "NAME")]
     proposer: Option<String>,
-    /// What happens then, in order: join:NODE, leave:NAME, drain:NAME, slots:NAME:SLOTS.
+    /// Event to apply after placement: join:NODE, leave:NAME, drain:NAME or slots:NAME:SLOTS. Can be
+    /// repeated; events apply in order.
     #[arg(long = "event", value_name = "EVENT")]
     events: Vec<String>,
-    /// After each event, place every stream again.
+    /// Reassign every stream after each event.
     #[arg(long)]
     rebalance: bool,
-    /// Compare with another component; `builtin` is the one in this program.
+    /// Compare with another component file, or `builtin`.
     #[arg(long, value_name = "FILE")]
     against: Option<PathBuf>,
-    /// Decide again what a cluster has decided: a file that `headwater policy history` wrote. Shown beside
-    /// what it was, or beside the component of --against.
+    /// Replay the output of `headwater policy history`, and compare with the recorded placements or with
+    /// --against.
     #[arg(
         long,
         value_name = "FILE",
@@ -67,27 +66,28 @@ pub struct SimulateArgs {
 /// Runs the simulation, or two of them side by side.
 pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let mut setup = setup(args, env)?;
-    let policy = trial(env, &args.file)?;
-    let against = args.against.as_ref().map(|file| trial(env, file)).transpose()?;
+    let policy = load_policy(env, &args.file)?;
+    let against = args.against.as_ref().map(|file| load_policy(env, file)).transpose()?;
     let (simulated, other) = match &args.replay {
         Some(file) => {
-            let history: History = serde_json::from_str(&text_of(env, file)?)
-                .with_context(|| format!("{} is no history of a cluster", file.display()))?;
+            let history: History = serde_json::from_str(&read_text(env, file)?)
+                .with_context(|| format!("invalid placement history {}", file.display()))?;
             setup.streams = history.placements.len() as u64;
-            let beside = against.map_or_else(|| Ok(recorded(&history)), |other| replay(&other, &history))?;
-            (replay(&policy, &history)?, Some(beside))
+            let baseline =
+                against.map_or_else(|| Ok(recorded(&history)), |other| replay(&other, &history))?;
+            (replay(&policy, &history)?, Some(baseline))
         }
         None => {
-            let beside = against.map(|other| simulate(&other, &setup)).transpose()?;
-            (simulate(&policy, &setup)?, beside)
+            let baseline = against.map(|other| simulate(&other, &setup)).transpose()?;
+            (simulate(&policy, &setup)?, baseline)
         }
     };
     match as_json {
-        true => json(&as_value(&simulated, other.as_ref())),
+        true => print_json(&to_json(&simulated, other.as_ref())),
         false => {
             out!("{}", report::report(&setup, &simulated, other.as_ref()).trim_end());
             if args.replay.is_none() {
-                say_names(args.names.as_deref());
+                report::print_names_hint(args.names.as_deref());
             }
         }
     }
@@ -96,7 +96,7 @@ pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit
 
 fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
     let nodes = match &args.nodes_from {
-        Some(file) => nodes_of(env, file)?,
+        Some(file) => read_nodes(env, file)?,
         None => parse_nodes(&args.nodes)?,
     };
     let mut events: Vec<Event> = Vec::new();
@@ -107,7 +107,7 @@ fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
     Ok(Setup {
         nodes,
         streams: args.streams,
-        names: args.names.as_deref().map(StreamClient::path),
+        names: args.names.as_deref().map(paths::stream),
         tenants: args.tenants,
         proposer: args.proposer.clone(),
         events,
@@ -115,9 +115,9 @@ fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
     })
 }
 
-/// The nodes of a scenario, without what is on them.
-fn nodes_of(env: &Env, file: &Path) -> anyhow::Result<Vec<Named>> {
-    let scenario = Scenario::parse(&text_of(env, file)?).with_context(|| format!("in {}", file.display()))?;
+/// Reads a scenario's nodes, ignoring their assigned streams.
+fn read_nodes(env: &Env, file: &Path) -> anyhow::Result<Vec<Named>> {
+    let scenario = read_scenario(env, file)?;
     let named = scenario.nodes.into_iter().map(|mut node| {
         node.assigned = 0;
         Named { name: node.id.to_string(), node }
@@ -125,12 +125,7 @@ fn nodes_of(env: &Env, file: &Path) -> anyhow::Result<Vec<Named>> {
     Ok(named.collect())
 }
 
-fn text_of(env: &Env, file: &Path) -> anyhow::Result<String> {
-    let text = env.disk.read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    String::from_utf8(text).with_context(|| format!("{} is no text", file.display()))
-}
-
-fn as_value(simulated: &Simulated, other: Option<&Simulated>) -> Value {
+fn to_json(simulated: &Simulated, other: Option<&Simulated>) -> Value {
     let one =
         |s: &Simulated| json!({ "policy": s.policy.name, "version": s.policy.version, "steps": s.steps });
     match other {

@@ -1,188 +1,127 @@
-//! A client of streams: a request, its redirects, the answer as it comes.
+//! The stream API client: redirects and retries.
 //!
-//! The target of a redirect gets what the first node got, the request id included, so one id is found in
-//! the logs of all nodes. Reads are repeated after a 502, 503, 504 or a broken connection, and stderr
-//! says so, but not where nobody has ever listened; a write without a producer's number is not: whether it took effect
-//! is for the person to find out.
+//! Every request of a command carries the same request ID, so it can be traced through all nodes' logs.
 
-use crate::client::connect;
-use anyhow::{Context, bail};
+use super::response::Response;
+use crate::transport::{Transport, parse_url};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use headwater_env::Env;
-use headwater_node_protocol::headers::names;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use std::time::Duration;
-use url::Url;
 
-const MAX_HOPS: usize = 10;
-/// For the head of an answer; a long-poll may take its time.
-const PATIENCE: Duration = Duration::from_secs(90);
-/// For the reason of a refusal, which is a few bytes.
-const REASON: Duration = Duration::from_secs(5);
-/// What cannot stand in a path. A percent sign can: names are given as in the URL.
-const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'#').add(b'?');
+/// How long to retry while a stream is unavailable.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The retry timeout of commands that run unattended: `tail` and `append --lines`.
+pub const LONG_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A client of the streams of one cluster, through one of its nodes.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_REDIRECTS: usize = 10;
+/// Timeout for response headers. Long enough for a long-poll.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Reaches the streams of a cluster through one of its nodes.
 pub struct StreamClient {
     env: Env,
+    transport: Transport,
     base: String,
     request_id: String,
-    /// Somebody has listened: the URL is right, and what fails now may work again.
-    connected: AtomicBool,
-}
-
-/// What a node answered; the body is still to come.
-pub struct Answer {
-    /// The status.
-    pub status: StatusCode,
-    /// The headers.
-    pub headers: HeaderMap,
-    /// Who answered.
-    pub url: String,
-    body: Incoming,
-}
-
-impl Answer {
-    /// A header as text.
-    pub fn header(&self, name: &HeaderName) -> Option<&str> {
-        self.headers.get(name)?.to_str().ok()
-    }
-
-    /// The next piece of the body.
-    pub async fn piece(&mut self) -> anyhow::Result<Option<Bytes>> {
-        while let Some(frame) = self.body.frame().await {
-            let broken = || format!("{} broke off", self.url);
-            if let Ok(data) = frame.with_context(broken)?.into_data() {
-                return Ok(Some(data));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The whole body.
-    pub async fn bytes(&mut self) -> anyhow::Result<Vec<u8>> {
-        let mut all = Vec::new();
-        while let Some(piece) = self.piece().await? {
-            all.extend_from_slice(&piece);
-        }
-        Ok(all)
-    }
-
-    /// Itself when it is a success; otherwise an error with what the node said.
-    pub async fn success(mut self) -> anyhow::Result<Answer> {
-        if self.status.is_success() {
-            return Ok(self);
-        }
-        let body = self.bytes().await.unwrap_or_default();
-        let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        let kept = self.header(&names::EARLIEST).filter(|_| self.status == StatusCode::GONE);
-        match problem.get("detail").and_then(serde_json::Value::as_str) {
-            Some(detail) if let Some(offset) = kept => bail!("{detail}: go on with --offset {offset}"),
-            Some(detail) => bail!("{detail} ({}, {})", self.status.as_u16(), self.url),
-            None => bail!("{} answered {}", self.url, self.status),
-        }
-    }
 }
 
 impl StreamClient {
-    /// Names this client among all.
+    pub fn new(env: Env, url: &str) -> anyhow::Result<StreamClient> {
+        parse_url(url)?;
+        Ok(StreamClient {
+            transport: Transport::new(env.clone(), "--url"),
+            base: url.trim_end_matches('/').to_owned(),
+            request_id: format!("{:016x}", env.entropy.u64()),
+            env,
+        })
+    }
+
+    /// The random ID of this client.
     pub fn id(&self) -> &str {
         &self.request_id
     }
 
-    /// A client that asks the node at `url`.
-    pub fn new(env: Env, url: &str) -> anyhow::Result<StreamClient> {
-        let base = Url::parse(url).with_context(|| format!("`{url}` is not a URL"))?;
-        if base.scheme() != "http" || base.host().is_none() {
-            bail!("`{url}` is not the URL of a node: write http://HOST:PORT (for https there is curl)");
-        }
-        let request_id = format!("{:016x}", env.entropy.u64());
-        let base = url.trim_end_matches('/').to_owned();
-        Ok(StreamClient { env, base, request_id, connected: AtomicBool::new(false) })
-    }
-
-    /// The path of a stream: its name with a slash before it, and what cannot stand in a URL encoded.
-    pub fn path(name: &str) -> String {
-        let slash = if name.starts_with('/') { "" } else { "/" };
-        format!("{slash}{}", utf8_percent_encode(name, ENCODED))
-    }
-
-    /// Sends a request and follows redirects.
+    /// Sends a request and follows 307 redirects, without retrying.
     pub async fn send(
         &self,
         method: Method,
         target: &str,
         headers: &[(HeaderName, String)],
         body: Bytes,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<Response> {
         let mut url = format!("{}{target}", self.base);
-        for _ in 0..=MAX_HOPS {
-            let asked = format!("{method} {url}");
+        for _ in 0..=MAX_REDIRECTS {
+            let operation = format!("{method} {url}");
             let request = self.request(&method, &url, headers, body.clone())?;
-            let answer = self.env.timeout(PATIENCE, self.exchange(&url, request)).await;
-            let answer = answer.with_context(|| format!("{asked}: no answer within {PATIENCE:?}"))?;
-            let answer = answer.with_context(|| asked)?;
-            if answer.status != StatusCode::TEMPORARY_REDIRECT {
-                return Ok(answer);
+            let Some(result) = self.env.timeout(RESPONSE_TIMEOUT, self.transport.send(request)).await else {
+                bail!("{operation}: timed out after {RESPONSE_TIMEOUT:?}");
+            };
+            let response = Response::new(url, result.with_context(|| operation.clone())?);
+            if response.status != StatusCode::TEMPORARY_REDIRECT {
+                return Ok(response);
             }
-            url = answer.header(&header::LOCATION).context("a redirect without Location")?.to_owned();
-            if !url.starts_with("http://") {
-                bail!(
-                    "{method} {target} leads to {url}, and this program speaks no TLS: use `curl -L`, or start the \
-                     nodes with --routing forward"
-                );
-            }
+            url = response.header(&header::LOCATION).context("redirect has no Location header")?.to_owned();
+            check_redirect(&response.url, &url).context(operation)?;
         }
-        bail!("{method} {target}: more than {MAX_HOPS} redirects")
+        bail!("{method} {target}: more than {MAX_REDIRECTS} redirects")
     }
 
-    /// Sends a request that changes nothing; comes again, for up to `patience`, when nobody serves it now.
-    pub async fn get(&self, method: Method, target: &str, patience: Duration) -> anyhow::Result<Answer> {
-        self.insist(method, target, &[], Bytes::new(), patience).await
+    /// Sends a `GET` request, with retries.
+    pub async fn get(&self, target: &str, retry_timeout: Duration) -> anyhow::Result<Response> {
+        self.send_with_retries(Method::GET, target, &[], Bytes::new(), retry_timeout).await
     }
 
-    /// The same for a request that may be repeated: one that changes nothing, or has a producer's number.
-    pub async fn insist(
+    /// Sends a `HEAD` request, with retries.
+    pub async fn head(&self, path: &str) -> anyhow::Result<Response> {
+        self.send_with_retries(Method::HEAD, path, &[], Bytes::new(), RETRY_TIMEOUT).await
+    }
+
+    /// Sends an idempotent request: a read, or an append with a producer sequence number.
+    ///
+    /// Retries on 502, 503, 504 and connection errors. Fails immediately if the client has never connected,
+    /// because the URL is then probably wrong.
+    pub async fn send_with_retries(
         &self,
         method: Method,
         target: &str,
         headers: &[(HeaderName, String)],
         body: Bytes,
-        patience: Duration,
-    ) -> anyhow::Result<Answer> {
-        let (mut end, mut told) = (None, String::new());
+        retry_timeout: Duration,
+    ) -> anyhow::Result<Response> {
+        let (mut deadline, mut last_reason) = (None, String::new());
         loop {
-            let answer = self.send(method.clone(), target, headers, body.clone()).await;
+            let result = self.send(method.clone(), target, headers, body.clone()).await;
             let now = self.env.clock.monotonic();
-            // Counted from the first answer or failure: a node that hangs may take longer than that alone.
-            let end = *end.get_or_insert(now + patience);
-            let over = now >= end;
-            let why = match answer {
-                // 502 and 504 are what a node that relays, or a balancer, says when the owner dies.
-                Ok(answer) if !matches!(answer.status.as_u16(), 502..=504) || over => return Ok(answer),
-                Ok(answer) => self.reason(answer).await,
-                Err(error) if over || !self.connected.load(Relaxed) => return Err(error),
+            // Starts after the first attempt, which alone can exceed the retry timeout if the node hangs.
+            let deadline = *deadline.get_or_insert(now + retry_timeout);
+            let expired = now >= deadline;
+            let reason = match result {
+                // A forwarding node or load balancer returns 502 or 504 when the owner dies.
+                Ok(response) if !matches!(response.status.as_u16(), 502..=504) || expired => {
+                    return Ok(response);
+                }
+                Ok(response) => self.error_message(response).await,
+                Err(error) if expired || !self.transport.has_connected() => return Err(error),
                 Err(error) => format!("{error:#}"),
             };
-            // The next one may be what a person has to see to.
-            if why != told {
-                eprintln!("{why}: asking again for up to {} s", (end - now).as_secs());
-                told = why;
+            // Report every new reason: a later one may need operator action.
+            if reason != last_reason {
+                eprintln!("{reason}: retrying for up to {} s", (deadline - now).as_secs());
+                last_reason = reason;
             }
-            self.env.clock.sleep(Duration::from_secs(1)).await;
+            self.env.clock.sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Why a node refuses, as far as it says so.
-    async fn reason(&self, answer: Answer) -> String {
-        let status = format!("{} answered {}", answer.url, answer.status);
-        match self.env.timeout(REASON, answer.success()).await {
-            Some(Err(why)) => format!("{why:#}"),
-            _ => status,
+    async fn error_message(&self, response: Response) -> String {
+        let fallback = format!("{} returned {}", response.url, response.status);
+        match self.env.timeout(ERROR_BODY_TIMEOUT, response.error_for_status()).await {
+            Some(Err(error)) => format!("{error:#}"),
+            _ => fallback,
         }
     }
 
@@ -192,70 +131,86 @@ impl StreamClient {
         url: &str,
         headers: &[(HeaderName, String)],
         body: Bytes,
-    ) -> anyhow::Result<Request<Full<Bytes>>> {
+    ) -> anyhow::Result<Request<Bytes>> {
         let uri: Uri = url.parse().with_context(|| format!("`{url}` is not a URL"))?;
-        let authority = uri.authority().with_context(|| format!("`{url}` names no host"))?;
-        let target = uri.path_and_query().map_or("/", |target| target.as_str());
-        let mut request = Request::builder()
-            .method(method)
-            .uri(target)
-            .header(header::HOST, authority.as_str())
-            .header("x-request-id", &self.request_id);
+        let mut request = Request::builder().method(method).uri(uri).header("x-request-id", &self.request_id);
         for (name, value) in headers {
-            let value = HeaderValue::from_str(value).with_context(|| format!("{name}: `{value}`"))?;
+            let value =
+                HeaderValue::from_str(value).with_context(|| format!("invalid {name} header `{value}`"))?;
             request = request.header(name, value);
         }
-        Ok(request.body(Full::new(body))?)
+        Ok(request.body(body)?)
     }
+}
 
-    async fn exchange(&self, url: &str, request: Request<Full<Bytes>>) -> anyhow::Result<Answer> {
-        let another = (!self.connected.load(Relaxed)).then_some("--url URL names a node");
-        let mut sender = connect(&self.env, &Url::parse(url)?, another).await?;
-        self.connected.store(true, Relaxed);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok(Answer { status: head.status, headers: head.headers, url: url.to_owned(), body })
-    }
+/// Rejects a redirect that would resend an encrypted request in plain text.
+fn check_redirect(from: &str, to: &str) -> anyhow::Result<()> {
+    ensure!(
+        (parse_url(from)?.scheme(), parse_url(to)?.scheme()) != ("https", "http"),
+        "refusing a redirect from HTTPS to {to}; start the nodes with an https:// --advertise URL or with \
+         --routing forward"
+    );
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
-    use std::net::SocketAddr;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use crate::mock::{MockServer, URL};
+    use crate::paths;
+
+    async fn setup() -> (MockServer, StreamClient) {
+        let server = MockServer::start().await;
+        let client = StreamClient::new(server.client_env(), URL).unwrap();
+        (server, client)
+    }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_hangs_is_asked_again() {
-        let world = World::new(1);
-        let node = world.env("n").net.bind(SocketAddr::from(([0, 0, 0, 0], 4437))).await.unwrap();
-        let client = StreamClient::new(world.env("client"), "http://n:4437").unwrap();
-        let serving = async {
-            let _hangs = node.accept().await.unwrap();
-            let (mut answers, _) = node.accept().await.unwrap();
-            answers.read_exact(&mut [0; 4]).await.unwrap();
-            answers.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            answer = client.get(Method::HEAD, "/a", PATIENCE / 3) => {
-                assert_eq!(answer.unwrap().status, StatusCode::NO_CONTENT);
+    async fn read_is_retried_when_a_node_hangs() {
+        let (server, client) = setup().await;
+        tokio::spawn(async move {
+            let _stalled = server.listener.accept().await.unwrap();
+            server.respond("204 No Content", "").await;
+        });
+        assert_eq!(client.head("/a").await.unwrap().status, StatusCode::NO_CONTENT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn write_is_not_retried_when_the_connection_breaks() {
+        let (server, client) = setup().await;
+        tokio::spawn(async move {
+            drop(server.listener.accept().await.unwrap());
+            server.respond("204 No Content", "").await;
+        });
+        assert!(client.send(Method::POST, "/a", &[], "record".into()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn names_and_request_id_survive_redirects_unchanged() {
+        let (server, client) = setup().await;
+        for name in ["/a/../b", "/a/./b", "/a/%2e%2E/b", "/a\\b", "//a", "/a%2fb", "/{a}|^"] {
+            let redirect = format!("307 Temporary Redirect\r\nlocation: {URL}{name}");
+            let serve = async { [server.respond(&redirect, "").await, server.respond("200 OK", "").await] };
+            let path = paths::stream(name);
+            let (_, requests) = tokio::join!(async { client.head(&path).await.unwrap() }, serve);
+            for request in requests {
+                assert!(request.starts_with(&format!("HEAD {name} HTTP/1.1\r\n")), "{request}");
+                assert!(request.contains(&format!("x-request-id: {}\r\n", client.id())), "{request}");
             }
-            () = serving => {}
         }
     }
 
     #[test]
-    fn names_become_paths() {
-        for (name, path) in [
-            ("/a/b", "/a/b"),
-            ("a", "/a"),
-            ("/a b", "/a%20b"),
-            ("/a%2Fb", "/a%2Fb"),
-            ("/日", "/%E6%97%A5"),
-            ("/a?b#c", "/a%3Fb%23c"),
-            ("/a/../b", "/a/../b"),
+    fn redirects_never_downgrade_to_http() {
+        for (from, to, allowed) in [
+            ("http://a/x", "http://b/x", true),
+            ("http://a/x", "https://b/x", true),
+            ("https://a/x", "https://b/x", true),
+            ("https://a/x", "http://b/x", false),
+            ("HTTPS://a/x", "HTTP://b/x", false),
+            ("http://a/x", "ftp://b/x", false),
         ] {
-            assert_eq!(StreamClient::path(name), path);
+            assert_eq!(check_redirect(from, to).is_ok(), allowed, "{from} -> {to}");
         }
     }
 }

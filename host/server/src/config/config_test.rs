@@ -1,4 +1,4 @@
-//! Which settings are refused, and in which words.
+//! Configuration defaults, validation and error messages.
 
 use super::*;
 use clap::Parser;
@@ -24,10 +24,10 @@ fn defaults_are_a_local_node() {
 }
 
 #[test]
-fn rte_03_wildcards_are_refused_before_anything_is_bound() {
+fn rte_03_wildcards_are_rejected_before_binding() {
     for listen in ["0.0.0.0:4437", "[::]:4437", ":4437", "0.0.0.0:0"] {
-        let why = parse(&["--listen", listen]).unwrap_err();
-        assert!(why.contains("--advertise http://HOST:"), "{why}");
+        let error = parse(&["--listen", listen]).unwrap_err();
+        assert!(error.contains("--advertise http://HOST:"), "{error}");
     }
     for url in ["http://0.0.0.0:4437", "http://[::]:4437", "http://:4437", "http://h:1/p"] {
         assert!(parse(&["--advertise", url]).is_err(), "{url}");
@@ -44,8 +44,8 @@ fn rte_03_port_zero_becomes_the_real_port() {
 }
 
 #[test]
-fn settings_that_do_not_go_together_are_refused_in_words() {
-    for (flags, word) in [
+fn invalid_settings_are_rejected_with_a_reason() {
+    for (flags, expected) in [
         (&["--evict-after", "500ms"][..], "--evict-after"),
         (&["--voters", "2"], "odd"),
         (&["--voters", "0"], "odd"),
@@ -60,35 +60,35 @@ fn settings_that_do_not_go_together_are_refused_in_words() {
         let flags: Vec<&str> = match flags {
             ["--store", store, rest @ ..] => {
                 let full = [&["x", "--node-id", "1", "--data", "/d", "--store", store][..], rest].concat();
-                let why = Wrapper::try_parse_from(full).unwrap().serve.config().unwrap_err();
-                assert!(why.0.contains(word), "{why}");
+                let error = Wrapper::try_parse_from(full).unwrap().serve.config().unwrap_err();
+                assert!(error.0.contains(expected), "{error}");
                 continue;
             }
             other => other.to_vec(),
         };
-        let why = parse(&flags).unwrap_err();
-        assert!(why.contains(word), "{flags:?}: {why}");
+        let error = parse(&flags).unwrap_err();
+        assert!(error.contains(expected), "{flags:?}: {error}");
     }
 }
 
 #[test]
-fn the_settings_can_be_shown() {
+fn config_serializes_to_json() {
     let config = parse(&["--label", "zone=a,rack=2", "--idle-close", "90s"]).unwrap();
-    let shown = serde_json::to_value(&config).unwrap();
-    assert_eq!(shown["labels"]["rack"], "2");
-    assert_eq!(shown["idle_close"], "90s");
-    assert_eq!(shown["node"], 1);
+    let json = serde_json::to_value(&config).unwrap();
+    assert_eq!(json["labels"]["rack"], "2");
+    assert_eq!(json["idle_close"], "90s");
+    assert_eq!(json["node"], 1);
 }
 
-/// The pages of policies begin with the command that labels a node for them.
+/// The `headwater serve` examples in the policy READMEs must set the labels they describe.
 #[test]
-fn the_pages_of_policies_start_nodes_with_their_labels() {
+fn policy_readme_examples_set_labels() {
     for (page, key, value) in [
         (include_str!("../../../../guest/reserved/README.md"), "reserved", "/billing,/audit"),
         (include_str!("../../../../guest/zone-affinity/README.md"), "zone-fallback", "eu-2,us-1"),
     ] {
         let command = page.lines().find_map(|line| line.strip_prefix("headwater serve ")).expect("a command");
-        let flags = command.split_whitespace().filter(|word| *word != "...");
+        let flags = command.split_whitespace().filter(|expected| *expected != "...");
         let flags = ["x", "--data", "/d", "--store", "file:///s"].into_iter().chain(flags);
         let config = Wrapper::try_parse_from(flags).unwrap().serve.config().unwrap();
         assert_eq!(config.labels[key], value, "{command}");
@@ -96,10 +96,10 @@ fn the_pages_of_policies_start_nodes_with_their_labels() {
 }
 
 #[test]
-fn the_help_tells_the_limits() {
+fn help_lists_the_limits() {
     let mut command = <Wrapper as clap::CommandFactory>::command();
     let help = command.render_long_help().to_string();
-    for (what, answer) in limits::table() {
-        assert!(help.contains(&format!("{what} → {answer}")), "the help lacks {what}: {help}");
+    for (limit, response) in limits::table() {
+        assert!(help.contains(&format!("{limit} → {response}")), "the help lacks {limit}: {help}");
     }
 }

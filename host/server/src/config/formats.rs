@@ -2,33 +2,33 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Form of a session's write-ahead log.
+/// Format of a session's write-ahead log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum WalForm {
-    /// Append files where the store is a folder of a local file system, objects elsewhere.
+    /// Append to files if the store is on a local file system; otherwise use objects.
     #[default]
     Files,
-    /// One object for each group commit.
+    /// One object per group commit.
     Objects,
 }
 
-impl From<WalForm> for headwater_metadata::WalForm {
-    fn from(form: WalForm) -> headwater_metadata::WalForm {
-        match form {
-            WalForm::Files => headwater_metadata::WalForm::Files,
-            WalForm::Objects => headwater_metadata::WalForm::Objects,
+impl From<WalForm> for headwater_metadata::WalFormat {
+    fn from(format: WalForm) -> headwater_metadata::WalFormat {
+        match format {
+            WalForm::Files => headwater_metadata::WalFormat::Files,
+            WalForm::Objects => headwater_metadata::WalFormat::Objects,
         }
     }
 }
 
-/// How log lines are written.
+/// Log output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }

@@ -1,8 +1,9 @@
-//! What the machine itself costs: a bare HTTP server that reads a body and answers 204, asked with the
-//! same load, and flushed writes of 4 KiB by one thread.
+//! Machine baselines: a bare HTTP server that discards request bodies, and single-threaded 4 KiB writes with
+//! fsync.
 
-use super::report::Row;
-use super::{BenchArgs, Connection};
+use super::args::BenchArgs;
+use super::client::Connection;
+use super::measurement::{Measurement, run_workers};
 use anyhow::Context;
 use bytes::Bytes;
 use headwater_env::Env;
@@ -15,10 +16,10 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-const PUT: [u8; 4096] = [b'p'; 4096];
+const BLOCK: [u8; 4096] = [b'p'; 4096];
 
-/// The rate of a bare hyper server under the load that the cluster will get.
-pub async fn http(args: &Arc<BenchArgs>, env: &Env) -> anyhow::Result<Row> {
+/// Measures a bare hyper server under the same load as the cluster.
+pub async fn http(args: &Arc<BenchArgs>, env: &Env) -> anyhow::Result<Measurement> {
     let listener = env.net.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let url = Arc::new(vec![format!("http://{}/", listener.local())]);
     let server = tokio::spawn(async move {
@@ -28,19 +29,19 @@ pub async fn http(args: &Arc<BenchArgs>, env: &Env) -> anyhow::Result<Row> {
         }
     });
     let (duration, size) = (args.duration, args.size);
-    let row = super::each_connection(args.connections, env, move |_, env| {
+    let row = run_workers(args.connections, env, move |_, env| {
         let (url, body) = (url.clone(), Bytes::from(vec![b'x'; size]));
         async move {
-            let (mut connection, mut row) = (Connection::new(&env), Row::default());
+            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
             let end = env.clock.monotonic() + duration;
             loop {
                 let start = env.clock.monotonic();
                 if start >= end {
                     break row;
                 }
-                let answer = connection.call(Method::POST, &url[0], body.clone()).await;
+                let response = connection.call(Method::POST, &url[0], body.clone()).await;
                 let time = env.clock.monotonic() - start;
-                row.count(answer.and_then(|a| a.expect(&[204])), time, size);
+                row.record(response.and_then(|r| r.expect(&[204])), time, size);
             }
         }
     })
@@ -57,30 +58,30 @@ async fn bare(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, Infa
     Ok(response)
 }
 
-/// Flushed writes of 4 KiB: as a new file, and over a file that has its length already.
-pub fn disk(args: &BenchArgs, env: &Env) -> anyhow::Result<[(&'static str, Row); 2]> {
+/// Measures 4 KiB writes with fsync: to a new file, and within a preallocated file.
+pub fn disk(args: &BenchArgs, env: &Env) -> anyhow::Result<[(&'static str, Measurement); 2]> {
     let name = format!("headwater-bench-{:016x}", env.entropy.u64());
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let path = dir.join(name);
     let measured = puts(args, env, &path).and_then(|puts| Ok((puts, overwrites(args, env, &path)?)));
     env.disk.remove(&path)?;
-    let (puts, overwrites) = measured.with_context(|| format!("writing in {}", dir.display()))?;
+    let (puts, overwrites) = measured.with_context(|| format!("cannot write to {}", dir.display()))?;
     Ok([("flushed put of 4 KiB", puts), ("flushed overwrite of 4 KiB", overwrites)])
 }
 
-fn puts(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Row> {
-    timed(args, env, |_| Ok(env.disk.write_atomic(path, &PUT)?))
+fn puts(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Measurement> {
+    timed(args, env, |_| Ok(env.disk.write_atomic(path, &BLOCK)?))
 }
 
-fn overwrites(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Row> {
+fn overwrites(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Measurement> {
     const BLOCKS: u64 = 256;
     let file = env.disk.open(path, true)?;
     for block in 0..BLOCKS {
-        file.write_at(block * 4096, &PUT)?;
+        file.write_at(block * 4096, &BLOCK)?;
     }
     file.sync()?;
-    timed(args, env, |turn| {
-        file.write_at(turn % BLOCKS * 4096, &PUT)?;
+    timed(args, env, |iteration| {
+        file.write_at(iteration % BLOCKS * 4096, &BLOCK)?;
         Ok(file.sync()?)
     })
 }
@@ -89,15 +90,15 @@ fn timed(
     args: &BenchArgs,
     env: &Env,
     mut write: impl FnMut(u64) -> anyhow::Result<()>,
-) -> anyhow::Result<Row> {
-    let (begin, mut row) = (env.clock.monotonic(), Row::default());
-    for turn in 0.. {
+) -> anyhow::Result<Measurement> {
+    let (begin, mut row) = (env.clock.monotonic(), Measurement::default());
+    for iteration in 0.. {
         let start = env.clock.monotonic();
         if start - begin >= args.duration / 2 {
             break;
         }
-        write(turn)?;
-        row.count(Ok(()), env.clock.monotonic() - start, PUT.len());
+        write(iteration)?;
+        row.record(Ok(()), env.clock.monotonic() - start, BLOCK.len());
     }
     row.elapsed = env.clock.monotonic() - begin;
     Ok(row)

@@ -1,0 +1,127 @@
+//! The default benchmark: appends and catch-up reads against a running cluster.
+//!
+//! The same run measures this machine's baselines, so that ratios can be compared between machines.
+
+use super::args::BenchArgs;
+use super::baseline;
+use super::client::Connection;
+use super::measurement::{Measurement, run_workers};
+use super::report::Report;
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use headwater_env::Env;
+use headwater_node_api::Exit;
+use http::Method;
+use std::sync::Arc;
+
+/// Runs the benchmark.
+pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
+    ensure!(args.connections > 0 && args.streams > 0, "--connections and --streams must be at least 1");
+    let args = Arc::new(args);
+    let mut report = Report::default();
+    let bare = baseline::http(&args, &env).await.context("cannot measure the HTTP baseline")?;
+    report.add("bare HTTP answer", bare);
+    for (name, row) in baseline::disk(&args, &env)? {
+        report.add(name, row);
+    }
+    let prefix = format!("/bench/{}", env.now_ms());
+    if args.register > 0 {
+        report.add("create", create(&args, &env, &prefix).await?);
+    }
+    let urls = prepare(&args, &env, &prefix).await?;
+    report.add("append", append(&args, &env, &urls).await?);
+    report.add("catch-up read", read(&args, &env, &urls).await?);
+    report.print(args.json);
+    eprintln!("to remove the benchmark's streams, run `headwater ls {prefix} | xargs -n1 headwater delete`");
+    Ok(Exit::Done)
+}
+
+/// Creates the streams, appends once to place them, and returns their URLs on their owners.
+async fn prepare(args: &BenchArgs, env: &Env, prefix: &str) -> anyhow::Result<Vec<String>> {
+    let mut connection = Connection::new(env);
+    let mut urls = Vec::new();
+    for number in 0..args.streams {
+        let url = format!("{}{prefix}/{number}", args.url.trim_end_matches('/'));
+        connection.call(Method::PUT, &url, Bytes::new()).await?.expect(&[201])?;
+        let first = connection.call(Method::POST, &url, Bytes::from_static(b"first")).await?;
+        urls.push(first.expect(&[200, 204])?.url);
+    }
+    Ok(urls)
+}
+
+async fn create(args: &Arc<BenchArgs>, env: &Env, prefix: &str) -> anyhow::Result<Measurement> {
+    let base = args.url.trim_end_matches('/').to_owned();
+    let urls: Vec<String> = (0..args.register).map(|number| format!("{base}{prefix}/0/{number}")).collect();
+    let urls = Arc::new(urls);
+    let connections = args.connections;
+    run_workers(args.connections, env, move |worker, env| {
+        let urls = urls.clone();
+        async move {
+            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
+            for url in urls.iter().skip(worker).step_by(connections) {
+                let start = env.clock.monotonic();
+                let response = connection.call(Method::PUT, url, Bytes::new()).await;
+                row.record(response.and_then(|r| r.expect(&[201])), env.clock.monotonic() - start, 0);
+            }
+            row
+        }
+    })
+    .await
+}
+
+async fn append(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Result<Measurement> {
+    let (urls, body) = (Arc::new(urls.to_vec()), Bytes::from(vec![b'x'; args.size]));
+    let (duration, connections) = (args.duration, args.connections);
+    run_workers(args.connections, env, move |worker, env| {
+        let (urls, body) = (urls.clone(), body.clone());
+        async move {
+            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
+            let end = env.clock.monotonic() + duration;
+            for number in (worker..).step_by(connections) {
+                let start = env.clock.monotonic();
+                if start >= end {
+                    break;
+                }
+                let response = connection.call(Method::POST, &urls[number % urls.len()], body.clone()).await;
+                let time = env.clock.monotonic() - start;
+                row.record(response.and_then(|r| r.expect(&[200, 204])), time, body.len());
+            }
+            row
+        }
+    })
+    .await
+}
+
+async fn read(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Result<Measurement> {
+    let urls = Arc::new(urls.to_vec());
+    let (duration, connections) = (args.duration, args.connections);
+    run_workers(args.connections, env, move |worker, env| {
+        let urls = urls.clone();
+        async move {
+            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
+            let end = env.clock.monotonic() + duration;
+            let mut number = worker;
+            let mut offset = "-1".to_owned();
+            loop {
+                let start = env.clock.monotonic();
+                if start >= end {
+                    break row;
+                }
+                let url = format!("{}?offset={offset}", urls[number % urls.len()]);
+                let response = connection.call(Method::GET, &url, Bytes::new()).await;
+                let time = env.clock.monotonic() - start;
+                let response = response.and_then(|r| r.expect(&[200]));
+                offset = match &response {
+                    Ok(response) if !response.up_to_date => response.next.clone(),
+                    _ => "-1".to_owned(),
+                };
+                if offset == "-1" {
+                    number += connections;
+                }
+                let length = response.as_ref().map_or(0, |r| r.length);
+                row.record(response, time, length);
+            }
+        }
+    })
+    .await
+}

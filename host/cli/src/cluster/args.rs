@@ -1,0 +1,157 @@
+//! Arguments of the cluster administration commands.
+
+use crate::client::AdminArgs;
+use clap::Subcommand;
+use headwater_node_api::values::{duration, label, size};
+use std::time::Duration;
+
+/// Cluster administration commands.
+#[derive(Subcommand, Clone, Debug)]
+pub enum ClusterCommand {
+    /// Show the cluster's leader, members, stream counts and active policy.
+    Cluster {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// List nodes with their state, slots, streams, load and labels.
+    Nodes {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Show a stream's owner, epoch and retained range.
+    Stream {
+        /// Stream name (its URL path).
+        name: String,
+        /// Accept the data loss in a damaged stream, so that it accepts appends again.
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// List subscriptions with their targets and delivery status.
+    Subscriptions {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Set a node's capacity weight. Existing streams are not transferred.
+    Slots {
+        /// Node ID.
+        id: u64,
+        /// Capacity weight. A node with 0 slots is assigned no new streams.
+        slots: u32,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Set or remove node labels, which policies can use for placement.
+    ///
+    /// Other labels are kept. Existing streams are not transferred.
+    Label {
+        /// Node ID.
+        id: u64,
+        /// Labels to set.
+        #[arg(value_name = "K=V", required_unless_present = "remove", value_parser = label)]
+        labels: Vec<(String, String)>,
+        /// Remove a label. Can be repeated.
+        #[arg(long, value_name = "K")]
+        remove: Vec<String>,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stop placing streams on a node and transfer its streams to other nodes.
+    Drain {
+        /// Node ID.
+        id: u64,
+        /// Report progress until the node is empty. Fails with the reason if some transfers stay blocked.
+        #[arg(long)]
+        wait: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Stop draining a node and cancel the drain's pending transfers.
+    Undrain {
+        /// Node ID.
+        id: u64,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Evict a failed node. Other nodes recover its streams.
+    Evict {
+        /// Node ID.
+        id: u64,
+        /// Evict the node even if it is alive.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Transfer a stream to another node.
+    Transfer {
+        /// Stream name (its URL path).
+        name: String,
+        /// Target node ID.
+        #[arg(long, value_name = "ID", required_unless_present = "cancel")]
+        to: Option<u64>,
+        /// Wait for the transfer to complete.
+        #[arg(long)]
+        wait: bool,
+        /// Cancel a pending transfer.
+        #[arg(long, conflicts_with_all = ["to", "wait"])]
+        cancel: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Set or show a stream's retention limits. Omitted limits are unchanged.
+    Retain {
+        /// Stream name (its URL path).
+        name: String,
+        /// Maximum age of retained data.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        age: Option<Duration>,
+        /// Maximum size of retained data, for example 64MiB or 10GiB.
+        #[arg(long, value_name = "SIZE", value_parser = size)]
+        bytes: Option<u64>,
+        /// Clear all limits except those set by this command.
+        #[arg(long)]
+        forever: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Delete a stream's oldest data now. Reads of trimmed offsets return 410 Gone.
+    #[command(group(clap::ArgGroup::new("cutoff").required(true)))]
+    Trim {
+        /// Stream name (its URL path).
+        name: String,
+        /// Trim everything before this offset, taken from an earlier response. `now` trims all committed
+        /// data.
+        #[arg(long, value_name = "OFFSET", group = "cutoff")]
+        before: Option<String>,
+        /// Trim data older than this.
+        #[arg(long, value_name = "TIME", group = "cutoff", value_parser = duration)]
+        older_than: Option<Duration>,
+        /// Keep only this much of the newest data.
+        #[arg(long, value_name = "SIZE", group = "cutoff", value_parser = size)]
+        keep: Option<u64>,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Choose which node's metadata to keep when replicas have diverged without a majority.
+    ///
+    /// Until this is resolved, no stream is opened or recovered and no node is evicted. Nodes with a
+    /// different state exit, and adopt the chosen state when restarted. If a node was not reached, repeat the
+    /// command with --admin pointing at the chosen node.
+    KeepState {
+        /// ID of the node with the correct state. Compare `headwater cluster` and `headwater nodes` on each
+        /// node.
+        id: u64,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Transfer the fewest streams needed to restore each node's share, by slots or by the active policy.
+    Rebalance {
+        /// Print the planned transfers without starting them.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}

@@ -1,0 +1,46 @@
+//! Admin operations on streams.
+
+use crate::client::{AdminClient, decode};
+use crate::paths;
+use headwater_node_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_api::streams::Stream;
+use headwater_node_api::transfers::{CancelTransferQuery, TransferRequest};
+use serde_json::{Value, json};
+
+pub async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+    client.get(&paths::admin_stream(name)).await
+}
+
+pub async fn accept_loss(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+    client.post(&format!("{}/accept-loss", paths::admin_stream(name)), &json!({})).await
+}
+
+pub async fn transfer(client: &AdminClient, name: &str, to: u64) -> anyhow::Result<Value> {
+    client.submit("/admin/transfer", &TransferRequest { stream: paths::stream(name), to }).await
+}
+
+pub async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+    client.delete(&format!("/admin/transfer?{}", CancelTransferQuery { stream: paths::stream(name) })).await
+}
+
+/// Sets the given limits and returns the stream. Unset limits keep their value unless `clear_others` is true.
+pub async fn retain(
+    client: &AdminClient,
+    name: &str,
+    mut limits: RetentionRequest,
+    clear_others: bool,
+) -> anyhow::Result<Value> {
+    let body = get(client, name).await?;
+    if !clear_others {
+        if limits == RetentionRequest::default() {
+            return Ok(body);
+        }
+        let current = decode::<Stream>(&body)?.retention;
+        limits = RetentionRequest { age: limits.age.or(current.age), bytes: limits.bytes.or(current.bytes) };
+    }
+    client.submit(&format!("{}/retention", paths::admin_stream(name)), &limits).await
+}
+
+pub async fn trim(client: &AdminClient, name: &str, request: &TrimRequest) -> anyhow::Result<Value> {
+    client.submit(&format!("{}/trim", paths::admin_stream(name)), request).await
+}

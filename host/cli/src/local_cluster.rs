@@ -1,0 +1,256 @@
+//! A cluster of `headwater serve` child processes, for `dev` and the benchmarks.
+//!
+//! Each child exits when its stdin pipe closes, so none outlives this process, even after SIGKILL.
+
+use crate::client::{AdminArgs, AdminClient};
+use anyhow::{Context, anyhow, bail};
+use bytes::Bytes;
+use headwater_env::Env;
+use http::Method;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::process::{Child, ChildStdin, Command};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The ID and listen addresses of a node.
+pub struct LocalNode {
+    pub id: u16,
+    pub client: SocketAddr,
+    pub admin: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl LocalNode {
+    pub fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
+        let args = AdminArgs { url: format!("http://{}", self.admin), token_file: None, json: false };
+        AdminClient::new(env.clone(), &args)
+    }
+}
+
+pub struct LocalCluster {
+    /// Absolute path of the cluster's directory.
+    pub dir: PathBuf,
+    pub nodes: Vec<LocalNode>,
+    /// The process of each node, once started.
+    pub children: Vec<Child>,
+    /// Kept outside `children`, because `Child::wait` closes stdin.
+    pipes: Vec<Option<ChildStdin>>,
+    slots: Vec<u32>,
+    serve_args: Vec<String>,
+    env: Env,
+}
+
+impl LocalCluster {
+    /// Assigns ports and prepares the directory, without starting any node.
+    pub async fn prepare(env: &Env, dir: &Path, count: u16, port: u16) -> anyhow::Result<LocalCluster> {
+        let nodes = assign_ports(count, port)?;
+        check_ports(env, &nodes).await?;
+        Ok(LocalCluster {
+            dir: prepare_dir(env, dir)?,
+            nodes,
+            children: Vec::new(),
+            pipes: Vec::new(),
+            slots: Vec::new(),
+            serve_args: Vec::new(),
+            env: env.clone(),
+        })
+    }
+
+    /// Sets each node's slots. The last value applies to the remaining nodes; the default is 1.
+    pub fn slots(self, slots: Vec<u32>) -> LocalCluster {
+        LocalCluster { slots, ..self }
+    }
+
+    /// Sets extra flags for every node.
+    pub fn serve_args(self, serve_args: Vec<String>) -> LocalCluster {
+        LocalCluster { serve_args, ..self }
+    }
+
+    /// Starts every node, without waiting for readiness.
+    pub fn start(mut self) -> anyhow::Result<LocalCluster> {
+        for node in &self.nodes {
+            let (child, pipe) = self.spawn(node)?;
+            self.children.push(child);
+            self.pipes.push(pipe);
+        }
+        Ok(self)
+    }
+
+    /// Waits for a killed node to exit, then starts it again.
+    pub async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
+        self.children[index].wait().await?;
+        (self.children[index], self.pipes[index]) = self.spawn(&self.nodes[index])?;
+        Ok(())
+    }
+
+    /// Waits until every node is ready. Fails if one exits first.
+    pub async fn wait_ready(&mut self) -> anyhow::Result<()> {
+        let env = &self.env;
+        for (node, child) in self.nodes.iter().zip(&mut self.children) {
+            let client = node.admin_client(env)?.timeout(Duration::from_secs(2));
+            let (started, mut warned) = (env.clock.monotonic(), false);
+            loop {
+                if let Some(status) = child.try_wait()? {
+                    bail!(
+                        "node {} failed to start ({status}); see its log above. If another cluster is \
+                         using this directory, choose a different --dir",
+                        node.id
+                    );
+                }
+                let response = client.request(Method::GET, "/ready", Bytes::new()).await;
+                if response.is_ok_and(|response| response.status.is_success()) {
+                    break;
+                }
+                let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
+                if late && !std::mem::replace(&mut warned, true) {
+                    // Keep waiting: recovery can be slow, and a restart would repeat it.
+                    eprintln!(
+                        "node {} is not ready yet; set HEADWATER_LOG=info to see its progress",
+                        node.id
+                    );
+                }
+                env.clock.sleep(Duration::from_millis(50)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops every node gracefully, and kills those that exceed the timeout.
+    pub async fn stop(&mut self) {
+        self.pipes.clear();
+        let exits = futures_util::future::join_all(self.children.iter_mut().map(Child::wait));
+        if self.env.timeout(SHUTDOWN_TIMEOUT, exits).await.is_none() {
+            eprintln!("shutdown timed out; killing the remaining nodes");
+            for child in &mut self.children {
+                let _ = child.kill().await;
+            }
+        }
+    }
+
+    fn spawn(&self, node: &LocalNode) -> anyhow::Result<(Child, Option<ChildStdin>)> {
+        let program = std::env::current_exe().context("cannot locate the current executable")?;
+        let store = url::Url::from_directory_path(self.dir.join("store"))
+            .map_err(|()| anyhow!("invalid store path"))?;
+        let slots = self.slots.get(usize::from(node.id - 1)).or(self.slots.last()).copied().unwrap_or(1);
+        let mut command = Command::new(program);
+        command
+            .arg("serve")
+            .args(["--node-id", &node.id.to_string(), "--slots", &slots.to_string()])
+            .arg("--data")
+            .arg(self.dir.join(format!("node-{}", node.id)))
+            .args(["--store", store.as_str()])
+            .args(["--listen", &node.client.to_string()])
+            .args(["--admin", &node.admin.to_string()])
+            .args(["--peer", &node.peer.to_string()])
+            .arg("--cluster-secret-file")
+            .arg(self.dir.join("secret"))
+            .arg("--allow-loopback-webhooks")
+            .arg("--exit-with-stdin");
+        if node.id > 1 {
+            command.args(["--join", &self.nodes[0].peer.to_string()]);
+        }
+        command.args(&self.serve_args);
+        // Per-node settings must not be inherited by every node.
+        for name in [
+            "NODE_ID",
+            "DATA",
+            "STORE",
+            "LISTEN",
+            "ADVERTISE",
+            "ADMIN",
+            "PEER",
+            "ADVERTISE_PEER",
+            "JOIN",
+            "SLOTS",
+        ] {
+            command.env_remove(format!("HEADWATER_{name}"));
+        }
+        if std::env::var_os("HEADWATER_LOG").is_none() {
+            command.env("HEADWATER_LOG", "warn,openraft=off");
+        }
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn().with_context(|| format!("cannot start node {}", node.id))?;
+        if let Some(stderr) = child.stderr.take() {
+            tokio::spawn(forward_log(node.id, stderr));
+        }
+        let pipe = child.stdin.take();
+        Ok((child, pipe))
+    }
+}
+
+/// Assigns IDs and listen addresses.
+fn assign_ports(count: u16, port: u16) -> anyhow::Result<Vec<LocalNode>> {
+    if count > 100 || port == 0 || port.checked_add(200 + count).is_none() {
+        bail!("invalid --port {port} for {count} nodes: must be from 1 to {}", u16::MAX - 200 - count);
+    }
+    let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let node = |i| LocalNode {
+        id: i + 1,
+        client: loopback(port + i),
+        admin: loopback(port + 100 + i),
+        peer: loopback(port + 200 + i),
+    };
+    Ok((0..count).map(node).collect())
+}
+
+/// Reports a port conflict before any node is started.
+async fn check_ports(env: &Env, nodes: &[LocalNode]) -> anyhow::Result<()> {
+    for node in nodes {
+        for (listener, address) in [("clients", node.client), ("admin", node.admin), ("peers", node.peer)] {
+            if let Err(e) = env.net.bind(address).await {
+                let (port, id) = (address.port(), node.id);
+                bail!(
+                    "cannot bind port {port} (node {id}, {listener}): {e}. Free it or choose another --port"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Creates the store directory and cluster secret if needed. Returns the absolute path of `dir`.
+fn prepare_dir(env: &Env, dir: &Path) -> anyhow::Result<PathBuf> {
+    let dir = std::path::absolute(dir).with_context(|| format!("cannot resolve {}", dir.display()))?;
+    if dir.to_str().is_none() {
+        bail!("{} cannot be used in a store URL: the path is not valid UTF-8", dir.display());
+    }
+    let create = |path: &Path| {
+        env.disk.create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))
+    };
+    create(&dir.join("store"))?;
+    let secret = dir.join("secret");
+    if env.disk.read(&secret).is_err() {
+        let random = format!("{:032x}{:032x}\n", env.entropy.u128(), env.entropy.u128());
+        env.disk
+            .write_secret(&secret, random.as_bytes())
+            .with_context(|| format!("cannot write {}", secret.display()))?;
+    }
+    Ok(dir)
+}
+
+/// Copies a node's log to stderr, prefixed with its ID.
+async fn forward_log(id: u16, stderr: impl AsyncRead + Unpin) {
+    let mut lines = BufReader::new(stderr).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        eprintln!("node {id} | {line}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_offset_by_node_index() {
+        let nodes = assign_ports(3, 4437).unwrap();
+        let ports: Vec<_> =
+            nodes.iter().map(|n| (n.id, n.client.port(), n.admin.port(), n.peer.port())).collect();
+        assert_eq!(ports, [(1, 4437, 4537, 4637), (2, 4438, 4538, 4638), (3, 4439, 4539, 4639)]);
+        assert!(assign_ports(3, 65_500).is_err());
+        assert!(assign_ports(1, 0).is_err());
+    }
+}

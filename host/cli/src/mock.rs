@@ -1,0 +1,49 @@
+//! A scripted HTTP server on the simulated network.
+
+use crate::client::{AdminArgs, AdminClient};
+use headwater_env::sim::World;
+use headwater_env::{Env, Listener};
+use serde_json::Value;
+use std::net::SocketAddr;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+pub const URL: &str = "http://node:4437";
+
+pub struct MockServer {
+    world: World,
+    pub listener: Box<dyn Listener>,
+}
+
+impl MockServer {
+    /// Listens at [`URL`].
+    pub async fn start() -> MockServer {
+        let world = World::new(1);
+        let listener = world.env("node").net.bind(SocketAddr::from(([0, 0, 0, 0], 4437))).await.unwrap();
+        MockServer { world, listener }
+    }
+
+    pub fn admin_client(&self) -> AdminClient {
+        let args = AdminArgs { url: URL.to_owned(), token_file: None, json: false };
+        AdminClient::new(self.client_env(), &args).unwrap()
+    }
+
+    pub fn client_env(&self) -> Env {
+        self.world.env("client")
+    }
+
+    /// Serves one request and returns its head. `head` is a status, optionally followed by headers.
+    pub async fn respond(&self, head: &str, body: &str) -> String {
+        let (mut connection, _) = self.listener.accept().await.unwrap();
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(connection.read_u8().await.unwrap());
+        }
+        let response = format!("HTTP/1.1 {head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        connection.write_all(response.as_bytes()).await.unwrap();
+        String::from_utf8(request).unwrap()
+    }
+
+    pub async fn respond_json(&self, body: &Value) -> String {
+        self.respond("200 OK", &body.to_string()).await
+    }
+}

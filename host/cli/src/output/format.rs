@@ -1,0 +1,64 @@
+//! Formats single values for the terminal.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// Replaces control characters, so that untrusted text cannot inject terminal escapes.
+pub fn sanitize(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Formats a value as it is spelled in the API. Null and empty collections become `-`.
+pub fn cell(value: impl Serialize) -> String {
+    let join = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
+    let unquoted = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    match json!(value) {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => sanitize(&text),
+        Value::Object(map) => {
+            join(map.iter().map(|(key, value)| format!("{key}={}", unquoted(value))).collect())
+        }
+        Value::Array(items) => join(items.iter().map(Value::to_string).collect()),
+        other => other.to_string(),
+    }
+}
+
+/// Abbreviates a digest to 12 characters.
+pub fn short_digest(digest: &str) -> String {
+    sanitize(digest).chars().take(12).collect()
+}
+
+/// Formats a count and its noun: `1 stream`, `2 streams`.
+pub fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats a size in binary units: `512 B`, `1.5 MiB`.
+pub fn byte_size(count: u64) -> String {
+    let (mut formatted, mut unit) = (count as f64, "B");
+    for larger in ["KiB", "MiB", "GiB", "TiB"] {
+        if formatted < 1024.0 {
+            break;
+        }
+        (formatted, unit) = (formatted / 1024.0, larger);
+    }
+    if unit == "B" { format!("{count} B") } else { format!("{formatted:.1} {unit}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_byte_sizes() {
+        let formatted = [0, 1023, 1536, 3 << 20, 5 << 40, 5 << 50].map(byte_size);
+        assert_eq!(formatted, ["0 B", "1023 B", "1.5 KiB", "3.0 MiB", "5.0 TiB", "5120.0 TiB"]);
+    }
+
+    #[test]
+    fn formats_cells() {
+        let value = json!({"a": 1, "b": null, "c": {"zone": "x"}, "d": {}, "e": [1, 2], "f": "t"});
+        let formatted: Vec<_> = ["a", "b", "c", "d", "e", "f", "g"].map(|k| cell(&value[k])).to_vec();
+        assert_eq!(formatted, ["1", "-", "zone=x", "-", "1,2", "t", "-"]);
+    }
+}

@@ -1,0 +1,45 @@
+//! Writes lines, tables and JSON to stdout.
+
+pub mod format;
+pub mod table;
+
+use headwater_node_api::Exit;
+use serde_json::Value;
+use std::fmt;
+use std::io::{ErrorKind, Write};
+
+/// Like `println!`, but exits instead of panicking if the write fails.
+macro_rules! out {
+    ($($text:tt)*) => { $crate::output::line(format_args!($($text)*)) };
+}
+pub(crate) use out;
+
+/// Prints a line. Exits with success on a broken pipe (`| head`), and with an error on any other failure.
+pub(crate) fn line(text: fmt::Arguments<'_>) {
+    let Err(error) = writeln!(std::io::stdout(), "{text}") else { return };
+    if error.kind() == ErrorKind::BrokenPipe {
+        std::process::exit(Exit::Done as i32);
+    }
+    eprintln!("headwater: cannot write to stdout: {error}");
+    std::process::exit(Exit::Error as i32);
+}
+
+/// Prints indented JSON.
+pub fn print_json(value: &Value) {
+    out!("{value:#}");
+}
+
+/// Prints a table with aligned columns.
+pub fn print_table(heading: &[&str], rows: &[Vec<String>]) {
+    out!("{}", table::render(heading, rows).trim_end());
+}
+
+/// Prints every field of an object, as JSON or one per line.
+pub fn show(object: &Value, as_json: bool) {
+    if as_json {
+        return print_json(object);
+    }
+    for (key, value) in object.as_object().into_iter().flatten() {
+        out!("{key:<15} {}", format::cell(value));
+    }
+}

@@ -1,0 +1,108 @@
+//! Arguments of the policy commands.
+
+use super::{build, new, simulate, test};
+use crate::client::AdminArgs;
+use clap::{Args, Subcommand};
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+
+/// Arguments of `headwater policy`.
+#[derive(Args, Clone, Debug)]
+pub struct PolicyArgs {
+    #[command(subcommand)]
+    pub(super) command: PolicyCommand,
+    #[command(flatten)]
+    pub(super) admin: AdminArgs,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum PolicyCommand {
+    #[command(flatten)]
+    Offline(OfflineCommand),
+    #[command(flatten)]
+    Cluster(ClusterCommand),
+}
+
+/// Commands that do not need a cluster.
+#[derive(Subcommand, Clone, Debug)]
+pub enum OfflineCommand {
+    /// Create a policy crate from a template (offline).
+    New(new::NewArgs),
+    /// Build a component from a policy crate or a core Wasm module (offline).
+    Build(build::BuildArgs),
+    /// Validate a component as a cluster would, and describe it (offline).
+    Check {
+        /// Component file, or `builtin` for the built-in policy.
+        file: PathBuf,
+        /// Size of the target cluster. The component is tested with ten times as many nodes.
+        #[arg(long, default_value_t = 3)]
+        nodes: usize,
+        /// Allow multi-module components, which fuel metering cannot bound. See `push`.
+        #[arg(long)]
+        trusted: bool,
+    },
+    /// Run scenario files against a component and report mismatches (offline).
+    Test(test::TestArgs),
+    /// Simulate stream placement, and the transfers caused by membership changes (offline).
+    Simulate(simulate::SimulateArgs),
+}
+
+#[derive(Subcommand, Clone, Debug)]
+pub enum ClusterCommand {
+    /// List the cluster's policies and the nodes on which each is ready.
+    List,
+    /// Upload a component. It has no effect until it is activated.
+    Push {
+        /// Component file, or `builtin` for the built-in policy.
+        file: PathBuf,
+        /// Policy name.
+        #[arg(long)]
+        name: String,
+        /// Allow a component whose modules call each other, as JavaScript components do. Fuel metering does
+        /// not bound those calls, so a malicious component could stall every node.
+        #[arg(long)]
+        trusted: bool,
+    },
+    /// Make a policy the active one.
+    Activate {
+        /// Policy digest, digest prefix or name. A name selects its most recent upload.
+        policy: String,
+        /// Roll back automatically after this many faults within a minute on any one node.
+        #[arg(long, value_name = "FAULTS")]
+        rollback_after: Option<NonZeroU32>,
+    },
+    /// Evaluate a policy alongside the active one without applying its decisions, or show the results.
+    Shadow {
+        /// Policy digest, digest prefix or name.
+        policy: Option<String>,
+        /// Stop evaluating the shadow policy.
+        #[arg(long, conflicts_with = "policy")]
+        stop: bool,
+    },
+    /// Reactivate the previous policy. Repeat to go further back.
+    Rollback {
+        /// Roll back only if this policy is still active, which guards against a concurrent automatic
+        /// rollback. A digest, a digest prefix, or a name that the active policy does not share with others.
+        policy: Option<String>,
+    },
+    /// Show the audit log of policy changes.
+    Log,
+    /// Print a node's recent placements as JSON, for `simulate --replay`.
+    History,
+    /// Predict where a policy would place the next streams, given the current cluster state.
+    Forecast {
+        /// Policy digest, digest prefix or name.
+        policy: String,
+        /// Number of streams to place.
+        #[arg(long, default_value_t = 1000)]
+        streams: u64,
+        /// Stream name template; the placeholder is replaced by the stream number. See `simulate`.
+        #[arg(long, value_name = "/logs/{n}")]
+        names: Option<String>,
+    },
+    /// Remove a policy that is neither active nor the rollback target.
+    Remove {
+        /// Policy digest, digest prefix or name.
+        policy: String,
+    },
+}

@@ -1,0 +1,65 @@
+//! `headwater policy push`, `activate`, `rollback` and `remove`.
+
+use crate::client::{AdminClient, decode};
+use crate::output::format::sanitize;
+use crate::output::{out, print_json};
+use crate::paths;
+use headwater_node_api::policies::{
+    ActivateRequest, ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest,
+};
+use http::Method;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Allows for compiling a large component.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub async fn push(
+    client: AdminClient,
+    component: Vec<u8>,
+    name: &str,
+    trusted: bool,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    // Detect a wrong URL first: on a client listener, the PUT would create a stream.
+    client.get("/health").await?;
+    let path = format!("{}?{}", paths::admin_policy(name), PushQuery { trusted });
+    let body = client.timeout(PUSH_TIMEOUT).call(Method::PUT, &path, component.into()).await?;
+    let PushedPolicy { digest, version, .. } = decode(&body)?;
+    let message = format!("pushed {name} {version}; activate it with `headwater policy activate {name}`");
+    print_result(&body, &digest, &message, as_json);
+    Ok(())
+}
+
+pub async fn activate(client: &AdminClient, request: &ActivateRequest, as_json: bool) -> anyhow::Result<()> {
+    print_active(&client.submit("/admin/policies/activate", request).await?, as_json)
+}
+
+pub async fn rollback(client: &AdminClient, from: Option<String>, as_json: bool) -> anyhow::Result<()> {
+    let request = RollbackRequest { digest: from };
+    print_active(&client.submit("/admin/policies/rollback", &request).await?, as_json)
+}
+
+pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow::Result<()> {
+    let body = client.delete(&paths::admin_policy(policy)).await?;
+    let RemovedPolicy { digest, .. } = decode(&body)?;
+    print_result(&body, &digest, &format!("removed {policy}"), as_json);
+    Ok(())
+}
+
+fn print_active(body: &Value, as_json: bool) -> anyhow::Result<()> {
+    let ActivePolicy { digest, name, activated_index, without_effect } = decode(body)?;
+    let message = without_effect
+        .unwrap_or_else(|| format!("{name} is active on every node from log index {activated_index}"));
+    print_result(body, &digest, &message, as_json);
+    Ok(())
+}
+
+/// Prints either the response as JSON, or the digest on stdout and a message on stderr.
+pub fn print_result(body: &Value, digest: &str, message: &str, as_json: bool) {
+    if as_json {
+        return print_json(body);
+    }
+    out!("{}", sanitize(digest));
+    eprintln!("{}", sanitize(message));
+}

@@ -1,0 +1,113 @@
+//! Arguments of the stream commands.
+
+use crate::client::AdminArgs;
+use clap::{Args, Subcommand};
+use headwater_node_api::values::duration;
+use std::path::PathBuf;
+
+/// The node to connect to.
+#[derive(Args, Clone, Debug)]
+pub struct UrlArgs {
+    /// URL of any node in the cluster.
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
+    pub url: String,
+}
+
+/// Stream commands.
+#[derive(Subcommand, Clone, Debug)]
+pub enum StreamCommand {
+    /// Create a stream. Succeeds if it already exists with the same settings.
+    Create {
+        /// Stream name (its URL path).
+        name: String,
+        /// Content type. `application/json` streams hold JSON messages.
+        #[arg(long, value_name = "TYPE", default_value = "application/octet-stream")]
+        content_type: String,
+        /// Expire the stream after it has been idle for this long, for example 90s or 7d. The default unit is
+        /// seconds.
+        #[arg(long, value_name = "TIME", conflicts_with = "expires_at", value_parser = parse_ttl)]
+        ttl: Option<u64>,
+        /// Expire the stream at this time, for example 2030-01-31T12:00:00Z.
+        #[arg(long, value_name = "TIME")]
+        expires_at: Option<String>,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+    /// Append one record from an argument, a file or stdin.
+    Append {
+        /// Stream name (its URL path).
+        name: String,
+        /// Data to append. Defaults to all of stdin.
+        data: Option<String>,
+        /// Append the contents of a file.
+        #[arg(long, value_name = "FILE", conflicts_with = "data")]
+        file: Option<PathBuf>,
+        /// Append each line of stdin as a separate record, as it arrives.
+        #[arg(long, conflicts_with_all = ["data", "file", "seq", "close"])]
+        lines: bool,
+        /// Content type of the record. Defaults to the stream's, which takes an extra request.
+        #[arg(long, value_name = "TYPE")]
+        content_type: Option<String>,
+        /// Stream-Seq value. Must sort after that of the previous append.
+        #[arg(long, value_name = "TEXT")]
+        seq: Option<String>,
+        /// Close the stream after appending the record, if there is one.
+        #[arg(long)]
+        close: bool,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+    /// Print a stream's contents to stdout and its next offset to stderr.
+    Read {
+        /// Stream name (its URL path).
+        name: String,
+        /// Start offset: -1 for the beginning, or an offset from an earlier response.
+        #[arg(long, default_value = "-1", allow_hyphen_values = true)]
+        offset: String,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+    /// Follow a stream, printing new records until it is closed.
+    Tail {
+        /// Stream name (its URL path).
+        name: String,
+        /// Start offset: now, -1 for the beginning, or an offset from an earlier response.
+        #[arg(long, default_value = "now", allow_hyphen_values = true)]
+        offset: String,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+    /// Show a stream's content type, next offset and expiry.
+    Head {
+        /// Stream name (its URL path).
+        name: String,
+        /// Print JSON.
+        #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+        json: bool,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+    /// List streams by name, through the admin API.
+    Ls {
+        /// List only names with this prefix.
+        #[arg(default_value = "")]
+        prefix: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Delete a stream and its data.
+    Delete {
+        /// Stream name (its URL path).
+        name: String,
+        #[command(flatten)]
+        node: UrlArgs,
+    },
+}
+
+/// Parses a TTL into whole seconds.
+fn parse_ttl(text: &str) -> Result<u64, String> {
+    match text.parse().or_else(|_| duration(text).map(|ttl| ttl.as_secs()))? {
+        0 => Err("TTL must be at least 1 second".to_owned()),
+        seconds => Ok(seconds),
+    }
+}
