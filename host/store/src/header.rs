@@ -68,24 +68,8 @@ impl Header {
 
     /// Decodes and validates a header.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Header, String> {
-        let Some(bytes) = bytes.first_chunk::<LEN>() else {
-            return Err(format!("header is truncated to {} bytes", bytes.len()));
-        };
-        if bytes.iter().all(|byte| *byte == 0) {
-            return Err("header is filled with zeros".into());
-        }
-        if &bytes[0..8] != MAGIC {
-            return Err("invalid magic number".into());
-        }
-        let mut unsigned = *bytes;
-        unsigned[12..16].fill(0);
-        if crc32c::crc32c(&unsigned) != u32_at(bytes, 12) {
-            return Err("header checksum mismatch".into());
-        }
-        let version = u32_at(bytes, 8) & 0xffff;
-        if version != u32::from(VERSION) {
-            return Err(format!("unsupported format version {version}, this build reads {VERSION}"));
-        }
+        let bytes = verify(bytes)?;
+        check_version(bytes).map_err(|error| error.to_string())?;
         let kind = match u32_at(bytes, 8) >> 16 {
             1 => Kind::Records,
             2 => Kind::Seal,
@@ -94,10 +78,11 @@ impl Header {
         };
         let mut digest = [0; 32];
         digest.copy_from_slice(&bytes[80..112]);
+        let (session, nonce) = writer(bytes);
         Ok(Header {
             kind,
-            session: Session { node: NodeId(u64_at(bytes, 16)), epoch: Epoch(u64_at(bytes, 24)) },
-            nonce: u128::from(u64_at(bytes, 32)) | u128::from(u64_at(bytes, 40)) << 64,
+            session,
+            nonce,
             seq: u64_at(bytes, 48),
             durable: u64_at(bytes, 72),
             count: u32_at(bytes, 56),
@@ -105,6 +90,44 @@ impl Header {
             digest,
         })
     }
+}
+
+/// An intact header that another build wrote. Unlike damage, it must not be skipped.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported format version {0}, this build reads {known}; use the build that wrote it", known = VERSION)]
+pub(crate) struct UnsupportedVersion(u16);
+
+/// Fails if `bytes` start with an intact header of another version. Damage is left to [`Header::decode`].
+pub(crate) fn check_version(bytes: &[u8]) -> Result<(), UnsupportedVersion> {
+    match verify(bytes).map(|header| u16::from_le_bytes([header[8], header[9]])) {
+        Ok(version) if version != VERSION => Err(UnsupportedVersion(version)),
+        _ => Ok(()),
+    }
+}
+
+/// The session and nonce in a header, without validating it.
+pub(crate) fn writer(bytes: &[u8; LEN]) -> (Session, u128) {
+    let session = Session { node: NodeId(u64_at(bytes, 16)), epoch: Epoch(u64_at(bytes, 24)) };
+    (session, u128::from(u64_at(bytes, 32)) | u128::from(u64_at(bytes, 40)) << 64)
+}
+
+/// Checks the length, magic number and checksum, which every format version must keep.
+fn verify(bytes: &[u8]) -> Result<&[u8; LEN], String> {
+    let Some(bytes) = bytes.first_chunk::<LEN>() else {
+        return Err(format!("header is truncated to {} bytes", bytes.len()));
+    };
+    if bytes.iter().all(|byte| *byte == 0) {
+        return Err("header is filled with zeros".into());
+    }
+    if &bytes[0..8] != MAGIC {
+        return Err("invalid magic number".into());
+    }
+    let mut unsigned = *bytes;
+    unsigned[12..16].fill(0);
+    if crc32c::crc32c(&unsigned) != u32_at(bytes, 12) {
+        return Err("header checksum mismatch".into());
+    }
+    Ok(bytes)
 }
 
 /// Reads a little-endian integer. The caller checks the bounds.
@@ -115,6 +138,16 @@ pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
 /// Reads a little-endian integer. The caller checks the bounds.
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     bytes[at..at + 8].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}
+
+/// Rewrites the header at the start of `object` as a valid header of the next format version.
+#[cfg(test)]
+pub(crate) fn with_next_version(mut object: Vec<u8>) -> Vec<u8> {
+    object[8..10].copy_from_slice(&(VERSION + 1).to_le_bytes());
+    object[12..16].fill(0);
+    let crc = crc32c::crc32c(&object[..LEN]);
+    object[12..16].copy_from_slice(&crc.to_le_bytes());
+    object
 }
 
 #[cfg(test)]

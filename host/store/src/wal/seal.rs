@@ -9,6 +9,7 @@
 
 use super::folder;
 use super::format::{self, Decoded};
+use crate::header::check_version;
 use crate::layout;
 use crate::request::Created;
 use crate::{Store, StoreError};
@@ -56,6 +57,8 @@ const READ_AHEAD: usize = 16;
 ///
 /// Idempotent and safe to run concurrently. Retries transient failures indefinitely; the caller sets the
 /// timeout.
+///
+/// Fails if the WAL has an unsupported format version, because replay would drop acknowledged records.
 pub async fn seal(
     store: &Store,
     session: Session,
@@ -101,6 +104,7 @@ async fn seal_objects(
             // The owner or another sealer won, so rescan from here. A damaged object also occupies its
             // number.
             Created::Taken(found) => {
+                check_version(&found).map_err(|error| failed(error.to_string()))?;
                 let damaged = format::decode(session, at, &found).is_err();
                 first = WalSeq(at.0 + u64::from(damaged));
             }
@@ -135,11 +139,11 @@ async fn first_end(
 
 async fn read_slot(store: &Store, session: Session, seq: WalSeq) -> Result<Slot, StoreError> {
     let path = layout::wal(session, seq);
-    let object = store.get(&path).await;
-    let object = object.map_err(|reason| StoreError::Failed { what: format!("read {path}"), reason })?;
-    let Some(object) = object else {
+    let failed = |reason| StoreError::Failed { what: format!("read {path}"), reason };
+    let Some(object) = store.get(&path).await.map_err(failed)? else {
         return Ok(Slot { seq, found: SlotContents::Nothing, durable: WalSeq(0) });
     };
+    check_version(&object).map_err(|error| failed(error.to_string()))?;
     let found = match format::decode(session, seq, &object) {
         Ok(Decoded::Seal { .. }) => SlotContents::Seal,
         Ok(Decoded::Records { .. }) => SlotContents::Records,

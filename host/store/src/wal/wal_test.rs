@@ -627,3 +627,37 @@ async fn a_dropped_log_ends() {
     drop(wal);
     assert_eq!(ticket.await, Err(WalError::Shutdown));
 }
+
+async fn put_next_version(store: &Store) {
+    let object = format::encode(N1, NONCE, WalSeq(0), WalSeq(0), None, &[record(1, 0, "x")]).concat();
+    let object = crate::header::with_next_version(object);
+    store.objects().put(&layout::wal(N1, WalSeq(0)), object.into()).await.expect("stored");
+}
+
+async fn assert_seal_rejects_version(store: &Store) {
+    let result = seal(store, N1, NONCE, WalForm::Objects, WalSeq(0), N2).await;
+    let (error, path) = (result.expect_err("unsupported version").to_string(), layout::wal(N1, WalSeq(0)));
+    assert!(error.contains(&format!("{path}: unsupported format version 2, this build reads 1")), "{error}");
+    assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsupported_version_fails_the_seal() {
+    let (store, backend, faults) = stores();
+    put_next_version(&backend).await;
+    assert_seal_rejects_version(&store).await;
+    assert_eq!(faults.asked(Op::Put), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsupported_version_that_races_the_seal_fails_it() {
+    let (store, backend, faults) = stores();
+    let gate = Gate::default();
+    faults.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
+    tokio::join!(assert_seal_rejects_version(&store), async {
+        settle().await;
+        assert_eq!(faults.asked(Op::Put), 1, "the seal is in flight");
+        put_next_version(&backend).await;
+        gate.open();
+    });
+}

@@ -482,3 +482,41 @@ async fn groups_form_while_one_is_flushed() {
     }
     assert_eq!(records, (0..500).map(|n| record(n, 10)).collect::<Vec<_>>());
 }
+
+fn next_version_group(nonce: u128, seq: u64) -> Vec<u8> {
+    let group = crate::wal::format::encode(N1, nonce, WalSeq(seq), WalSeq(seq), None, &[record(seq, 10)]);
+    crate::header::with_next_version(group.concat())
+}
+
+#[tokio::test]
+async fn unsupported_version_fails_the_seal() {
+    // At offset 0 the nonce need not match: another version may store it elsewhere.
+    for (seq, nonce, has_end) in [(0, 8, false), (1, 7, false), (1, 7, true)] {
+        let setup = setup().await;
+        let Setup { store, wal, .. } = &setup;
+        append(wal, 0, 10).await;
+        append(wal, 1, 10).await;
+        store.env().disk.rename_new(&setup.open, &setup.sealed).expect("renamed");
+        if has_end {
+            sealed(store, 0).await;
+        }
+        setup.overwrite(&name(0), seq * ALIGN, &next_version_group(nonce, seq));
+        let result = seal(store, N1, 7, WalForm::Files, WalSeq(0), N2).await;
+        let error = result.expect_err("unsupported version").to_string();
+        let expected = format!("{}: unsupported format version 2, this build reads 1", name(0));
+        assert!(error.contains(&expected), "{error}");
+        assert_eq!(setup.sealed.join(END).exists(), has_end);
+        assert!(setup.sealed.join(name(0)).exists());
+    }
+}
+
+#[tokio::test]
+async fn unsupported_version_without_the_nonce_is_client_data() {
+    let setup = setup().await;
+    let Setup { store, wal, .. } = &setup;
+    append(wal, 0, 10).await;
+    store.env().disk.rename_new(&setup.open, &setup.sealed).expect("renamed");
+    // What a payload could leave at an aligned offset of a recycled segment.
+    setup.overwrite(&name(0), ALIGN, &next_version_group(8, 1));
+    assert_eq!(replayed(store, &sealed(store, 0).await).await, [sound(0, 10)]);
+}

@@ -4,8 +4,9 @@
 //! retried. A block is skipped only if it fails repeatedly while the disk still accepts writes: a bad sector
 //! will not recover, and the rest of the WAL must still be replayed.
 
-use super::segment::{Group, groups};
+use super::segment::{Group, check_versions, groups};
 use super::{ALIGN, name, parse_name};
+use crate::header::UnsupportedVersion;
 use crate::layout;
 use crate::store::Store;
 use crate::wal::format::Damage;
@@ -53,7 +54,8 @@ pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group
     read.flatten().boxed()
 }
 
-/// Scans from `from` and returns the sequence number after the last group.
+/// Scans from `from` and returns the sequence number after the last group. Fails with `InvalidData` on an
+/// unsupported format version.
 pub(super) async fn end(
     store: &Store,
     folder: Arc<dyn Folder>,
@@ -62,7 +64,12 @@ pub(super) async fn end(
     from: u64,
 ) -> io::Result<u64> {
     let mut reader = SegmentReader::new(store, folder, session, nonce, from).await?;
-    while reader.step().await.is_some() {}
+    while reader.step().await.is_some() {
+        if let Some((first, error)) = &reader.unsupported {
+            let message = format!("{}/{}: {error}", layout::sealed_folder(session), name(*first));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+    }
     Ok(reader.next)
 }
 
@@ -82,6 +89,8 @@ pub(super) struct SegmentReader<'a> {
     /// The next expected sequence number.
     next: u64,
     files: VecDeque<u64>,
+    /// The segment just read, if it has an unsupported format version.
+    unsupported: Option<(u64, UnsupportedVersion)>,
 }
 
 impl<'a> SegmentReader<'a> {
@@ -98,7 +107,7 @@ impl<'a> SegmentReader<'a> {
         while files.get(1).is_some_and(|second| *second <= from) {
             files.pop_front();
         }
-        Ok(SegmentReader { store, folder, session, nonce, from, next: from, files })
+        Ok(SegmentReader { store, folder, session, nonce, from, next: from, files, unsupported: None })
     }
 
     /// Returns the groups of the next segment, or `None` after the last.
@@ -106,6 +115,7 @@ impl<'a> SegmentReader<'a> {
         let first = self.files.pop_front()?;
         // A missing segment was deleted by a concurrent recovery.
         let Ok((file, unreadable)) = self.load(name(first)).await else { return Some(Vec::new()) };
+        self.unsupported = check_versions(self.session, self.nonce, &file).err().map(|error| (first, error));
         let (mut groups, mut end, end_offset) = groups(self.session, self.nonce, first, &file, &unreadable);
         if self.files.is_empty() && unreadable.contains(&end_offset) {
             // The unreadable block may hold another group.

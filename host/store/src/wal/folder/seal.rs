@@ -33,7 +33,14 @@ pub(crate) async fn seal(
     let sealing = async {
         let renamed = store.env().spawn_blocking(move || rename(&*disk, session, &open, &sealed)).await;
         let left = match renamed.map_err(io::Error::other).flatten()? {
-            Renamed::Ended(end) => return Ok(end),
+            // Another build may have written the marker, so the format version still needs checking. Replay
+            // reports any other error as damage.
+            Renamed::Ended(end, left) => {
+                return match read::end(store, left.into(), session, nonce, from.0).await {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error),
+                    _ => Ok(end),
+                };
+            }
             Renamed::Open(left) => left,
         };
         let end = read::end(store, left.into(), session, nonce, from.0).await?;
@@ -46,7 +53,7 @@ pub(crate) async fn seal(
 /// A WAL directory that has been fenced by renaming.
 enum Renamed {
     /// The end marker exists.
-    Ended(u64),
+    Ended(u64, Box<dyn Folder>),
     /// The end has yet to be found.
     Open(Box<dyn Folder>),
 }
@@ -74,7 +81,7 @@ fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::
     })?;
     fail_point_blocking!("store.seal.after_rename");
     if let Some(end) = read_end(disk, sealed)? {
-        return Ok(Renamed::Ended(end));
+        return Ok(Renamed::Ended(end, folder));
     }
     // Replay also sees the owner's unsynced writes, so they must be durable before the end marker covers
     // them.

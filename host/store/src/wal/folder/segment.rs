@@ -4,7 +4,7 @@
 //! than those it will hold.
 
 use super::ALIGN;
-use crate::header::{self, Header, Kind};
+use crate::header::{self, Header, Kind, UnsupportedVersion};
 use crate::wal::format::{self, Damage, Decoded};
 use bytes::Bytes;
 use headwater_metadata::{Session, WalSeq};
@@ -52,6 +52,15 @@ pub(super) fn groups(
         next -= 1;
     }
     (found, next, at)
+}
+
+/// Fails if the segment has a group of another format version. Client data cannot trigger this: it is never
+/// at offset 0, and clients do not know the nonce.
+pub(super) fn check_versions(session: Session, nonce: u128, file: &[u8]) -> Result<(), UnsupportedVersion> {
+    header::check_version(file)?;
+    file.chunks(ALIGN as usize)
+        .filter(|block| block.first_chunk().is_some_and(|bytes| header::writer(bytes) == (session, nonce)))
+        .try_for_each(header::check_version)
 }
 
 /// Finds the writer's first header at or after offset `at` with a sequence number of at least `next`.
