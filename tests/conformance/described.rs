@@ -1,18 +1,18 @@
-//! The OpenAPI descriptions against running nodes, in both directions: nothing is answered that is not
-//! described, and every path, method, status and header that is described is answered here once.
+//! Checks the OpenAPI documents against running nodes: every response is documented, and every documented path,
+//! method, status and header occurs at least once.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use headwater_harness::openapi::{Description, Fact, Seen};
 use headwater_harness::raw::{Head, Raw, exchange};
-use headwater_harness::{Answer, Cluster, Node, eventually, placed_stream, prebuilt, run};
+use headwater_harness::{Answer, Cluster, Node, eventually, placed_stream, ports, prebuilt, run};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// What a page sees of any answer (Fetch, "CORS-safelisted response-header name").
+/// Headers that a web page can always read (Fetch, "CORS-safelisted response-header name").
 const SAFELISTED: [&str; 3] = ["cache-control", "content-length", "content-type"];
-/// What is about the connection, or about this very mechanism.
+/// Transport and browser security headers, which a page does not need.
 const NOT_FOR_PAGES: [&str; 7] = [
     "allow",
     "connection",
@@ -23,8 +23,8 @@ const NOT_FOR_PAGES: [&str; 7] = [
     "x-content-type-options",
 ];
 
-/// Whether a page of any origin sees everything that an answer says.
-fn a_page_may_read(head: &Head) -> Result<()> {
+/// Checks that a page of any origin can read the whole response.
+fn check_cors(head: &Head) -> Result<()> {
     ensure!(head.header("access-control-allow-origin") == Some("*"), "not for pages: {head:?}");
     // The two together are an error to every browser.
     ensure!(head.header("access-control-allow-credentials").is_none(), "{head:?}");
@@ -38,12 +38,12 @@ fn a_page_may_read(head: &Head) -> Result<()> {
     Ok(())
 }
 
-/// Everything that was answered so far, each answer judged.
+/// The facts that validated responses have covered.
 #[derive(Default)]
-struct Answers(BTreeSet<Fact>);
+struct Coverage(BTreeSet<Fact>);
 
-/// Asks a node and judges the answer; its head, and what it shows.
-async fn asked(
+/// Sends a request and validates the response. Returns its head and the facts that it covers.
+async fn exchange_and_validate(
     node: &Node,
     expected: &[u16],
     method: &str,
@@ -54,15 +54,15 @@ async fn asked(
     let headers = [headers, &[("origin", "null")]].concat();
     let (head, text) = exchange(&node.base(), method, target, &headers, body.as_bytes()).await?;
     let what = format!("{method} {target:.60} {headers:?}");
-    let said = String::from_utf8_lossy(&text);
-    ensure!(expected.contains(&head.status), "{what}: expected {expected:?}: {head:?} {said}");
-    let facts = judged(method, target, &head, &text).context(what)?;
+    let output_text = String::from_utf8_lossy(&text);
+    ensure!(expected.contains(&head.status), "{what}: expected {expected:?}: {head:?} {output_text}");
+    let facts = validate(method, target, &head, &text).context(what)?;
     Ok((head, facts))
 }
 
-/// Judges an answer: a page may read it, and it is described. What it shows.
-fn judged(method: &str, target: &str, head: &Head, text: &[u8]) -> Result<BTreeSet<Fact>> {
-    a_page_may_read(head)?;
+/// Checks CORS and the document. Returns the facts that the response covers.
+fn validate(method: &str, target: &str, head: &Head, text: &[u8]) -> Result<BTreeSet<Fact>> {
+    check_cors(head)?;
     let json = head.header("content-type").is_some_and(|kind| kind.ends_with("json"));
     let seen = Seen {
         method,
@@ -74,8 +74,8 @@ fn judged(method: &str, target: &str, head: &Head, text: &[u8]) -> Result<BTreeS
     Description::clients().judge(&seen)
 }
 
-impl Answers {
-    /// Asks a node, judges the answer and keeps what it shows; its head.
+impl Coverage {
+    /// Sends a request, validates the response and records its facts.
     async fn ask(
         &mut self,
         node: &Node,
@@ -85,12 +85,12 @@ impl Answers {
         headers: &[(&str, &str)],
         body: &str,
     ) -> Result<Head> {
-        let (head, facts) = asked(node, &[status], method, target, headers, body).await?;
+        let (head, facts) = exchange_and_validate(node, &[status], method, target, headers, body).await?;
         self.0.extend(facts);
         Ok(head)
     }
 
-    /// What is described and was never answered, but for what cannot be had here.
+    /// Documented facts that no response covered, except those that match `without`.
     fn missing(&self, description: &Description, without: &[&str]) -> Vec<Fact> {
         let all = description.facts();
         let expected = |fact: &&Fact| !without.iter().any(|one| fact.contains(one));
@@ -105,101 +105,102 @@ fn producer<'h>(epoch: &'h str, seq: &'h str) -> Vec<(&'h str, &'h str)> {
     vec![BYTES, ("producer-id", "p"), ("producer-epoch", epoch), ("producer-seq", seq)]
 }
 
-/// What the node answers that has the streams.
-async fn of_the_owner(answers: &mut Answers, node: &Node) -> Result<()> {
+/// Responses of a stream's owner.
+async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     for extra in
         [&[][..], &[("stream-ttl", "3600")], &[("stream-expires-at", "2999-01-01T00:00:00Z")], &[CLOSED]]
     {
         let name = format!("/described/{}", extra.first().map_or("plain", |(name, _)| name));
         let headers = [&[BYTES], extra].concat();
-        answers.ask(node, 201, "PUT", &name, &headers, "").await?;
-        answers.ask(node, 200, "PUT", &name, &headers, "").await?;
-        answers.ask(node, 200, "HEAD", &name, &[], "").await?;
-        answers.ask(node, 409, "PUT", &name, &[("content-type", "text/plain")], "").await?;
+        coverage.ask(node, 201, "PUT", &name, &headers, "").await?;
+        coverage.ask(node, 200, "PUT", &name, &headers, "").await?;
+        coverage.ask(node, 200, "HEAD", &name, &[], "").await?;
+        coverage.ask(node, 409, "PUT", &name, &[("content-type", "text/plain")], "").await?;
     }
     let stream = "/described/plain";
-    answers.ask(node, 204, "POST", stream, &[BYTES], "one").await?;
+    coverage.ask(node, 204, "POST", stream, &[BYTES], "one").await?;
     for epoch in ["0", "1"] {
-        answers.ask(node, 200, "POST", stream, &producer(epoch, "0"), "two").await?;
-        answers.ask(node, 204, "POST", stream, &producer(epoch, "0"), "two").await?;
+        coverage.ask(node, 200, "POST", stream, &producer(epoch, "0"), "two").await?;
+        coverage.ask(node, 204, "POST", stream, &producer(epoch, "0"), "two").await?;
     }
-    answers.ask(node, 403, "POST", stream, &producer("0", "1"), "three").await?;
-    answers.ask(node, 409, "POST", stream, &producer("1", "9"), "three").await?;
-    answers.ask(node, 409, "POST", stream, &[("content-type", "text/plain")], "three").await?;
+    coverage.ask(node, 403, "POST", stream, &producer("0", "1"), "three").await?;
+    coverage.ask(node, 409, "POST", stream, &producer("1", "9"), "three").await?;
+    coverage.ask(node, 409, "POST", stream, &[("content-type", "text/plain")], "three").await?;
 
-    let head = answers.ask(node, 200, "GET", stream, &[], "").await?;
+    let head = coverage.ask(node, 200, "GET", stream, &[], "").await?;
     let etag = head.header("etag").context("no ETag")?.to_owned();
-    answers.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
-    answers.ask(node, 200, "GET", &format!("{stream}?offset=-1&live=long-poll"), &[], "").await?;
-    answers.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
-    answers.ask(node, 200, "POST", stream, &[&producer("1", "1")[..], &[CLOSED]].concat(), "last").await?;
-    answers.ask(node, 204, "POST", stream, &[CLOSED], "").await?;
-    answers.ask(node, 409, "POST", stream, &[BYTES], "late").await?;
-    let head = answers.ask(node, 200, "GET", stream, &[], "").await?;
+    coverage.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
+    coverage.ask(node, 200, "GET", &format!("{stream}?offset=-1&live=long-poll"), &[], "").await?;
+    coverage.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
+    coverage.ask(node, 200, "POST", stream, &[&producer("1", "1")[..], &[CLOSED]].concat(), "last").await?;
+    coverage.ask(node, 204, "POST", stream, &[CLOSED], "").await?;
+    coverage.ask(node, 409, "POST", stream, &[BYTES], "late").await?;
+    let head = coverage.ask(node, 200, "GET", stream, &[], "").await?;
     let etag = head.header("etag").context("no ETag")?.to_owned();
-    answers.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
-    answers.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
-    answers.ask(node, 200, "GET", &format!("{stream}?offset=-1&live=sse"), &[], "").await?;
+    coverage.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
+    coverage.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
+    coverage.ask(node, 200, "GET", &format!("{stream}?offset=-1&live=sse"), &[], "").await?;
 
     // What was before is gone.
     let trimmed = "/described/trimmed";
-    let first = answers.ask(node, 201, "PUT", trimmed, &[BYTES], "old").await?;
+    let first = coverage.ask(node, 201, "PUT", trimmed, &[BYTES], "old").await?;
     let first = first.header("stream-next-offset").context("no offset")?;
-    let tail = answers.ask(node, 204, "POST", trimmed, &[BYTES], "older").await?;
+    let tail = coverage.ask(node, 204, "POST", trimmed, &[BYTES], "older").await?;
     let before = json!({ "before": tail.header("stream-next-offset") });
-    answers.call(node, 200, "POST", &format!("/admin/streams{trimmed}/trim"), before).await?;
-    answers.ask(node, 200, "PUT", trimmed, &[BYTES], "").await?;
-    answers.ask(node, 200, "HEAD", trimmed, &[], "").await?;
-    answers.ask(node, 410, "GET", &format!("{trimmed}?offset={first}"), &[], "").await?;
+    let mut admin = AdminCoverage::new(node).await?;
+    admin.call(node, 200, "POST", &format!("/admin/streams{trimmed}/trim"), before).await?;
+    coverage.ask(node, 200, "PUT", trimmed, &[BYTES], "").await?;
+    coverage.ask(node, 200, "HEAD", trimmed, &[], "").await?;
+    coverage.ask(node, 410, "GET", &format!("{trimmed}?offset={first}"), &[], "").await?;
     let fork = [("stream-forked-from", trimmed), ("stream-fork-offset", first)];
-    answers.ask(node, 410, "PUT", "/described/late", &fork, "").await?;
-    answers.ask(node, 201, "PUT", "/described/late", &fork[..1], "").await?;
+    coverage.ask(node, 410, "PUT", "/described/late", &fork, "").await?;
+    coverage.ask(node, 201, "PUT", "/described/late", &fork[..1], "").await?;
 
     // Deleted, and kept for its fork.
-    answers.ask(node, 201, "PUT", "/described/fork", &[("stream-forked-from", stream)], "").await?;
-    answers.ask(node, 204, "DELETE", stream, &[], "").await?;
+    coverage.ask(node, 201, "PUT", "/described/fork", &[("stream-forked-from", stream)], "").await?;
+    coverage.ask(node, 204, "DELETE", stream, &[], "").await?;
     let long = format!("/{}", "x".repeat(5_000));
     let expect = ("expect", "nonsense");
     for method in ["GET", "HEAD", "POST", "PUT", "DELETE"] {
         let body = if matches!(method, "POST" | "PUT") { "x" } else { "" };
         if method != "PUT" {
-            answers.ask(node, 410, method, stream, &[BYTES], body).await?;
-            answers.ask(node, 404, method, "/described/unknown", &[BYTES], body).await?;
+            coverage.ask(node, 410, method, stream, &[BYTES], body).await?;
+            coverage.ask(node, 404, method, "/described/unknown", &[BYTES], body).await?;
         }
-        answers.ask(node, 400, method, "/described/%zz", &[BYTES], body).await?;
-        answers.ask(node, 414, method, &long, &[BYTES], body).await?;
-        answers.ask(node, 417, method, stream, &[BYTES, expect], body).await?;
+        coverage.ask(node, 400, method, "/described/%zz", &[BYTES], body).await?;
+        coverage.ask(node, 414, method, &long, &[BYTES], body).await?;
+        coverage.ask(node, 417, method, stream, &[BYTES, expect], body).await?;
     }
     for method in ["POST", "PUT"] {
-        answers.ask(node, 415, method, stream, &[BYTES, ("content-encoding", "gzip")], "x").await?;
+        coverage.ask(node, 415, method, stream, &[BYTES, ("content-encoding", "gzip")], "x").await?;
     }
     let fork = [("stream-forked-from", "/described/unknown")];
-    answers.ask(node, 404, "PUT", "/described/orphan", &fork, "").await?;
-    answers.ask(node, 204, "OPTIONS", stream, &[], "").await?;
+    coverage.ask(node, 404, "PUT", "/described/orphan", &fork, "").await?;
+    coverage.ask(node, 204, "OPTIONS", stream, &[], "").await?;
     Ok(())
 }
 
-/// What comes through a node that relays: every answer says where from.
-async fn of_a_relay(answers: &mut Answers, node: &Node) -> Result<()> {
+/// Forwarded responses, which name the node that served them.
+async fn cover_forwarding(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let (stream, fork) = ("/described/relayed", [BYTES, ("stream-forked-from", "/described/elsewhere")]);
-    answers.ask(node, 201, "PUT", stream, &fork, "").await?;
-    answers.ask(node, 204, "POST", stream, &[BYTES], "one").await?;
-    answers.ask(node, 200, "PUT", stream, &fork, "").await?;
-    answers.ask(node, 200, "POST", stream, &producer("0", "0"), "two").await?;
-    answers.ask(node, 200, "HEAD", stream, &[], "").await?;
-    let head = answers.ask(node, 200, "GET", stream, &[], "").await?;
+    coverage.ask(node, 201, "PUT", stream, &fork, "").await?;
+    coverage.ask(node, 204, "POST", stream, &[BYTES], "one").await?;
+    coverage.ask(node, 200, "PUT", stream, &fork, "").await?;
+    coverage.ask(node, 200, "POST", stream, &producer("0", "0"), "two").await?;
+    coverage.ask(node, 200, "HEAD", stream, &[], "").await?;
+    let head = coverage.ask(node, 200, "GET", stream, &[], "").await?;
     let etag = head.header("etag").context("no ETag")?.to_owned();
-    answers.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
-    answers.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
-    answers.ask(node, 204, "DELETE", stream, &[], "").await?;
+    coverage.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
+    coverage.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
+    coverage.ask(node, 204, "DELETE", stream, &[], "").await?;
     Ok(())
 }
 
 const RESERVED: &str = "/described/__ds/subscriptions";
 const BEARER: (&str, &str) = ("authorization", "Bearer nonsense");
 
-/// What is answered on the reserved paths.
-async fn of_subscriptions(answers: &mut Answers, node: &Node) -> Result<()> {
+/// Responses on the reserved paths.
+async fn cover_subscriptions(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let (hook, pull) = (format!("{RESERVED}/hook"), format!("{RESERVED}/pull"));
     let unknown = format!("{RESERVED}/unknown");
     let wanted = |path: &str| {
@@ -208,25 +209,25 @@ async fn of_subscriptions(answers: &mut Answers, node: &Node) -> Result<()> {
     };
     for (status, body) in [(201, wanted("a")), (200, wanted("a")), (409, wanted("b")), (400, "{}".to_owned())]
     {
-        answers.ask(node, status, "PUT", &hook, &[], &body).await?;
+        coverage.ask(node, status, "PUT", &hook, &[], &body).await?;
     }
-    answers.ask(node, 200, "GET", "/described/__ds/jwks.json", &[], "").await?;
-    answers.ask(node, 200, "GET", &hook, &[], "").await?;
-    answers.ask(node, 404, "GET", &unknown, &[], "").await?;
+    coverage.ask(node, 200, "GET", "/described/__ds/jwks.json", &[], "").await?;
+    coverage.ask(node, 200, "GET", &hook, &[], "").await?;
+    coverage.ask(node, 404, "GET", &unknown, &[], "").await?;
     let streams = json!({ "streams": ["b"] }).to_string();
     for (status, target, body) in [(204, &hook, &*streams), (400, &hook, "{}"), (404, &unknown, &streams)] {
-        answers.ask(node, status, "POST", &format!("{target}/streams"), &[], body).await?;
+        coverage.ask(node, status, "POST", &format!("{target}/streams"), &[], body).await?;
     }
-    answers.ask(node, 204, "DELETE", &format!("{hook}/streams/b"), &[], "").await?;
-    answers.ask(node, 404, "DELETE", &format!("{unknown}/streams/b"), &[], "").await?;
+    coverage.ask(node, 204, "DELETE", &format!("{hook}/streams/b"), &[], "").await?;
+    coverage.ask(node, 404, "DELETE", &format!("{unknown}/streams/b"), &[], "").await?;
 
     let wanted = json!({ "type": "pull-wake", "streams": ["pulled"], "wake_stream": "wake" }).to_string();
-    answers.ask(node, 201, "PUT", &pull, &[], &wanted).await?;
+    coverage.ask(node, 201, "PUT", &pull, &[], &wanted).await?;
     let (claim, worker) = (format!("{pull}/claim"), json!({ "worker": "w" }).to_string());
-    answers.ask(node, 409, "POST", &claim, &[], &worker).await?;
-    answers.ask(node, 400, "POST", &claim, &[], "{}").await?;
-    answers.ask(node, 404, "POST", &format!("{unknown}/claim"), &[], &worker).await?;
-    answers.ask(node, 201, "PUT", "/described/pulled", &[BYTES], "news").await?;
+    coverage.ask(node, 409, "POST", &claim, &[], &worker).await?;
+    coverage.ask(node, 400, "POST", &claim, &[], "{}").await?;
+    coverage.ask(node, 404, "POST", &format!("{unknown}/claim"), &[], &worker).await?;
+    coverage.ask(node, 201, "PUT", "/described/pulled", &[BYTES], "news").await?;
     let (head, claimed) = exchange(&node.base(), "POST", &claim, &[], worker.as_bytes()).await?;
     ensure!(head.status == 200, "{head:?}");
     let claimed: Value = serde_json::from_slice(&claimed)?;
@@ -236,35 +237,35 @@ async fn of_subscriptions(answers: &mut Answers, node: &Node) -> Result<()> {
     let token = [("authorization", token.as_str())];
     for (action, status) in [("ack", 200), ("callback", 200), ("release", 204)] {
         let target = format!("{pull}/{action}");
-        answers.ask(node, 400, "POST", &target, &token, "{}").await?;
-        answers.ask(node, 401, "POST", &target, &[], &right).await?;
-        answers.ask(node, 404, "POST", &format!("{unknown}/{action}"), &token, &right).await?;
-        answers.ask(node, 409, "POST", &target, &token, &wrong).await?;
-        answers.ask(node, status, "POST", &target, &token, &right).await?;
+        coverage.ask(node, 400, "POST", &target, &token, "{}").await?;
+        coverage.ask(node, 401, "POST", &target, &[], &right).await?;
+        coverage.ask(node, 404, "POST", &format!("{unknown}/{action}"), &token, &right).await?;
+        coverage.ask(node, 409, "POST", &target, &token, &wrong).await?;
+        coverage.ask(node, status, "POST", &target, &token, &right).await?;
     }
-    answers.ask(node, 200, "POST", &claim, &[], &worker).await?;
-    answers.ask(node, 204, "DELETE", &hook, &[], "").await?;
+    coverage.ask(node, 200, "POST", &claim, &[], &worker).await?;
+    coverage.ask(node, 204, "DELETE", &hook, &[], "").await?;
     let root = format!("/{}", "x".repeat(5_000));
     for fact in Description::clients().facts() {
         let Some((call, "414")) = fact.rsplit_once(' ') else { continue };
         let (method, path) = call.split_once(' ').context("a method and a path")?;
         if path.starts_with("/{root}") {
             let path = path.replace("/{root}", &root).replace(['{', '}'], "");
-            answers.ask(node, 414, method, &path, &[], "").await?;
+            coverage.ask(node, 414, method, &path, &[], "").await?;
         }
     }
     Ok(())
 }
 
-/// What is answered to bodies that are too large or do not go on, and to a producer too many.
-async fn of_bodies(answers: &mut Answers, node: &Node, stream: &str) -> Result<()> {
+/// Responses to oversized and stalled bodies, and at the producer limit.
+async fn cover_bodies(coverage: &mut Coverage, node: &Node, stream: &str) -> Result<()> {
     let on = |rest: &str| format!("{RESERVED}/pull{rest}");
     let reserved = [on("/streams"), on("/claim"), on("/ack"), on("/callback"), on("/release")];
     let reserved = reserved.into_iter().map(|target| ("POST", target)).chain([("PUT", on(""))]);
     let large = "x".repeat((1 << 20) + 1);
     let mut begun = Vec::new();
     for (method, target) in reserved {
-        answers.ask(node, 413, method, &target, &[], &large).await?;
+        coverage.ask(node, 413, method, &target, &[], &large).await?;
         begun.push((408, method, target, 1_000));
     }
     for method in ["POST", "PUT"] {
@@ -280,10 +281,10 @@ async fn of_bodies(answers: &mut Answers, node: &Node, stream: &str) -> Result<(
         let head = raw.head().await?;
         ensure!(head.status == *status, "{method} {target}: {head:?}");
         let text = raw.body(&head).await?;
-        judged(method, target, &head, &text)
+        validate(method, target, &head, &text)
     });
     for facts in try_join_all(begun).await? {
-        answers.0.extend(facts);
+        coverage.0.extend(facts);
     }
     // Ids of 1 KiB: so many are all that a stream remembers.
     let id = |number: usize| format!("{number:01024}");
@@ -291,18 +292,18 @@ async fn of_bodies(answers: &mut Answers, node: &Node, stream: &str) -> Result<(
         let appends = (first..first + 64).map(|number| async move {
             let id = id(number);
             let headers = [BYTES, ("producer-id", &*id), ("producer-epoch", "0"), ("producer-seq", "0")];
-            asked(node, &[200], "POST", stream, &headers, "x").await
+            exchange_and_validate(node, &[200], "POST", stream, &headers, "x").await
         });
         try_join_all(appends).await?;
     }
     let id = id(1024);
     let headers = [BYTES, ("producer-id", &*id), ("producer-epoch", "0"), ("producer-seq", "0")];
-    answers.ask(node, 429, "POST", stream, &headers, "x").await?;
+    coverage.ask(node, 429, "POST", stream, &headers, "x").await?;
     Ok(())
 }
 
-/// What is answered there without a quorum. All at once, since each waits for one.
-async fn of_subscriptions_without_a_quorum(answers: &mut Answers, node: &Node) -> Result<()> {
+/// Subscription responses without a quorum. The requests run concurrently, because each waits for a timeout.
+async fn cover_subscriptions_without_a_quorum(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let pull = format!("{RESERVED}/pull");
     let wanted = json!({ "type": "pull-wake", "streams": ["a"], "wake_stream": "wake" }).to_string();
     let beat = json!({ "wake_id": "w_0", "generation": 1 }).to_string();
@@ -318,9 +319,11 @@ async fn of_subscriptions_without_a_quorum(answers: &mut Answers, node: &Node) -
         ("POST", format!("{pull}/callback"), beat.clone()),
         ("POST", format!("{pull}/release"), beat),
     ];
-    let asked = all.iter().map(|(method, target, body)| asked(node, &[503], method, target, &[BEARER], body));
-    for answer in join_all(asked).await {
-        answers.0.extend(answer?.1);
+    let requests = all
+        .iter()
+        .map(|(method, target, body)| exchange_and_validate(node, &[503], method, target, &[BEARER], body));
+    for response in join_all(requests).await {
+        coverage.0.extend(response?.1);
     }
     Ok(())
 }
@@ -346,40 +349,40 @@ fn rte_14_every_answer_to_clients_is_described_and_a_page_may_read_it() {
         let (redirects, forwards) = (cluster.node(3), cluster.node(4));
         let stream = "/described/elsewhere";
         let owner = cluster.node(placed_stream(&cluster, redirects, stream).await?);
-        let mut answers = Answers::default();
-        of_the_owner(&mut answers, owner).await?;
-        of_subscriptions(&mut answers, redirects).await?;
-        of_bodies(&mut answers, owner, stream).await?;
-        of_a_relay(&mut answers, forwards).await?;
+        let mut coverage = Coverage::default();
+        cover_owner(&mut coverage, owner).await?;
+        cover_subscriptions(&mut coverage, redirects).await?;
+        cover_bodies(&mut coverage, owner, stream).await?;
+        cover_forwarding(&mut coverage, forwards).await?;
         let methods = ["GET", "HEAD", "POST", "PUT", "DELETE"];
         for method in methods {
-            answers.ask(redirects, 307, method, stream, &[BYTES], "").await?;
+            coverage.ask(redirects, 307, method, stream, &[BYTES], "").await?;
         }
         // All at once: each waits until nobody has answered for a while. Who comes when that is known already
         // hears that nothing was sent.
         let all = |expected: &'static [u16]| {
             methods.map(|method| {
                 let body = if method == "POST" { "x" } else { "" };
-                asked(forwards, expected, method, stream, &[BYTES], body)
+                exchange_and_validate(forwards, expected, method, stream, &[BYTES], body)
             })
         };
         owner.pause()?;
-        for answer in join_all(all(&[502, 503])).await {
-            answers.0.extend(answer?.1);
+        for response in join_all(all(&[502, 503])).await {
+            coverage.0.extend(response?.1);
         }
-        ensure!(answers.0.iter().any(|fact| fact.ends_with(" 502")), "no relay broke");
+        ensure!(coverage.0.iter().any(|fact| fact.ends_with(" 502")), "no relay broke");
         owner.kill().await?;
-        for answer in join_all(all(&[503])).await {
-            answers.0.extend(answer?.1);
+        for response in join_all(all(&[503])).await {
+            coverage.0.extend(response?.1);
         }
         for node in [2, 3] {
             cluster.node(node).kill().await?;
         }
-        of_subscriptions_without_a_quorum(&mut answers, forwards).await?;
+        cover_subscriptions_without_a_quorum(&mut coverage, forwards).await?;
         // A relay breaks at some of them; so many subscriptions that there is no room take too long.
         let elsewhere = [" 502", "{subscription} 429", "{subscription}/streams 429"];
-        let missing = answers.missing(Description::clients(), &elsewhere);
-        ensure!(missing.is_empty(), "described, and never answered: {missing:#?}");
+        let missing = coverage.missing(Description::clients(), &elsewhere);
+        ensure!(missing.is_empty(), "documented but never returned: {missing:#?}");
         Ok(())
     });
 }
@@ -387,32 +390,37 @@ fn rte_14_every_answer_to_clients_is_described_and_a_page_may_read_it() {
 #[test]
 fn the_descriptions_are_openapi() {
     run(async {
-        for listener in ["http", "admin"] {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let admin = Description::admin(cluster.node(1)).await?;
+        let directory = tempfile::tempdir()?;
+        for (listener, description) in [("clients", Description::clients()), ("admin", &admin)] {
+            let file = directory.path().join(format!("{listener}.json"));
+            std::fs::write(&file, description.document().to_string())?;
             let output = tokio::process::Command::new("node")
                 .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance/openapi.js"))
-                .arg(format!("{}/host/node/src/{listener}/openapi.json", env!("CARGO_MANIFEST_DIR")))
+                .arg(file)
                 .output()
                 .await
-                .context("cannot run node: run `.ci/run install`")?;
-            let said = String::from_utf8_lossy(&output.stdout).into_owned();
+                .context("cannot run node: run `tests/run install`")?;
+            let output_text = String::from_utf8_lossy(&output.stdout).into_owned();
             let errors = String::from_utf8_lossy(&output.stderr);
             ensure!(
                 output.status.success(),
-                "{listener}: {said}{errors}\nif something is missing, run `.ci/run install`"
+                "{listener}: {output_text}{errors}\nif something is missing, run `tests/run install`"
             );
         }
         Ok(())
     });
 }
 
-/// A path of the admin listener with something in the place of its parameters.
+/// Fills in the parameters of an admin path.
 fn filled(path: &str) -> String {
     let path = path.replace("{node}", "1").replace("{listener}", "admin");
     path.replace("{stream}", "described/moves").replace("{policy}", "highest-id")
 }
 
-/// What every call answers to who has no token, and while the node is starting.
-async fn before_it_serves(answers: &mut Answers) -> Result<()> {
+/// Every operation's response to a wrong token, and during startup.
+async fn cover_auth_and_startup(coverage: &mut AdminCoverage) -> Result<()> {
     let token = "a token of this test";
     let cluster = headwater_harness::cluster!()
         .nodes(1)
@@ -420,34 +428,44 @@ async fn before_it_serves(answers: &mut Answers) -> Result<()> {
             let file = settings.data.with_extension("token");
             std::fs::write(&file, token).expect("write the token");
             settings.args.extend(["--admin-token-file".to_owned(), file.display().to_string()]);
-            // Nobody is there: it waits to be taken in.
-            settings.join = vec!["http://127.0.0.1:1".to_owned()];
+            // Nothing listens there, so the node never finishes starting.
+            settings.join = vec![format!("http://127.0.0.1:{}", ports::reserve())];
         })
         .prepare()
         .await?;
     let node = cluster.node(1);
     node.spawn()?;
     eventually("the admin listener", || async { node.admin().get("/health").await.map(|_| ()) }).await?;
-    for fact in Description::admin().facts() {
+    for fact in coverage.description.facts() {
         let Some((call, status @ ("401" | "503"))) = fact.rsplit_once(' ') else { continue };
         let (method, path) = call.split_once(' ').context("a method and a path")?;
         if path == "/health" {
             continue;
         }
         let bearer = format!("Bearer {}", if status == "401" { "nonsense" } else { token });
-        let answer =
+        let response =
             node.admin().ask(method, &filled(path), |it| it.header("authorization", &bearer)).await?;
-        answers.admin(method, &filled(path), answer.expect(status.parse()?)?)?;
+        coverage.record(method, &filled(path), response.expect(status.parse()?)?)?;
     }
     Ok(())
 }
 
-impl Answers {
-    /// Keeps what an answer of the admin listener shows.
-    fn admin(&mut self, method: &str, path: &str, answer: Answer) -> Result<Answer> {
+/// The admin document and the part of it that responses have covered.
+struct AdminCoverage {
+    description: Description,
+    seen: Coverage,
+}
+
+impl AdminCoverage {
+    async fn new(node: &Node) -> Result<Self> {
+        Ok(Self { description: Description::admin(node).await?, seen: Coverage::default() })
+    }
+
+    /// Validates a response and records its facts.
+    fn record(&mut self, method: &str, path: &str, response: Answer) -> Result<Answer> {
         let path = path.split('?').next().unwrap_or(path);
-        self.0.extend(Description::admin().judge(&Seen::of(method, path, &answer))?);
-        Ok(answer)
+        self.seen.0.extend(self.description.judge(&Seen::of(method, path, &response))?);
+        Ok(response)
     }
 
     /// Calls the admin API.
@@ -460,43 +478,44 @@ impl Answers {
         body: Value,
     ) -> Result<Value> {
         let text = if body.is_null() { String::new() } else { body.to_string() };
-        let answer = node.admin().ask(method, path, |it| it.body(text)).await?.expect(status)?;
-        let answer = self.admin(method, path, answer)?;
-        Ok(answer.json().unwrap_or_default())
+        let response = node.admin().ask(method, path, |it| it.body(text)).await?.expect(status)?;
+        let response = self.record(method, path, response)?;
+        Ok(response.json().unwrap_or_default())
     }
 }
 
 #[test]
 fn every_answer_of_the_admin_api_is_described_and_given() {
     run(async {
-        let mut answers = Answers::default();
-        before_it_serves(&mut answers).await?;
-        let cluster = headwater_harness::cluster!().slots(&[1, 0, 0]).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().slots(&[1, 0, 0]).start().await?;
         let node = cluster.node(2);
+        let mut coverage = AdminCoverage::new(cluster.node(1)).await?;
+        ensure!(coverage.description.facts().len() > 100, "the document is incomplete");
+        cover_auth_and_startup(&mut coverage).await?;
         for path in ["/health", "/ready", "/metrics", "/admin/cluster", "/admin/nodes", "/admin/nodes/1"] {
-            answers.call(node, 200, "GET", path, Value::Null).await?;
+            coverage.call(node, 200, "GET", path, Value::Null).await?;
         }
-        answers.call(node, 200, "GET", "/admin/subscriptions", Value::Null).await?;
+        coverage.call(node, 200, "GET", "/admin/subscriptions", Value::Null).await?;
         for listener in ["clients", "admin"] {
             let path = format!("/admin/openapi/{listener}");
-            let told = answers.call(node, 200, "GET", &path, Value::Null).await?;
-            let own = if listener == "admin" { Description::admin() } else { Description::clients() };
-            ensure!(told == *own.document(), "the node describes something else");
+            let served = coverage.call(node, 200, "GET", &path, Value::Null).await?;
+            let own = if listener == "admin" { &coverage.description } else { Description::clients() };
+            ensure!(served == *own.document(), "the node describes something else");
         }
-        answers.call(node, 404, "GET", "/admin/openapi/nonsense", Value::Null).await?;
-        of_streams(&mut answers, &cluster).await?;
-        of_policies(&mut answers, node).await?;
-        of_nodes(&mut answers, &cluster).await?;
+        coverage.call(node, 404, "GET", "/admin/openapi/nonsense", Value::Null).await?;
+        cover_streams(&mut coverage, &cluster).await?;
+        cover_policies(&mut coverage, node).await?;
+        cover_nodes(&mut coverage, &cluster).await?;
         let huge = Bytes::from(vec![b' '; 9 << 20]);
-        for fact in Description::admin().facts() {
+        for fact in coverage.description.facts() {
             let Some((call, "413")) = fact.rsplit_once(' ') else { continue };
             let (method, path) = call.split_once(' ').context("a method and a path")?;
             let (path, body) = (filled(path), huge.clone());
-            let answer = node.admin().ask(method, &path, |it| it.body(body)).await?.expect(413)?;
-            answers.admin(method, &path, answer)?;
+            let response = node.admin().ask(method, &path, |it| it.body(body)).await?.expect(413)?;
+            coverage.record(method, &path, response)?;
         }
-        answers.call(node, 400, "POST", "/admin/state", json!({})).await?;
-        answers.call(node, 409, "POST", "/admin/state", json!({ "keep": 1 })).await?;
+        coverage.call(node, 400, "POST", "/admin/state", json!({})).await?;
+        coverage.call(node, 409, "POST", "/admin/state", json!({ "keep": 1 })).await?;
         let elsewhere = [
             // When the nodes' states differ, and no majority has one.
             "POST /admin/state 200",
@@ -511,60 +530,92 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
             "POST /admin/policies/activate 409",
             "POST /admin/policies/rollback 409",
         ];
-        let missing = answers.missing(Description::admin(), &elsewhere);
-        ensure!(missing.is_empty(), "described, and never answered: {missing:#?}");
+        let missing = coverage.seen.missing(&coverage.description, &elsewhere);
+        ensure!(missing.is_empty(), "documented but never returned: {missing:#?}");
         Ok(())
     });
 }
 
-async fn of_streams(answers: &mut Answers, cluster: &Cluster) -> Result<()> {
+#[test]
+fn unknown_admin_paths_and_methods_are_problems() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let admin = cluster.node(1).admin();
+        for (method, path, status, allow) in [
+            ("GET", "/", 404, None),
+            ("GET", "/admin", 404, None),
+            ("GET", "/admin/", 404, None),
+            ("GET", "/admin/nonsense", 404, None),
+            ("GET", "/admin/nodes/1/2", 404, None),
+            ("GET", "/streams", 404, None),
+            ("GET", "/admin/nodes/", 400, None),
+            ("GET", "/admin/nodes/%31", 400, None),
+            ("GET", "/admin/streams/a/trim", 404, None),
+            ("PUT", "/admin/cluster", 405, Some("GET")),
+            ("HEAD", "/admin/cluster", 405, Some("GET")),
+            ("PUT", "/admin/nodes/1", 405, Some("GET, POST, DELETE")),
+            ("POST", "/admin/streams/a/b", 405, Some("GET")),
+            ("PUT", "/admin/streams/trim", 405, Some("GET")),
+            ("PATCH", "/admin/streams/a/accept-loss", 405, Some("GET, POST")),
+            ("DELETE", "/admin/policies/activate", 405, Some("POST")),
+            ("GET", "/admin/policies/mine", 405, Some("PUT, DELETE")),
+        ] {
+            let response = admin.ask(method, path, |request| request).await?.expect(status)?;
+            assert_eq!(response.header("allow"), allow, "{method} {path}");
+            assert_eq!(response.header("content-type"), Some("application/problem+json"), "{method} {path}");
+        }
+        Ok(())
+    });
+}
+
+async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Result<()> {
     let node = cluster.node(2);
     let stream = "/described/moves";
     for stream in [stream, "/described/stays"] {
         placed_stream(cluster, node, stream).await?;
     }
-    answers.call(node, 200, "GET", "/admin/streams?limit=1", Value::Null).await?;
-    answers.call(node, 400, "GET", "/admin/streams?limit=x", Value::Null).await?;
-    answers.call(node, 200, "GET", &format!("/admin/streams{stream}"), Value::Null).await?;
-    answers.call(node, 404, "GET", "/admin/streams/unknown", Value::Null).await?;
-    answers.call(node, 404, "POST", "/admin/streams/unknown/accept-loss", Value::Null).await?;
+    coverage.call(node, 200, "GET", "/admin/streams?limit=1", Value::Null).await?;
+    coverage.call(node, 400, "GET", "/admin/streams?limit=x", Value::Null).await?;
+    coverage.call(node, 200, "GET", &format!("/admin/streams{stream}"), Value::Null).await?;
+    coverage.call(node, 404, "GET", "/admin/streams/unknown", Value::Null).await?;
+    coverage.call(node, 404, "POST", "/admin/streams/unknown/accept-loss", Value::Null).await?;
     for (change, right, wrong) in [
         ("trim", json!({ "keep": 0 }), json!({})),
         ("retention", json!({ "age": "7d" }), json!({ "age": "x" })),
     ] {
         let unknown = format!("/admin/streams/unknown/{change}");
-        answers.call(node, 404, "POST", &unknown, right.clone()).await?;
+        coverage.call(node, 404, "POST", &unknown, right.clone()).await?;
         let known = format!("/admin/streams{stream}/{change}");
-        answers.call(node, 400, "POST", &known, wrong).await?;
-        answers.call(node, 200, "POST", &known, right).await?;
+        coverage.call(node, 400, "POST", &known, wrong).await?;
+        coverage.call(node, 200, "POST", &known, right).await?;
     }
-    answers.call(node, 409, "POST", &format!("/admin/streams{stream}/accept-loss"), Value::Null).await?;
+    coverage.call(node, 409, "POST", &format!("/admin/streams{stream}/accept-loss"), Value::Null).await?;
 
-    answers.call(node, 200, "POST", "/admin/nodes/2", json!({ "slots": 1 })).await?;
+    coverage.call(node, 200, "POST", "/admin/nodes/2", json!({ "slots": 1 })).await?;
     let to = |stream: &str, node: u64| json!({ "stream": stream, "to": node });
     let pending = format!("/admin/transfer?stream={stream}");
-    answers.call(node, 400, "POST", "/admin/transfer", json!({})).await?;
-    answers.call(node, 404, "POST", "/admin/transfer", to("/unknown", 2)).await?;
-    answers.call(node, 409, "POST", "/admin/transfer", to(stream, 1)).await?;
-    answers.call(node, 400, "DELETE", "/admin/transfer", Value::Null).await?;
-    answers.call(node, 404, "DELETE", "/admin/transfer?stream=/unknown", Value::Null).await?;
-    answers.call(node, 409, "DELETE", &pending, Value::Null).await?;
+    coverage.call(node, 400, "POST", "/admin/transfer", json!({})).await?;
+    coverage.call(node, 404, "POST", "/admin/transfer", to("/unknown", 2)).await?;
+    coverage.call(node, 409, "POST", "/admin/transfer", to(stream, 1)).await?;
+    coverage.call(node, 400, "DELETE", "/admin/transfer", Value::Null).await?;
+    coverage.call(node, 404, "DELETE", "/admin/transfer?stream=/unknown", Value::Null).await?;
+    coverage.call(node, 409, "DELETE", &pending, Value::Null).await?;
     let source = cluster.node(1).admin();
     source.arm("transfer.pending", "pause").await?;
-    answers.call(node, 202, "POST", "/admin/transfer", to(stream, 2)).await?;
-    answers.call(node, 200, "DELETE", &pending, Value::Null).await?;
+    coverage.call(node, 202, "POST", "/admin/transfer", to(stream, 2)).await?;
+    coverage.call(node, 200, "DELETE", &pending, Value::Null).await?;
     source.arm("transfer.pending", "off").await?;
 
-    answers.call(node, 400, "POST", "/admin/rebalance", json!({ "dry": 1 })).await?;
-    answers.call(node, 200, "POST", "/admin/rebalance", json!({ "dry_run": true })).await?;
+    coverage.call(node, 400, "POST", "/admin/rebalance", json!({ "dry": 1 })).await?;
+    coverage.call(node, 200, "POST", "/admin/rebalance", json!({ "dry_run": true })).await?;
     node.admin().arm("rebalance.move", "pause").await?;
-    answers.call(node, 202, "POST", "/admin/rebalance", json!({})).await?;
-    answers.call(node, 409, "POST", "/admin/rebalance", json!({})).await?;
-    answers.call(node, 200, "GET", "/admin/rebalance", Value::Null).await?;
+    coverage.call(node, 202, "POST", "/admin/rebalance", json!({})).await?;
+    coverage.call(node, 409, "POST", "/admin/rebalance", json!({})).await?;
+    coverage.call(node, 200, "GET", "/admin/rebalance", Value::Null).await?;
     node.admin().arm("rebalance.move", "off").await
 }
 
-async fn of_policies(answers: &mut Answers, node: &Node) -> Result<()> {
+async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
     let policy = prebuilt("highest-id")?;
     for (status, name, component) in [
         (201, "highest-id", policy.clone()),
@@ -573,50 +624,50 @@ async fn of_policies(answers: &mut Answers, node: &Node) -> Result<()> {
         (422, "nonsense", Bytes::from_static(b"nonsense")),
     ] {
         let path = format!("/admin/policies/{name}");
-        let answer = node.admin().ask("PUT", &path, |it| it.body(component)).await?.expect(status)?;
-        answers.admin("PUT", &path, answer)?;
+        let response = node.admin().ask("PUT", &path, |it| it.body(component)).await?.expect(status)?;
+        coverage.record("PUT", &path, response)?;
     }
-    answers.call(node, 200, "POST", "/admin/policies/highest-id/simulate", json!({ "streams": 9 })).await?;
-    answers.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "stream": 9 })).await?;
-    answers.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "names": "x" })).await?;
-    answers.call(node, 404, "POST", "/admin/policies/unknown/simulate", json!({})).await?;
-    answers.call(node, 200, "GET", "/admin/placements", Value::Null).await?;
+    coverage.call(node, 200, "POST", "/admin/policies/highest-id/simulate", json!({ "streams": 9 })).await?;
+    coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "stream": 9 })).await?;
+    coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "names": "x" })).await?;
+    coverage.call(node, 404, "POST", "/admin/policies/unknown/simulate", json!({})).await?;
+    coverage.call(node, 200, "GET", "/admin/placements", Value::Null).await?;
     let digest = |digest: &str| json!({ "digest": digest });
-    answers.call(node, 200, "GET", "/admin/policies", Value::Null).await?;
-    answers.call(node, 400, "POST", "/admin/policies/activate", json!({})).await?;
-    answers.call(node, 404, "POST", "/admin/policies/activate", digest("unknown")).await?;
+    coverage.call(node, 200, "GET", "/admin/policies", Value::Null).await?;
+    coverage.call(node, 400, "POST", "/admin/policies/activate", json!({})).await?;
+    coverage.call(node, 404, "POST", "/admin/policies/activate", digest("unknown")).await?;
     const SHADOW: &str = "/admin/policies/shadow";
-    answers.call(node, 400, "POST", SHADOW, json!({})).await?;
-    answers.call(node, 404, "POST", SHADOW, digest("unknown")).await?;
-    answers.call(node, 409, "POST", SHADOW, digest("least-ratio")).await?;
-    answers.call(node, 200, "POST", SHADOW, digest("highest-id")).await?;
-    answers.call(node, 200, "GET", SHADOW, Value::Null).await?;
-    answers.call(node, 200, "DELETE", SHADOW, Value::Null).await?;
-    answers.call(node, 200, "GET", SHADOW, Value::Null).await?;
-    answers.call(node, 200, "POST", "/admin/policies/activate", digest("highest-id")).await?;
-    answers.call(node, 409, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
-    answers.call(node, 400, "POST", "/admin/policies/rollback", json!({ "policy": 1 })).await?;
-    answers.call(node, 404, "POST", "/admin/policies/rollback", digest("unknown")).await?;
-    answers.call(node, 200, "POST", "/admin/policies/rollback", Value::Null).await?;
+    coverage.call(node, 400, "POST", SHADOW, json!({})).await?;
+    coverage.call(node, 404, "POST", SHADOW, digest("unknown")).await?;
+    coverage.call(node, 409, "POST", SHADOW, digest("least-ratio")).await?;
+    coverage.call(node, 200, "POST", SHADOW, digest("highest-id")).await?;
+    coverage.call(node, 200, "GET", SHADOW, Value::Null).await?;
+    coverage.call(node, 200, "DELETE", SHADOW, Value::Null).await?;
+    coverage.call(node, 200, "GET", SHADOW, Value::Null).await?;
+    coverage.call(node, 200, "POST", "/admin/policies/activate", digest("highest-id")).await?;
+    coverage.call(node, 409, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
+    coverage.call(node, 400, "POST", "/admin/policies/rollback", json!({ "policy": 1 })).await?;
+    coverage.call(node, 404, "POST", "/admin/policies/rollback", digest("unknown")).await?;
+    coverage.call(node, 200, "POST", "/admin/policies/rollback", Value::Null).await?;
     // The one before the active one is kept, too.
     for name in ["least-ratio", "native"] {
-        answers.call(node, 200, "POST", "/admin/policies/activate", digest(name)).await?;
+        coverage.call(node, 200, "POST", "/admin/policies/activate", digest(name)).await?;
     }
-    answers.call(node, 200, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
-    answers.call(node, 404, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
+    coverage.call(node, 200, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
+    coverage.call(node, 404, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
     Ok(())
 }
 
-async fn of_nodes(answers: &mut Answers, cluster: &Cluster) -> Result<()> {
+async fn cover_nodes(coverage: &mut AdminCoverage, cluster: &Cluster) -> Result<()> {
     let node = cluster.node(2);
     for method in ["GET", "POST", "DELETE"] {
         let body = || if method == "POST" { json!({ "slots": 1 }) } else { Value::Null };
-        answers.call(node, 400, method, "/admin/nodes/nonsense", body()).await?;
-        answers.call(node, 404, method, "/admin/nodes/9", body()).await?;
+        coverage.call(node, 400, method, "/admin/nodes/nonsense", body()).await?;
+        coverage.call(node, 404, method, "/admin/nodes/9", body()).await?;
     }
     // A node that lives would register again at once.
     cluster.node(3).kill().await?;
-    answers.call(node, 200, "DELETE", "/admin/nodes/3", Value::Null).await?;
-    answers.call(node, 409, "DELETE", "/admin/nodes/3", Value::Null).await?;
+    coverage.call(node, 200, "DELETE", "/admin/nodes/3", Value::Null).await?;
+    coverage.call(node, 409, "DELETE", "/admin/nodes/3", Value::Null).await?;
     Ok(())
 }

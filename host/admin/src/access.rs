@@ -1,50 +1,45 @@
-//! Who may ask: whoever bears the token. Without one the listener is on loopback, and whoever is on this
-//! machine may ask, but not the web pages in their browser, which reach loopback as well.
+//! Authorization. If a token is configured, requests must present it. Otherwise the listener is on loopback and
+//! accepts local clients, except web pages and webhooks, through which a remote party could reach it.
 
-use super::Problem;
+use crate::Problem;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
-/// Lets a request in, or says why not.
+/// Fails with 401 unless the request is authorized.
 pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
-    let refused = |why| Err(Problem::new(StatusCode::UNAUTHORIZED, why));
+    let reject = |detail| Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
     match token {
         Some(token) => {
-            let offered = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
-            let offered = offered.and_then(|value| value.strip_prefix(b"Bearer ")).unwrap_or_default();
-            match bool::from(offered.ct_eq(token.as_bytes())) {
+            let presented = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
+            let presented = presented.and_then(|value| value.strip_prefix(b"Bearer ")).unwrap_or_default();
+            match bool::from(presented.ct_eq(token.as_bytes())) {
                 true => Ok(()),
-                false if headers.contains_key(header::AUTHORIZATION) => {
-                    refused("the token is not that of this admin API")
-                }
-                false => refused(
-                    "this admin API asks for a bearer token: --token-file FILE gives it to `headwater`",
-                ),
+                false if headers.contains_key(header::AUTHORIZATION) => reject("invalid bearer token"),
+                false => reject("missing bearer token: pass --token-file FILE to `headwater`"),
             }
         }
-        // A page may subscribe to a stream, and where webhooks may go to loopback one would come in here.
+        // If webhooks to loopback are allowed, any client could point a subscription at this listener.
         None if headers.contains_key("webhook-signature") => {
-            refused("a webhook may not change the cluster that sends it")
+            reject("webhook requests are not allowed on the admin API")
         }
-        None if is_of_a_page(headers) => {
-            refused("web pages need a bearer token, and this admin API has none: set --admin-token-file")
+        None if is_from_web_page(headers) => {
+            reject("requests from web pages require a bearer token: set --admin-token-file")
         }
         None => Ok(()),
     }
 }
 
-/// A browser says whose page asks, unless the page is of the very host that it asks. A page whose name leads to
-/// this machine would be, so only names that nobody else can give away count.
-fn is_of_a_page(headers: &HeaderMap) -> bool {
+/// Detects a cross-origin request by `Origin`, and DNS rebinding by a `Host` that a third party could control.
+fn is_from_web_page(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let host = text(header::HOST);
-    let foreign = text(header::ORIGIN)
+    let cross_origin = text(header::ORIGIN)
         .is_some_and(|origin| origin.strip_prefix("http://").is_none_or(|origin| Some(origin) != host));
-    foreign || host.is_some_and(|host| !is_of_this_machine(host))
+    cross_origin || host.is_some_and(|host| !is_localhost_or_ip(host))
 }
 
-fn is_of_this_machine(host: &str) -> bool {
+fn is_localhost_or_ip(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => host,
@@ -57,35 +52,36 @@ fn is_of_this_machine(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn asked(pairs: &[(HeaderName, &str)]) -> HeaderMap {
-        pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("a value"))).collect()
+    fn header_map(pairs: &[(HeaderName, &str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("valid header value"))).collect()
     }
 
     #[test]
-    fn pages_are_refused_where_no_token_is_asked_for() {
+    fn web_pages_are_rejected_without_a_token() {
         let from = |host, origin: Option<&str>| {
-            let mut headers = asked(&[(header::HOST, host)]);
-            headers.extend(origin.map(|origin| (header::ORIGIN, origin.parse().expect("a value"))));
+            let mut headers = header_map(&[(header::HOST, host)]);
+            headers
+                .extend(origin.map(|origin| (header::ORIGIN, origin.parse().expect("valid header value"))));
             check(None, &headers).is_ok()
         };
         for host in ["127.0.0.1:4537", "localhost:4537", "LOCALHOST", "[::1]:4537", "[::1]", "127.0.0.1"] {
             assert!(from(host, None), "{host}");
             assert!(from(host, Some(&format!("http://{host}"))), "{host}");
             for origin in ["https://evil.example", "null", "http://127.0.0.1:4437", "http://localhost:1"] {
-                assert!(!from(host, Some(origin)), "{origin} asks {host}");
+                assert!(!from(host, Some(origin)), "origin {origin}, host {host}");
             }
         }
-        // A name that its owner lets lead to 127.0.0.1: the browser takes both for one.
+        // DNS rebinding: to the browser this is a same-origin request.
         assert!(!from("evil.example:4537", Some("http://evil.example:4537")));
         assert!(!from("evil.example:4537", None));
         assert!(check(None, &HeaderMap::new()).is_ok());
-        let webhook = asked(&[(HeaderName::from_static("webhook-signature"), "t=1,ed25519=x")]);
-        assert!(check(None, &webhook).is_err(), "a page's subscription asks in its place");
+        let webhook = header_map(&[(HeaderName::from_static("webhook-signature"), "t=1,ed25519=x")]);
+        assert!(check(None, &webhook).is_err(), "webhooks must be rejected");
     }
 
     #[test]
-    fn a_token_is_enough_and_needed() {
-        let with = |value| asked(&[(header::AUTHORIZATION, value), (header::HOST, "node1.example")]);
+    fn a_configured_token_is_required_and_sufficient() {
+        let with = |value| header_map(&[(header::AUTHORIZATION, value), (header::HOST, "node1.example")]);
         assert!(check(Some("secret"), &with("Bearer secret")).is_ok());
         for wrong in ["Bearer secre", "Bearer secrets", "Basic secret", "secret", ""] {
             assert!(check(Some("secret"), &with(wrong)).is_err(), "{wrong}");

@@ -1,118 +1,167 @@
-//! What can be asked of the two listeners, as OpenAPI 3.1. The admin listener's description also says which
-//! methods a path knows when it was asked with another one.
+//! The parts of the OpenAPI document that operations share: path parameters, errors, headers and security.
 
-use super::{Body, Problem};
-use http::{HeaderValue, Method, Response, header};
-use serde_json::Value;
-use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use headwater_node_api::problem::ProblemDetails;
+use std::collections::BTreeMap;
+use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa::openapi::{
+    Content, HeaderBuilder, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, ResponseBuilder, Schema,
+    Type,
+};
+use utoipa::{IntoParams, IntoResponses, OpenApi as _, PartialSchema, ToSchema};
 
-/// The clients' listener.
-const CLIENTS: &str = headwater_node_protocol::OPENAPI;
-/// This one.
-const ADMIN: &str = include_str!("openapi.json");
+#[derive(utoipa::OpenApi)]
+#[openapi(
+    info(
+        title = "Headwater: administration",
+        description = "The admin listener of a node. An unknown path returns 404, an unsupported method 405 with \
+                       `Allow`, and an internal error 500. All errors are problem details (RFC 9457).",
+        license(name = "Apache-2.0", identifier = "Apache-2.0"),
+    ),
+    servers((
+        url = "http://127.0.0.1:4537",
+        description = "The default address. Addresses other than loopback require a token."
+    )),
+    security(("token" = [])),
+    components(schemas(ProblemDetails)),
+)]
+struct Preamble;
 
-/// `GET /admin/openapi/{listener}`.
-pub fn answer(listener: &str) -> Result<Response<Body>, Problem> {
-    let text = match listener {
-        "clients" => CLIENTS,
-        "admin" => ADMIN,
-        other => {
-            let detail = format!("there is no description of `{other}`, but of `clients` and of `admin`");
-            return Err(Problem::absent(detail));
+/// Defines a type to list in an operation's `params(...)`.
+macro_rules! path_parameter {
+    ($type:ident, $name:literal, $schema:expr, $description:literal) => {
+        pub struct $type;
+
+        impl IntoParams for $type {
+            fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+                let parameter = ParameterBuilder::new()
+                    .name($name)
+                    .parameter_in(ParameterIn::Path)
+                    .required(Required::True)
+                    .description(Some($description))
+                    .schema(Some($schema));
+                vec![parameter.build()]
+            }
         }
     };
-    let mut answer = Response::new(Body::from(text));
-    let headers = answer.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(answer)
 }
 
-struct Route {
-    path: Vec<String>,
-    methods: BTreeSet<String>,
-}
+path_parameter!(NodeParam, "node", u64::schema(), "Node id.");
+path_parameter!(ListenerParam, "listener", one_of(&["clients", "admin"]), "The listener to describe.");
+path_parameter!(
+    PolicyParam,
+    "policy",
+    String::schema(),
+    "A name. Except for PUT, also a digest or digest prefix."
+);
+path_parameter!(
+    StreamParam,
+    "stream",
+    String::schema(),
+    "Stream name without its leading slash. It may contain slashes and is not percent-decoded."
+);
 
-static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let document: Value = serde_json::from_str(ADMIN).expect("the description is JSON");
-    let paths = document["paths"].as_object().expect("the description has paths");
-    let route = |(path, item): (&String, &Value)| Route {
-        path: path.split('/').skip(1).map(str::to_owned).collect(),
-        methods: item.as_object().into_iter().flatten().map(|(method, _)| method.to_uppercase()).collect(),
+/// Defines types to list in an operation's `responses(...)`, and the components that they refer to.
+macro_rules! error_responses {
+    ($($status:literal $name:ident [$($header:literal)?] $description:literal,)+) => {
+        $(
+            pub struct $name;
+
+            impl IntoResponses for $name {
+                fn responses() -> BTreeMap<String, RefOr<Response>> {
+                    [($status.to_string(), Ref::from_response_name(stringify!($name)).into())].into()
+                }
+            }
+        )+
+
+        fn error_components() -> BTreeMap<String, RefOr<Response>> {
+            [$((stringify!($name).to_owned(), problem($description, &["Cache-Control", $($header)?]))),+].into()
+        }
     };
-    paths.iter().map(route).collect()
-});
-
-/// The methods with which a path can be asked.
-fn methods(path: &str) -> Vec<&'static str> {
-    let segments: Vec<&str> = path.split('/').skip(1).collect();
-    let (plain, patterns): (Vec<_>, Vec<_>) =
-        ROUTES.iter().filter(|route| fits(&route.path, &segments)).partition(|route| route.path == segments);
-    // A word of this API is never a name.
-    let routes = if plain.is_empty() { patterns } else { plain };
-    let known = ["GET", "POST", "PUT", "DELETE"];
-    known.into_iter().filter(|known| routes.iter().any(|route| route.methods.contains(*known))).collect()
 }
 
-/// To a request that nothing here answers.
-pub fn refusal(method: &Method, path: &str) -> Problem {
-    match methods(path).as_slice() {
-        [] if path.starts_with("/admin") => Problem::absent(format!("the admin API has no {path}")),
-        [] => Problem::absent("the admin API is below /admin; streams are on the client listener"),
-        allowed => Problem::method(method, path, allowed.join(", ")),
+error_responses! {
+    400 BadRequest [] "The request is invalid.",
+    401 Unauthorized ["WWW-Authenticate"]
+        "The bearer token is missing or wrong, or a web page called a listener that has no token.",
+    404 NotFound [] "The resource named in `detail` does not exist.",
+    409 Conflict [] "The request conflicts with the state of the cluster.",
+    413 TooLarge [] "The request body is too large.",
+    422 Refused [] "The component is not a valid policy.",
+    503 Unavailable ["Retry-After"] "The node is starting or has no quorum. A retry may succeed.",
+}
+
+/// Completes the operations of the route table and encodes the document.
+pub fn render(operations: OpenApi) -> String {
+    let mut document = Preamble::openapi().merge_from(operations);
+    for item in document.paths.paths.values_mut() {
+        let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
+        for operation in operations.into_iter().flatten() {
+            add_common_responses(operation);
+            disallow_null_body(operation);
+        }
+    }
+    let components = document.components.get_or_insert_default();
+    components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
+    components.responses = error_components();
+    for (name, schema, description) in [
+        ("Cache-Control", one_of(&["no-store"]), "Responses must not be cached."),
+        ("Retry-After", u64::schema(), "Seconds to wait before retrying."),
+        ("WWW-Authenticate", one_of(&["Bearer"]), "The authentication scheme."),
+    ] {
+        let header = HeaderBuilder::new().schema(Some(schema)).description(Some(description));
+        components.headers.insert(name.to_owned(), RefOr::T(header.build()));
+    }
+    let mut document = serde_json::to_value(document).expect("an OpenAPI document is valid JSON");
+    // utoipa's `Header` has no `required` field.
+    for name in ["Retry-After", "WWW-Authenticate"] {
+        document["components"]["headers"][name]["required"] = true.into();
+    }
+    format!("{document:#}\n")
+}
+
+/// Documents what the router and the body types add to every handler.
+fn add_common_responses(operation: &mut Operation) {
+    let responses = &mut operation.responses.responses;
+    for response in responses.values_mut() {
+        if let RefOr::T(response) = response
+            && response.content.contains_key("application/json")
+        {
+            response.headers.insert("Cache-Control".to_owned(), RefOr::Ref(header_ref("Cache-Control")));
+        }
+    }
+    responses.extend(Unavailable::responses());
+    // Only the probes override the document's security requirement.
+    if operation.security.is_none() {
+        responses.extend(Unauthorized::responses());
+    }
+    if operation.request_body.is_some() {
+        responses.extend(BadRequest::responses());
+        responses.extend(TooLarge::responses());
     }
 }
 
-/// The name of a stream takes as many segments as it has; any other parameter takes one.
-fn fits(pattern: &[String], path: &[&str]) -> bool {
-    let Some((first, pattern)) = pattern.split_first() else { return path.is_empty() };
-    match first.as_str() {
-        "{stream}" => (1..=path.len()).any(|taken| fits(pattern, &path[taken..])),
-        first => match path.split_first() {
-            Some((segment, path)) => (first.starts_with('{') || first == *segment) && fits(pattern, path),
-            None => false,
-        },
+/// utoipa documents an optional body as nullable too, but the JSON text `null` is rejected.
+fn disallow_null_body(operation: &mut Operation) {
+    if let Some(RefOr::T(body)) = &mut operation.request_body
+        && let Some(RefOr::T(content)) = body.content.get_mut("application/json")
+        && let Some(RefOr::T(Schema::OneOf(options))) = &content.schema
+    {
+        content.schema = options.items.iter().find(|option| matches!(option, RefOr::Ref(_))).cloned();
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn problem(description: &str, headers: &[&str]) -> RefOr<Response> {
+    let content = Content::new(Some(Ref::from_schema_name(ProblemDetails::name())));
+    let response =
+        ResponseBuilder::new().description(description).content("application/problem+json", content);
+    headers.iter().fold(response, |response, name| response.header_ref(*name, header_ref(name))).into()
+}
 
-    /// The calls as `dispatch` has them: words in quotes, and names for whatever stands there.
-    #[test]
-    fn every_call_is_described() {
-        let calls: Vec<_> = include_str!("lib.rs")
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("(&Method::")?.split_once("])")?.0.split_once(", ["))
-            .filter(|(_, pattern)| !pattern.contains("faults"))
-            .collect();
-        assert!(calls.len() > 20, "only {calls:?} were found");
-        for (method, pattern) in calls {
-            let segments =
-                pattern.split(", ").map(|one| one.strip_prefix('"').map_or("x", |it| &it[..it.len() - 1]));
-            let path = format!("/{}", segments.collect::<Vec<_>>().join("/"));
-            assert!(methods(&path).contains(&method), "openapi.json does not have {method} {path}");
-        }
-    }
+fn header_ref(name: &str) -> Ref {
+    Ref::new(format!("#/components/headers/{name}"))
+}
 
-    #[test]
-    fn refusals_say_what_can_be_asked() {
-        let refusal = |method: Method, path: &str| refusal(&method, path).answer();
-        for path in ["/", "/admin", "/admin/", "/admin/nonsense", "/admin/nodes/1/2", "/streams"] {
-            assert_eq!(refusal(Method::GET, path).status(), 404, "{path}");
-        }
-        for (method, path, allow) in [
-            (Method::PUT, "/admin/cluster", "GET"),
-            (Method::PUT, "/admin/nodes/1", "GET, POST, DELETE"),
-            (Method::PATCH, "/admin/streams/a/accept-loss", "GET, POST"),
-            (Method::DELETE, "/admin/policies/activate", "POST"),
-            (Method::GET, "/admin/policies/mine", "PUT, DELETE"),
-        ] {
-            let answer = refusal(method, path);
-            assert_eq!(answer.status(), 405, "{path}");
-            assert_eq!(answer.headers()["allow"], allow, "{path}");
-        }
-    }
+fn one_of(values: &[&str]) -> RefOr<Schema> {
+    ObjectBuilder::new().schema_type(Type::String).enum_values(Some(values.iter().copied())).into()
 }

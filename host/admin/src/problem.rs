@@ -1,13 +1,13 @@
-//! What goes wrong on the admin listener, as `application/problem+json` (RFC 9457).
+//! Error responses, as `application/problem+json` (RFC 9457).
 
+use crate::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
+use headwater_node_api::problem::ProblemDetails;
 use headwater_node_http::refusal;
 use http::{HeaderValue, Method, Response, StatusCode, header};
-use serde_json::json;
 
-use super::Body;
-
-/// An answer that is not a success.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     status: StatusCode,
@@ -16,58 +16,63 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A problem with its explanation.
+    /// Creates a problem with the given status and message.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
         Problem { status, detail: detail.into(), allow: None }
     }
 
-    /// 400.
+    /// 400 Bad Request.
     pub fn bad(detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, detail)
     }
 
-    /// 404.
+    /// 404 Not Found.
     pub fn absent(detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::NOT_FOUND, detail)
     }
 
-    /// 405: the path is known, and these methods can be used with it.
+    /// 405 Method Not Allowed. `allow` is the value of the `Allow` header.
     pub fn method(method: &Method, path: &str, allow: String) -> Problem {
-        let detail = format!("{path} cannot be asked with {method}, but with {allow}");
+        let detail = format!("method {method} is not allowed for {path}: use {allow}");
         Problem { allow: Some(allow), ..Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail) }
     }
 
-    /// 409.
+    /// 409 Conflict.
     pub fn conflict(detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::CONFLICT, detail)
     }
 
-    /// 503: the same request may succeed later.
+    /// 500 Internal Server Error.
+    pub(crate) fn internal(detail: impl Into<String>) -> Problem {
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+    }
+
+    /// 503 Service Unavailable. A retry may succeed.
     pub fn unavailable(detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
-    /// The answer.
+    /// Builds the HTTP response.
     pub fn answer(&self) -> Response<Body> {
-        self.whole().map(Body::new)
+        self.encode().map(Body::new)
     }
 
-    /// A head that never became a request.
+    /// Builds the response to a request whose head could not be parsed.
     pub fn unreadable(status: StatusCode) -> Response<Bytes> {
-        Problem::new(status, refusal::why(status)).whole()
+        Problem::new(status, refusal::why(status)).encode()
     }
 
-    fn whole(&self) -> Response<Bytes> {
-        let title = self.status.canonical_reason().unwrap_or("Error");
-        let body = json!({
-            "type": "about:blank",
-            "title": title,
-            "status": self.status.as_u16(),
-            "detail": self.detail,
-        });
-        let mut answer = Response::new(Bytes::from(body.to_string()));
-        *answer.status_mut() = self.status;
-        let headers = answer.headers_mut();
+    fn encode(&self) -> Response<Bytes> {
+        let details = ProblemDetails {
+            kind: "about:blank".to_owned(),
+            title: self.status.canonical_reason().unwrap_or("Error").to_owned(),
+            status: self.status.as_u16(),
+            detail: self.detail.clone(),
+        };
+        let body = serde_json::to_value(details).expect("problem details are valid JSON");
+        let mut response = Response::new(Bytes::from(body.to_string()));
+        *response.status_mut() = self.status;
+        let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
@@ -79,6 +84,12 @@ impl Problem {
         if let Some(allow) = self.allow.as_deref().and_then(|allow| HeaderValue::from_str(allow).ok()) {
             headers.insert(header::ALLOW, allow);
         }
-        answer
+        response
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> axum::response::Response {
+        self.encode().map(Into::into)
     }
 }

@@ -1,5 +1,6 @@
 //! The parts of a node that the admin API inspects and controls.
 
+use crate::Problem;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
@@ -13,6 +14,7 @@ use headwater_policy::Policies;
 use headwater_raft::Metadata;
 use headwater_store::Store;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The dependencies of the admin handlers.
@@ -45,4 +47,20 @@ pub struct AdminState {
 pub trait AdminSource {
     /// Returns handles to the node's components.
     fn admin_state(&self) -> AdminState;
+}
+
+/// The listener's settings and its node. The listener starts first, so that probes work during startup.
+#[derive(Clone)]
+pub struct RouterState {
+    pub env: Env,
+    pub token: Option<Arc<str>>,
+    pub client_timeout: Duration,
+    /// Empty until Raft has started.
+    pub node: Arc<ArcSwapOption<AdminState>>,
+}
+
+impl RouterState {
+    pub fn node(&self) -> Result<Arc<AdminState>, Problem> {
+        self.node.load_full().ok_or_else(|| Problem::unavailable("the node is starting"))
+    }
 }

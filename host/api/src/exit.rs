@@ -1,22 +1,22 @@
-//! How the process ends: the exit codes, each said once.
+//! Process exit codes.
 
 use std::process::ExitCode;
 
-/// The outcome of a command, as a script sees it.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Done.
+    /// Success.
     Done = 0,
-    /// An error, told on stderr.
+    /// An error, reported on stderr.
     Error = 1,
-    /// The command line was wrong.
+    /// Invalid command line.
     Usage = 2,
-    /// A later process of the same node id registered.
+    /// A newer process registered with the same node id.
     Replaced = 3,
     /// The session was evicted or sealed, and may not register again.
     Fenced = 4,
-    /// The node's state is not the cluster's.
+    /// The node's state has diverged from the cluster's.
     Differs = 5,
 }
 

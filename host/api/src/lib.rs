@@ -1,7 +1,30 @@
-//! Types and value parsers shared by the server and the CLI. Pure: no I/O.
+//! Admin API types and value parsers shared by the server and the CLI. No I/O.
+//!
+//! There is one module per resource. Doc comments on its types become the OpenAPI descriptions.
+//!
+//! - Requests reject unknown fields, so that a typo is an error, and omit unset ones.
+//! - Responses accept unknown fields and enum values, so that a client can talk to a newer node. A new response
+//!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to an older one.
+//! - Query types convert from and to a query string (without the `?`) with `FromStr` and `Display`.
 
+pub mod cluster;
 mod exit;
+pub mod health;
+pub mod nodes;
 mod phase;
+pub mod placements;
+pub mod policies;
+pub mod problem;
+mod query;
+pub mod rebalance;
+pub mod retention;
+mod schema;
+pub mod shadow;
+pub mod simulation;
+pub mod streams;
+mod string_enum;
+pub mod subscriptions;
+pub mod transfers;
 pub mod values;
 
 pub use exit::Exit;

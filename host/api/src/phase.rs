@@ -4,27 +4,27 @@ use crate::Exit;
 use headwater_metadata::Session;
 use std::fmt;
 
-/// Where a node is in its life.
+/// The lifecycle phase of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It waits for the metadata log.
+    /// Waiting for the metadata log.
     Registering,
-    /// Its session is over, and it waits until the shared store takes something from it.
+    /// The session has ended. Waiting for the shared store to accept a write.
     Probing,
-    /// It serves.
+    /// Serving requests.
     Serving(Session),
-    /// It flushes and closes its streams.
+    /// Flushing and releasing streams before shutdown.
     Draining,
-    /// Its session is over, and it does not get another one.
+    /// The session has ended and the node will not register again.
     Ended(Exit),
 }
 
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Phase::Registering => "the node is not registered yet: it waits for the metadata log",
-            Phase::Probing => "the node has no session: it waits until the shared store takes what it writes",
-            Phase::Serving(_) => "the node serves",
+            Phase::Registering => "the node is not registered yet: waiting for the metadata log",
+            Phase::Probing => "the node has no session: waiting for the shared store to accept writes",
+            Phase::Serving(_) => "the node is serving",
             Phase::Draining => "the node is stopping",
             Phase::Ended(_) => "the node's session has ended",
         })

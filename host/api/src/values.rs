@@ -1,33 +1,48 @@
-//! How single values are written on the command line: durations, labels, addresses, routing.
-//!
-//! Pure parsing with messages for people; `mod.rs` puts the values together and checks them.
+//! Parsers for durations, sizes, labels and addresses in flags and admin requests. Errors are user-facing messages.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use url::{Host, Url};
 
-/// Parses `500ms`, `5s`, `10m`, `2h`, `1d`. A bare number is refused: seconds or milliseconds would
-/// be a guess.
+/// Parses a duration such as `500ms`, `5s`, `10m`, `1h30m` or `7d`. It needs a unit and must be a whole number of
+/// milliseconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let number: u64 =
-        number.parse().map_err(|_| format!("`{text}` is not a duration: write 500ms, 5s, 10m"))?;
-    let seconds = match unit.trim() {
-        "ms" => return Ok(Duration::from_millis(number)),
-        "s" => Some(number),
-        "m" => number.checked_mul(60),
-        "h" => number.checked_mul(3_600),
-        "d" => number.checked_mul(86_400),
-        "" => return Err(format!("`{text}` has no unit: write {text}s or {text}ms")),
-        other => return Err(format!("`{other}` is not a unit of time: use ms, s, m, h or d")),
+    let invalid = |cause: &str| {
+        format!("`{text}` is not a duration ({cause}): expected a value such as 500ms, 5s or 10m")
     };
-    seconds.map(Duration::from_secs).ok_or_else(|| format!("`{text}` is too long"))
+    let (mut total, mut rest) = (Duration::ZERO, text);
+    // Terms are added here because humantime's own sum can panic on overflow.
+    loop {
+        let after_unit =
+            rest.trim_start_matches(|c: char| !c.is_alphabetic()).trim_start_matches(char::is_alphabetic);
+        let term = duration_term(&rest[..rest.len() - after_unit.len()]).map_err(|cause| invalid(&cause))?;
+        total = total.checked_add(term).ok_or_else(|| invalid("too long"))?;
+        rest = after_unit;
+        if rest.is_empty() {
+            return Ok(total);
+        }
+    }
 }
 
-/// Writes a duration as [`duration`] reads it.
+/// Parses one number with its unit.
+fn duration_term(term: &str) -> Result<Duration, String> {
+    match humantime::parse_duration(term) {
+        _ if term.ends_with(|c: char| c.is_ascii_digit()) => Err("it has no unit".to_owned()),
+        _ if term.ends_with('M') => Err("`M` is ambiguous, use `m` or `months`".to_owned()),
+        Ok(duration) if duration.subsec_nanos().is_multiple_of(1_000_000) => Ok(duration),
+        Ok(_) => Err("the resolution is 1ms".to_owned()),
+        // humantime converts milliseconds to 64-bit nanoseconds, which the largest values overflow.
+        Err(error @ humantime::DurationError::NumberOverflow) => {
+            let ms = term.strip_suffix("ms").and_then(|number| number.trim().parse().ok());
+            ms.map(Duration::from_millis).ok_or_else(|| error.to_string())
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Formats a duration so that [`duration`] parses it.
 pub fn show_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     match ms {
@@ -43,15 +58,15 @@ pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
-    let refuse = || format!("`{text}` is not a size: write 4096, 64KiB, 10MiB, 2GiB");
-    let number: u64 = number.parse().map_err(|_| refuse())?;
+    let invalid = || format!("`{text}` is not a size: expected a value such as 4096, 64KiB, 10MiB or 2GiB");
+    let number: u64 = number.parse().map_err(|_| invalid())?;
     let unit = match unit.trim() {
         "" | "B" => 1,
         "KiB" => 1 << 10,
         "MiB" => 1 << 20,
         "GiB" => 1 << 30,
         "TiB" => 1u64 << 40,
-        _ => return Err(refuse()),
+        _ => return Err(invalid()),
     };
     number.checked_mul(unit).ok_or_else(|| format!("`{text}` is too large"))
 }
@@ -59,7 +74,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 /// Parses a label, `key=value`.
 pub fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) =
-        text.split_once('=').ok_or_else(|| format!("`{text}` is not a label: write key=value"))?;
+        text.split_once('=').ok_or_else(|| format!("`{text}` is not a label: expected key=value"))?;
     if key.is_empty() || text.chars().any(|c| c.is_control()) {
         return Err(format!("`{text}` is not a label: the key is empty or there is a control character"));
     }
@@ -69,17 +84,17 @@ pub fn label(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Keys and values, as one flag gives them.
+/// The key-value pairs of one flag.
 pub type LabelList = Vec<(String, String)>;
 
-/// Parses labels with commas between, which values may have as well: `zone=eu-1,fallback=eu-2,us-1` are two.
+/// Parses comma-separated labels. Values may contain commas: `zone=eu-1,fallback=eu-2,us-1` is two labels.
 pub fn label_list(text: &str) -> Result<LabelList, String> {
     let mut texts: Vec<String> = Vec::new();
     for piece in text.split(',') {
         match texts.last_mut() {
-            Some(before) if !piece.is_empty() && !piece.contains('=') => {
-                before.push(',');
-                before.push_str(piece);
+            Some(previous) if !piece.is_empty() && !piece.contains('=') => {
+                previous.push(',');
+                previous.push_str(piece);
             }
             _ => texts.push(piece.to_owned()),
         }
@@ -87,10 +102,10 @@ pub fn label_list(text: &str) -> Result<LabelList, String> {
     texts.iter().map(|text| label(text)).collect()
 }
 
-/// Labels of a node, at most: all of them go to policies with every placement, and to every node.
-const MAX_LABELS: usize = 64;
+/// Limit per node. Labels are replicated to every node and passed to the policy on every placement.
+pub(crate) const MAX_LABELS: usize = 64;
 
-/// Puts the labels of a node together.
+/// Collects a node's labels, rejecting duplicate keys and too many labels.
 pub fn labels(pairs: impl IntoIterator<Item = (String, String)>) -> Result<BTreeMap<String, String>, String> {
     let mut labels = BTreeMap::new();
     for (key, value) in pairs {
@@ -100,12 +115,12 @@ pub fn labels(pairs: impl IntoIterator<Item = (String, String)>) -> Result<BTree
     }
     match labels.len() {
         0..=MAX_LABELS => Ok(labels),
-        many => Err(format!("{many} labels are too many: a node has at most {MAX_LABELS}")),
+        many => Err(format!("too many labels ({many}): a node can have at most {MAX_LABELS}")),
     }
 }
 
-/// Parses an address to listen on: `127.0.0.1:4437`, `[::1]:4437`, `localhost:4437`, or `:4437` for
-/// every address of the machine.
+/// Parses a listen address: `127.0.0.1:4437`, `[::1]:4437`, `localhost:4437`, or `:4437` for
+/// all interfaces.
 pub fn listen(text: &str) -> Result<SocketAddr, String> {
     let port = |port: &str| {
         port.parse::<u16>().map_err(|_| format!("`{text}` is not an address: `{port}` is not a port"))
@@ -119,21 +134,21 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
     match text.strip_prefix(':') {
         Some(rest) => Ok(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port(rest)?)),
         None => Err(format!(
-            "`{text}` is not an address to listen on: write ADDRESS:PORT, for example 127.0.0.1:4437"
+            "`{text}` is not a listen address: expected ADDRESS:PORT, for example 127.0.0.1:4437"
         )),
     }
 }
 
-/// Parses a base URL that others are told to use, and gives it back without a trailing slash.
+/// Parses an advertised base URL and returns it without a trailing slash.
 ///
-/// Refused: what leads back to whoever reads it (a wildcard address, no host), and whatever could not
-/// be a base (a path, a query, a user).
+/// Rejects wildcard addresses, port 0, and URLs with a path, query, fragment or credentials.
 pub fn advertised(text: &str) -> Result<String, String> {
-    let url = Url::parse(text).map_err(|e| format!("`{text}` is not a URL ({e}): write http://HOST:PORT"))?;
+    let url =
+        Url::parse(text).map_err(|e| format!("`{text}` is not a URL ({e}): expected http://HOST:PORT"))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(format!("`{text}` is not an http URL: write http://HOST:PORT"));
+        return Err(format!("`{text}` is not an http URL: expected http://HOST:PORT"));
     }
-    let host = url.host().ok_or_else(|| format!("`{text}` has no host that clients could reach"))?;
+    let host = url.host().ok_or_else(|| format!("`{text}` has no host"))?;
     let unspecified = match &host {
         Host::Domain(name) => name.trim_end_matches('.').is_empty(),
         Host::Ipv4(ip) => ip.is_unspecified(),
@@ -141,12 +156,12 @@ pub fn advertised(text: &str) -> Result<String, String> {
     };
     if unspecified {
         return Err(format!(
-            "`{text}` is a wildcard address: whoever is sent there reaches his own machine. \
-             Give the address or name under which clients reach this node"
+            "`{text}` is a wildcard address, which would redirect clients to their own machine: \
+             use an address or host name at which they can reach this node"
         ));
     }
     if url.port() == Some(0) {
-        return Err(format!("`{text}` has port 0, which nobody can reach"));
+        return Err(format!("`{text}` has port 0, which clients cannot connect to"));
     }
     let extra = url.path() != "/" || url.query().is_some() || url.fragment().is_some();
     if extra || !url.username().is_empty() || url.password().is_some() {
@@ -157,20 +172,19 @@ pub fn advertised(text: &str) -> Result<String, String> {
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
-/// The advertised address of a listener that was given none: its own, when that is a concrete one.
+/// Derives the default advertised URL from a listener's address. Fails for a wildcard address.
 pub fn advertise_listener(bound: SocketAddr, flag: &str) -> Result<String, String> {
     match bound.ip() {
         ip if is_wildcard(ip) => Err(format!(
-            "listening on {bound} says nothing about how others reach this node: a wildcard address would \
-             send every client to its own machine. Give the address with {flag} http://HOST:{}, or listen \
-             on a concrete address",
+            "cannot advertise the wildcard address {bound}: set {flag} http://HOST:{}, or listen on a specific \
+             address",
             bound.port()
         )),
         _ => Ok(format!("http://{bound}")),
     }
 }
 
-/// Whether an address stands for every address of the machine.
+/// Whether `ip` is the unspecified address, including its IPv4-mapped form.
 pub fn is_wildcard(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_unspecified(),
@@ -178,7 +192,7 @@ pub fn is_wildcard(ip: IpAddr) -> bool {
     }
 }
 
-/// Parses the address of a peer listener: a URL or `HOST:PORT`; gives `HOST:PORT`.
+/// Parses the address of a peer listener: a URL or `HOST:PORT`. Returns `HOST:PORT`.
 pub fn peer(text: &str) -> Result<String, String> {
     let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let base = advertised(&url)?;
@@ -196,10 +210,27 @@ mod tests {
         for (text, ms) in [("500ms", 500), ("5s", 5_000), ("10m", 600_000), ("2h", 7_200_000), ("0s", 0)] {
             assert_eq!(duration(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
+        for (text, ms) in [(" 05 s ", 5_000), ("1.5s", 1_500), ("1h30m", 5_400_000), ("1min 5ms", 60_005)] {
+            assert_eq!(duration(text).unwrap(), Duration::from_millis(ms), "{text}");
+        }
+        assert_eq!(duration("18446744073709551615ms").unwrap(), Duration::from_millis(u64::MAX));
+        assert_eq!(duration("18446744073709551615s").unwrap(), Duration::from_secs(u64::MAX));
         assert_eq!(duration("1d").unwrap(), Duration::from_secs(86_400));
-        for text in
-            ["", "5", "s", "5 parsecs", "-1s", "1.5s", "99999999999999999999s", "18446744073709551615h"]
-        {
+        for text in [
+            "",
+            "0",
+            "5",
+            "5s 0",
+            "s",
+            "5 parsecs",
+            "-1s",
+            "+1ms",
+            "5M",
+            "1ns",
+            "99999999999999999999s",
+            "18446744073709551615h",
+            "18446744073709551615s 1000msec",
+        ] {
             assert!(duration(text).is_err(), "{text}");
         }
         for text in ["500ms", "5s", "10m", "0s", "120m", "90s"] {
@@ -239,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_some_labels_and_not_any_number() {
+    fn label_count_is_limited() {
         let some = |count: usize| labels((0..count).map(|number| (number.to_string(), String::new())));
         assert_eq!(some(MAX_LABELS).unwrap().len(), MAX_LABELS);
         assert!(some(MAX_LABELS + 1).unwrap_err().contains("at most 64"));
@@ -290,8 +321,8 @@ mod tests {
     #[test]
     fn rte_03_a_wildcard_listener_needs_an_advertised_address() {
         for text in ["0.0.0.0:4437", "[::]:4437", ":4437", "[::ffff:0.0.0.0]:1"] {
-            let refused = advertise_listener(listen(text).unwrap(), "--advertise").unwrap_err();
-            assert!(refused.contains("--advertise"), "{refused}");
+            let error = advertise_listener(listen(text).unwrap(), "--advertise").unwrap_err();
+            assert!(error.contains("--advertise"), "{error}");
         }
         let bound = "127.0.0.1:40001".parse().unwrap();
         assert_eq!(advertise_listener(bound, "--advertise").unwrap(), "http://127.0.0.1:40001");

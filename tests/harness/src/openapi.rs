@@ -1,9 +1,9 @@
-//! The OpenAPI descriptions of the repository, held against what nodes really answer.
+//! Validates responses against an OpenAPI document: path, method, status, headers and JSON schema.
 //!
-//! An answer must be one that the description allows: path, method, status, headers, and the form of a JSON
-//! body. What a description promises and no answer ever showed is found by comparing [`Description::facts`]
-//! with what [`Description::judge`] returned.
+//! To find documented responses that never occurred, compare [`Description::facts`] with the results of
+//! [`Description::judge`].
 
+use crate::Node;
 use crate::http::Answer;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -13,59 +13,55 @@ use std::sync::LazyLock;
 /// `METHOD PATH STATUS` or `METHOD PATH STATUS HEADER`.
 pub type Fact = String;
 
-/// What the transport or the description of the body speaks for.
+/// Headers that OpenAPI does not list.
 const NOT_DESCRIBED: [&str; 5] =
     ["connection", "content-length", "content-type", "date", "transfer-encoding"];
 
-/// One description.
+/// An OpenAPI document.
 pub struct Description(Value);
 
-/// An answer, as far as a description speaks of it.
+/// The parts of a response that a document describes.
 #[derive(Clone, Debug)]
 pub struct Seen<'a> {
     /// The method of the request.
     pub method: &'a str,
     /// The path of the request.
     pub path: &'a str,
-    /// The status of the answer.
+    /// The response status.
     pub status: u16,
-    /// The names of its headers, in small letters.
+    /// The names of its headers, in lower case.
     pub headers: BTreeSet<String>,
     /// Its body, when it is JSON.
     pub json: Option<Value>,
 }
 
 impl<'a> Seen<'a> {
-    /// What came over HTTP.
-    pub fn of(method: &'a str, path: &'a str, answer: &Answer) -> Seen<'a> {
-        let json = answer.header("content-type").is_some_and(|kind| kind.ends_with("json"));
+    /// Summarizes an HTTP response.
+    pub fn of(method: &'a str, path: &'a str, response: &Answer) -> Seen<'a> {
+        let json = response.header("content-type").is_some_and(|kind| kind.ends_with("json"));
         Seen {
             method,
             path,
-            status: answer.status.as_u16(),
-            headers: answer.headers.keys().map(|name| name.as_str().to_owned()).collect(),
-            json: if json { serde_json::from_slice(&answer.body).ok() } else { None },
+            status: response.status.as_u16(),
+            headers: response.headers.keys().map(|name| name.as_str().to_owned()).collect(),
+            json: if json { serde_json::from_slice(&response.body).ok() } else { None },
         }
     }
 }
 
 impl Description {
-    /// Of the clients' listener.
+    /// The hand-written document of the client listener.
     pub fn clients() -> &'static Description {
-        static READ: LazyLock<Description> =
-            LazyLock::new(|| Description::read(include_str!("../../../host/protocol/src/openapi.json")));
-        &READ
+        static DOCUMENT: LazyLock<Description> = LazyLock::new(|| {
+            let text = include_str!("../../../host/protocol/src/openapi.json");
+            Description(serde_json::from_str(text).expect("the document is valid JSON"))
+        });
+        &DOCUMENT
     }
 
-    /// Of the admin listener.
-    pub fn admin() -> &'static Description {
-        static READ: LazyLock<Description> =
-            LazyLock::new(|| Description::read(include_str!("../../../host/admin/src/openapi.json")));
-        &READ
-    }
-
-    fn read(text: &str) -> Description {
-        Description(serde_json::from_str(text).expect("a description is JSON"))
+    /// Fetches the generated document of the admin listener.
+    pub async fn admin(node: &Node) -> Result<Description> {
+        Ok(Description(node.admin().get("/admin/openapi/admin").await?.expect(200)?.json()?))
     }
 
     /// The document.
@@ -73,10 +69,10 @@ impl Description {
         &self.0
     }
 
-    /// What a reference leads to.
+    /// Resolves a `$ref`.
     fn follow<'a>(&'a self, value: &'a Value) -> &'a Value {
         match value["$ref"].as_str().and_then(|reference| reference.strip_prefix('#')) {
-            Some(pointer) => self.0.pointer(pointer).expect("a reference leads somewhere"),
+            Some(pointer) => self.0.pointer(pointer).expect("the reference resolves"),
             None => value,
         }
     }
@@ -85,14 +81,14 @@ impl Description {
         value.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), self.follow(value)))
     }
 
-    /// Everything that it says can be answered.
+    /// Every documented status and header.
     pub fn facts(&self) -> BTreeSet<Fact> {
         let mut facts = BTreeSet::new();
         for (path, item) in self.objects(&self.0["paths"]) {
             for (method, operation) in self.objects(item).filter(|(key, _)| *key != "parameters") {
-                for (status, answer) in self.objects(&operation["responses"]) {
+                for (status, response) in self.objects(&operation["responses"]) {
                     let fact = format!("{} {path} {status}", method.to_uppercase());
-                    let headers = self.objects(&answer["headers"]);
+                    let headers = self.objects(&response["headers"]);
                     facts.extend(headers.map(|(name, _)| format!("{fact} {}", name.to_lowercase())));
                     facts.insert(fact);
                 }
@@ -101,34 +97,34 @@ impl Description {
         facts
     }
 
-    /// The described path that a path is one of, for this method.
+    /// The path template that matches a request.
     fn path(&self, method: &str, path: &str) -> Option<&str> {
         let segments: Vec<&str> = path.split('/').collect();
         let fitting = self.objects(&self.0["paths"]).filter(|(pattern, item)| {
             let pattern: Vec<&str> = pattern.split('/').collect();
             fits(&pattern, &segments) && !item[method].is_null()
         });
-        // The one that says the most, as the standard has it; of equals the longest.
-        let said = |path: &str| path.split('/').filter(|segment| !segment.starts_with('{')).count();
-        fitting.map(|(path, _)| path).max_by_key(|path| (said(path), path.len()))
+        // Prefer the most literal segments, then the longest template.
+        let literals = |path: &str| path.split('/').filter(|segment| !segment.starts_with('{')).count();
+        fitting.map(|(path, _)| path).max_by_key(|path| (literals(path), path.len()))
     }
 
-    /// Whether an answer is one of those described; what it shows.
+    /// Validates a response and returns the facts that it covers.
     pub fn judge(&self, seen: &Seen<'_>) -> Result<BTreeSet<Fact>> {
-        let what = format!("{} {} was answered {}", seen.method, seen.path, seen.status);
+        let what = format!("{} {} returned {}", seen.method, seen.path, seen.status);
         let method = seen.method.to_lowercase();
         let Some(path) = self.path(&method, seen.path) else {
             ensure!(matches!(seen.status, 401 | 404 | 405), "{what}, and the description does not have it");
             return Ok(BTreeSet::new());
         };
-        let answers = &self.0["paths"][path][method]["responses"];
-        let answer = self.follow(&answers[seen.status.to_string()]);
-        ensure!(!answer.is_null(), "{what}: the description has no such status for {path}");
+        let responses = &self.0["paths"][path][method]["responses"];
+        let response = self.follow(&responses[seen.status.to_string()]);
+        ensure!(!response.is_null(), "{what}: the description has no such status for {path}");
         let fact = format!("{} {path} {}", seen.method, seen.status);
-        let described: Vec<_> = self.objects(&answer["headers"]).collect();
+        let described: Vec<_> = self.objects(&response["headers"]).collect();
         for (name, header) in &described {
-            let there = seen.headers.contains(&name.to_lowercase()) || header["required"] != true;
-            ensure!(there, "{what} without the header {name}, which is described as always there");
+            let present = seen.headers.contains(&name.to_lowercase()) || header["required"] != true;
+            ensure!(present, "{what} without the header {name}, which is described as always present");
         }
         let known = |name: &str| described.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
         let mut facts = BTreeSet::from([fact.clone()]);
@@ -137,7 +133,7 @@ impl Description {
             facts.insert(format!("{fact} {name}"));
         }
         if let Some(json) = &seen.json {
-            let mut schemas = self.objects(&answer["content"]).filter(|(kind, _)| kind.ends_with("json"));
+            let mut schemas = self.objects(&response["content"]).filter(|(kind, _)| kind.ends_with("json"));
             let (_, content) =
                 schemas.next().with_context(|| format!("{what} with JSON that is not described"))?;
             self.fits(&content["schema"], json).with_context(|| format!("{what} with {json}"))?;
@@ -145,11 +141,15 @@ impl Description {
         Ok(facts)
     }
 
-    /// Whether a value has the form that a schema gives it, as far as the descriptions use schemas.
+    /// Validates a value against the subset of JSON Schema that the documents use.
     fn fits(&self, schema: &Value, value: &Value) -> Result<()> {
         let schema = self.follow(schema);
         if let Some(any) = schema["anyOf"].as_array() {
             ensure!(any.iter().any(|one| self.fits(one, value).is_ok()), "{value} fits none of {any:?}");
+        }
+        if let Some(options) = schema["oneOf"].as_array() {
+            let matches = options.iter().filter(|option| self.fits(option, value).is_ok()).count();
+            ensure!(matches == 1, "{value} matches {matches} of {options:?}");
         }
         if let Some(one) = schema.get("const") {
             ensure!(one == value, "{value} is not {one}");
@@ -171,7 +171,7 @@ impl Description {
             Value::Array(types) => types.iter().any(|one| one == is),
             one => one == is,
         };
-        ensure!(allowed, "{value} is no {}", schema["type"]);
+        ensure!(allowed, "{value} is not of type {}", schema["type"]);
         for item in value.as_array().into_iter().flatten().filter(|_| !schema["items"].is_null()) {
             self.fits(&schema["items"], item)?;
         }
@@ -179,9 +179,9 @@ impl Description {
             return Ok(());
         };
         for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            ensure!(fields.contains_key(name), "`{name}` is not there");
+            ensure!(fields.contains_key(name), "`{name}` is missing");
         }
-        // More may be there: a client passes over what it does not know.
+        // Clients ignore unknown fields.
         for (name, schema) in self.objects(&schema["properties"]) {
             if let Some(field) = fields.get(name) {
                 self.fits(schema, field).with_context(|| format!("`{name}`"))?;
@@ -191,7 +191,7 @@ impl Description {
     }
 }
 
-/// The name of a stream takes as many segments as it has, and so does a root; any other parameter takes one.
+/// `{stream}` and `{root}` match one or more segments, other parameters exactly one.
 fn fits(pattern: &[&str], path: &[&str]) -> bool {
     let Some((first, pattern)) = pattern.split_first() else { return path.is_empty() };
     match (*first, path.split_first()) {
@@ -206,6 +206,7 @@ fn fits(pattern: &[&str], path: &[&str]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn seen(method: &'static str, path: &'static str, status: u16, headers: &[&str]) -> Seen<'static> {
         Seen {
@@ -218,13 +219,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_described_is_found() {
-        let admin = Description::admin();
+    fn undocumented_responses_are_rejected() {
+        let admin = Description(json!({
+            "paths": {
+                "/admin/cluster": { "get": { "responses": { "200": {} } } },
+                "/admin/nodes/{node}": { "get": { "responses": {
+                    "404": {
+                        "headers": { "Cache-Control": {} },
+                        "content": { "application/problem+json": { "schema": { "$ref": "#/Problem" } } },
+                    },
+                    "503": { "headers": { "Cache-Control": {}, "Retry-After": { "required": true } } },
+                } } },
+            },
+            "Problem": { "properties": { "status": { "oneOf": [{ "type": "null" }, { "type": "integer" }] } } },
+        }));
         let mut good = seen("GET", "/admin/nodes/1", 404, &["cache-control", "date"]);
         assert!(admin.judge(&good).is_ok_and(|facts| facts.len() == 2));
-        good.json = Some(serde_json::json!({"type": "", "title": "", "status": 404, "detail": ""}));
+        good.json = Some(json!({"type": "", "title": "", "status": 404, "detail": ""}));
         assert!(admin.judge(&good).is_ok());
-        good.json = Some(serde_json::json!({"type": "", "title": "", "status": "404", "detail": ""}));
+        good.json = Some(json!({"type": "", "title": "", "status": "404", "detail": ""}));
         assert!(admin.judge(&good).is_err());
         for bad in [
             seen("GET", "/admin/nonsense", 200, &[]),
@@ -238,9 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere() {
-        for description in [Description::admin(), Description::clients()] {
-            assert!(description.facts().len() > 100);
-        }
+    fn references_resolve() {
+        assert!(Description::clients().facts().len() > 100);
     }
 }

@@ -1,21 +1,27 @@
-//! `GET /metrics`: the counters of every crate and the figures of the view, as Prometheus text.
+//! Counters and gauges in the Prometheus text format.
 
-use super::Body;
-use super::api::without_effect;
-use crate::AdminState;
+use crate::extract::LocalNode;
+use crate::policy_status::without_effect;
+use crate::{AdminState, Body};
 use headwater_node_api::Phase;
 use headwater_policy::Cause;
 use http::{HeaderValue, Response, header};
 use std::fmt::Write;
 
-/// The answer.
-pub fn answer(parts: &AdminState) -> Response<Body> {
+/// Get Prometheus metrics
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    operation_id = "metrics",
+    responses((status = 200, body = String, description = "All metrics of this node.")),
+)]
+pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     let mut text = Text::default();
-    node(&mut text, parts);
-    raft(&mut text, parts);
-    policies(&mut text, parts);
-    each_policy(&mut text, parts);
-    let (gauges, counters): (Vec<_>, Vec<_>) = parts
+    node(&mut text, &state);
+    raft(&mut text, &state);
+    policies(&mut text, &state);
+    per_policy(&mut text, &state);
+    let (gauges, counters): (Vec<_>, Vec<_>) = state
         .frontend
         .counters()
         .all()
@@ -25,29 +31,33 @@ pub fn answer(parts: &AdminState) -> Response<Body> {
         text.gauge(&format!("headwater_http_{name}"), &help(name), &[("", value)]);
     }
     text.counters("headwater_http", counters);
-    text.counters("headwater_store", parts.store.counters().snapshot().all());
-    text.counters("headwater_moves", parts.controller.movement.counters.snapshot().all());
-    text.counters("headwater_subscriptions", parts.subscriptions.counters().all());
-    if let Some(streams) = parts.streams.load_full() {
-        text.gauge("headwater_open_streams", "Streams open here.", &[("", streams.open_count() as u64)]);
+    text.counters("headwater_store", state.store.counters().snapshot().all());
+    text.counters("headwater_moves", state.controller.movement.counters.snapshot().all());
+    text.counters("headwater_subscriptions", state.subscriptions.counters().all());
+    if let Some(streams) = state.streams.load_full() {
+        text.gauge(
+            "headwater_open_streams",
+            "Streams open on this node.",
+            &[("", streams.open_count() as u64)],
+        );
         text.counters("headwater_stream", streams.counters().all());
         text.counters("headwater_wal", streams.wal().counters().all());
-        let (pieces, bytes) = streams.wal().backlog();
-        text.gauge("headwater_wal_backlog_objects", "Log objects not committed yet.", &[("", pieces)]);
-        text.gauge("headwater_wal_backlog_bytes", "Bytes of log not committed yet.", &[("", bytes)]);
+        let (objects, bytes) = streams.wal().backlog();
+        text.gauge("headwater_wal_backlog_objects", "Uncommitted WAL objects.", &[("", objects)]);
+        text.gauge("headwater_wal_backlog_bytes", "Uncommitted WAL bytes.", &[("", bytes)]);
     }
-    let mut answer = Response::new(Body::from(text.0));
+    let mut response = Response::new(Body::from(text.0));
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    answer.headers_mut().insert(header::CONTENT_TYPE, kind);
-    answer
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
 }
 
-fn node(text: &mut Text, parts: &AdminState) {
-    let view = parts.metadata.view();
-    let serving = matches!(*parts.phase.borrow(), Phase::Serving(_));
+fn node(text: &mut Text, state: &AdminState) {
+    let view = state.metadata.view();
+    let serving = matches!(*state.phase.borrow(), Phase::Serving(_));
     text.gauge("headwater_ready", "1 while registered and serving.", &[("", u64::from(serving))]);
-    let memory = headwater_node_control::memory(&parts.env);
-    text.gauge("process_resident_memory_bytes", "Memory of this process.", &[("", memory)]);
+    let memory = headwater_node_control::memory(&state.env);
+    text.gauge("process_resident_memory_bytes", "Resident memory in bytes.", &[("", memory)]);
     let totals = view.totals();
     text.gauge(
         "headwater_streams",
@@ -59,10 +69,10 @@ fn node(text: &mut Text, parts: &AdminState) {
             ("ownership=\"closed\"", totals.closed),
         ],
     );
-    let assigned = view.assigned(parts.node);
+    let assigned = view.assigned(state.node);
     text.gauge(
         "headwater_assigned_streams",
-        "Streams of this node.",
+        "Streams assigned to this node.",
         &[("state=\"placed\"", assigned.placed), ("state=\"opened\"", assigned.opened)],
     );
     text.gauge("headwater_nodes", "Registered nodes.", &[("", view.sessions().count() as u64)]);
@@ -71,61 +81,58 @@ fn node(text: &mut Text, parts: &AdminState) {
     text.gauge("headwater_transfers", "Pending transfers.", &[("", view.transfer_count() as u64)]);
     text.gauge(
         "headwater_sessions_to_recover",
-        "Ended sessions whose log is still to be replayed.",
+        "Ended sessions whose WAL has not been replayed yet.",
         &[("", view.unrecovered().count() as u64)],
     );
     text.gauge(
         "headwater_policy_without_effect",
-        "1 while the active policy does not decide on this node; `headwater cluster` says why.",
-        &[("", u64::from(without_effect(parts, &view).is_some()))],
+        "1 while the active policy is not in effect on this node; `headwater cluster` shows the reason.",
+        &[("", u64::from(without_effect(state, &view).is_some()))],
     );
     text.gauge(
         "headwater_policy_activated_index",
-        "Log index since which the active policy decides.",
+        "Log index of the last policy activation.",
         &[("", view.active_policy().index)],
     );
 }
 
-fn raft(text: &mut Text, parts: &AdminState) {
-    let status = parts.metadata.status();
+fn raft(text: &mut Text, state: &AdminState) {
+    let status = state.metadata.status();
     text.gauge("headwater_raft_term", "Current term.", &[("", status.term)]);
     text.gauge("headwater_raft_leader", "1 on the leader.", &[("", u64::from(status.is_leader))]);
-    let help = "1 while a quorum can decide; without one nothing is created, placed or moved.";
+    let help = "1 while there is a quorum; without one no stream is created, placed or transferred.";
     text.gauge("headwater_raft_quorum", help, &[("", u64::from(status.quorum))]);
-    text.gauge("headwater_raft_last_log", "Last entry in the log.", &[("", status.last_log)]);
-    text.gauge("headwater_raft_applied", "Last entry applied.", &[("", status.applied)]);
-    text.gauge("headwater_raft_voters", "Members that vote.", &[("", status.voters.len() as u64)]);
-    text.gauge("headwater_raft_learners", "Members that do not vote.", &[("", status.learners.len() as u64)]);
+    text.gauge("headwater_raft_last_log", "Index of the last log entry.", &[("", status.last_log)]);
+    text.gauge("headwater_raft_applied", "Index of the last applied entry.", &[("", status.applied)]);
+    text.gauge("headwater_raft_voters", "Raft voters.", &[("", status.voters.len() as u64)]);
+    text.gauge("headwater_raft_learners", "Raft learners.", &[("", status.learners.len() as u64)]);
     text.counters("headwater_raft", status.counters.all());
 }
 
-fn policies(text: &mut Text, parts: &AdminState) {
-    let counts = parts.policies.counters();
+fn policies(text: &mut Text, state: &AdminState) {
+    let counts = state.policies.counters();
     for (name, help, value) in [
-        ("headwater_policy_placements_total", "Placements asked of a policy.", counts.placements),
-        ("headwater_policy_routes_total", "Routes asked of a policy.", counts.routes),
+        ("headwater_policy_placements_total", "Policy placement calls.", counts.placements),
+        ("headwater_policy_routes_total", "Policy routing calls.", counts.routes),
         (
             "headwater_policy_route_micros_total",
-            "Time that routes took in a policy.",
+            "Microseconds spent in policy routing calls.",
             counts.route_nanos / 1000,
         ),
         ("headwater_policy_compiled_total", "Components compiled.", counts.compiled),
-        (
-            "headwater_policy_code_found_total",
-            "Components whose compiled code was on the disk.",
-            counts.code_found,
-        ),
+        ("headwater_policy_code_found_total", "Compilation cache hits.", counts.code_found),
         ("headwater_policy_waits_total", "Times that placement waited for the host.", counts.waits),
-        ("headwater_policy_routing_instances_total", "Instances made for routing.", counts.routing_instances),
+        ("headwater_policy_routing_instances_total", "Routing instances created.", counts.routing_instances),
         (
             "headwater_policy_routing_discarded_total",
-            "Instances thrown away after a trap.",
+            "Routing instances discarded after a trap.",
             counts.routing_discarded,
         ),
     ] {
         text.counter(name, help, &[("", value)]);
     }
-    let label = |what: &str, cause: Cause| format!("decision=\"{what}\",cause=\"{}\"", cause.as_str());
+    let label =
+        |decision: &str, cause: Cause| format!("decision=\"{decision}\",cause=\"{}\"", cause.as_str());
     let labels: Vec<_> = Cause::ALL
         .iter()
         .flat_map(|&cause| {
@@ -137,19 +144,19 @@ fn policies(text: &mut Text, parts: &AdminState) {
         .collect();
     text.counter(
         "headwater_policy_fallbacks_total",
-        "Decisions that the native rule made instead of the policy, by cause.",
+        "Decisions that fell back to the built-in rule, by cause.",
         &borrowed(&labels),
     );
 }
 
-/// One series for each policy, and what the shadow finds here.
-fn each_policy(text: &mut Text, parts: &AdminState) {
-    let view = parts.metadata.view();
+/// Per-policy series and this node's shadow evaluation results.
+fn per_policy(text: &mut Text, state: &AdminState) {
+    let view = state.metadata.view();
     let active = view.active_policy();
-    let ready = parts.policies.ready();
+    let ready = state.policies.ready();
     let (mut compiled, mut faults) = (Vec::new(), Vec::new());
     for policy in view.policies() {
-        let state = match Some(policy.digest) {
+        let role = match Some(policy.digest) {
             it if it == Some(active.policy) => "active",
             it if it == active.shadow => "shadow",
             it if it == active.previous() => "previous",
@@ -158,23 +165,23 @@ fn each_policy(text: &mut Text, parts: &AdminState) {
         let digest = policy.digest.to_string();
         let (name, version, digest) = (&policy.name, &policy.version, &digest[..12]);
         let labels = format!("name=\"{name}\",version=\"{version}\",digest=\"{digest}\"");
-        compiled.push((format!("{labels},state=\"{state}\""), u64::from(ready.contains(&policy.digest))));
-        faults.push((labels, parts.policies.faults(policy.digest)));
+        compiled.push((format!("{labels},state=\"{role}\""), u64::from(ready.contains(&policy.digest))));
+        faults.push((labels, state.policies.faults(policy.digest)));
     }
-    text.gauge("headwater_policy_ready", "1 for each policy that is compiled here.", &borrowed(&compiled));
-    let help = "Decisions that the native rule had to make for a policy that failed.";
+    text.gauge("headwater_policy_ready", "1 for each policy compiled on this node.", &borrowed(&compiled));
+    let help = "Decisions that fell back to the built-in rule because the policy failed.";
     text.counter("headwater_policy_faults_total", help, &borrowed(&faults));
-    let Some((_, findings)) = parts.policies.findings() else { return };
-    let mut judged = Vec::new();
-    for (what, tally) in [("placement", &findings.placements), ("route", &findings.routes)] {
-        judged.push((format!("decision=\"{what}\",outcome=\"agreed\""), tally.agreed));
+    let Some((_, findings)) = state.policies.findings() else { return };
+    let mut evaluated = Vec::new();
+    for (decision, tally) in [("placement", &findings.placements), ("route", &findings.routes)] {
+        evaluated.push((format!("decision=\"{decision}\",outcome=\"agreed\""), tally.agreed));
         for (kind, differences) in &tally.differed {
-            judged.push((format!("decision=\"{what}\",outcome=\"{kind}\""), differences.count));
+            evaluated.push((format!("decision=\"{decision}\",outcome=\"{kind}\""), differences.count));
         }
     }
-    let help = "Decisions of this node that the shadow policy was asked about, by what it says.";
-    text.counter("headwater_policy_shadow_judged_total", help, &borrowed(&judged));
-    let help = "Decisions that it was not asked about, because there were too many.";
+    let help = "Decisions on this node that the shadow policy evaluated, by outcome.";
+    text.counter("headwater_policy_shadow_judged_total", help, &borrowed(&evaluated));
+    let help = "Decisions that the shadow policy skipped because its queue was full.";
     text.counter("headwater_policy_shadow_skipped_total", help, &[("", findings.skipped)]);
 }
 
@@ -208,17 +215,17 @@ impl Text {
         }
     }
 
-    /// Counters with their names.
+    /// Writes one family per counter.
     fn counters(&mut self, prefix: &str, counters: Vec<(&str, u64)>) {
         for (name, value) in counters {
-            // The most that there was at a time: no rate can be made of it.
-            let most = match name {
-                "largest_group" => "Most records that one flush has made durable.",
-                "in_flight_max" => "Most objects of the log on their way at a time.",
+            // High-water marks are gauges: their rate is meaningless.
+            let gauge_help = match name {
+                "largest_group" => "Largest number of records in one flush.",
+                "in_flight_max" => "Largest number of concurrent WAL uploads.",
                 _ => "",
             };
-            if !most.is_empty() {
-                self.gauge(&format!("{prefix}_{name}"), most, &[("", value)]);
+            if !gauge_help.is_empty() {
+                self.gauge(&format!("{prefix}_{name}"), gauge_help, &[("", value)]);
                 continue;
             }
             self.counter(&format!("{prefix}_{name}_total"), &help(name), &[("", value)]);
@@ -241,7 +248,7 @@ mod tests {
             "# HELP a What it is.\n# TYPE a gauge\na 1\n\
              # HELP b_total How many.\n# TYPE b_total counter\nb_total{x=\"1\"} 2\nb_total{x=\"2\"} 3\n\
              # HELP c_sent_total Number of sent.\n# TYPE c_sent_total counter\nc_sent_total 4\n\
-             # HELP c_in_flight_max Most objects of the log on their way at a time.\n\
+             # HELP c_in_flight_max Largest number of concurrent WAL uploads.\n\
              # TYPE c_in_flight_max gauge\nc_in_flight_max 5\n"
         );
     }

@@ -1,0 +1,90 @@
+//! Request bodies, with a size limit and a timeout, and JSON responses.
+
+use crate::Problem;
+use crate::state::RouterState;
+use axum::extract::{FromRequest, Request};
+use axum::response::IntoResponse;
+use bytes::{Bytes, BytesMut};
+use http::{HeaderValue, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A response body.
+pub type Body = Full<Bytes>;
+
+/// The largest policy component plus some headroom.
+const MAX_BODY_BYTES: usize = headwater_policy::MAX_COMPONENT_BYTES + 64 * 1024;
+/// How much of an oversized body is read before it is rejected.
+const MAX_DRAIN_BYTES: usize = 8 * MAX_BODY_BYTES;
+
+/// The complete request body.
+pub struct RawBody(pub Bytes);
+
+impl RawBody {
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        serde_json::from_slice(&self.0)
+            .map_err(|error| Problem::bad(format!("invalid JSON request body: {error}")))
+    }
+}
+
+impl FromRequest<RouterState> for RawBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &RouterState) -> Result<Self, Problem> {
+        match state.env.timeout(4 * state.client_timeout, read(request.into_body())).await {
+            Some(body) => body.map(Self),
+            None => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "timed out reading request body")),
+        }
+    }
+}
+
+async fn read(mut body: axum::body::Body) -> Result<Bytes, Problem> {
+    let (mut buffer, mut length) = (BytesMut::new(), 0);
+    // An oversized body is drained, because closing the connection early could discard the response.
+    while length <= MAX_DRAIN_BYTES
+        && let Some(frame) = body.frame().await
+    {
+        let frame = frame.map_err(|error| Problem::bad(format!("failed to read request body: {error}")))?;
+        let data = frame.into_data().unwrap_or_default();
+        length += data.len();
+        if length <= MAX_BODY_BYTES {
+            buffer.extend_from_slice(&data);
+        }
+    }
+    if length > MAX_BODY_BYTES {
+        let detail = format!("request body is larger than {MAX_BODY_BYTES} bytes");
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+    }
+    Ok(buffer.freeze())
+}
+
+/// A JSON request or response. Unlike axum's `Json`, it ignores the request's `Content-Type`, so `curl -d` works.
+pub struct Json<T>(pub T);
+
+impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &RouterState) -> Result<Self, Problem> {
+        RawBody::from_request(request, state).await?.json().map(Self)
+    }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> axum::response::Response {
+        // Going through `Value` sorts the keys, so the output does not depend on field order.
+        match serde_json::to_value(self.0) {
+            Ok(value) => json_response(value.to_string().into()),
+            Err(error) => Problem::internal(format!("failed to encode response: {error}")).into_response(),
+        }
+    }
+}
+
+/// A 200 response with an encoded JSON body.
+pub fn json_response<B>(body: B) -> Response<B> {
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}

@@ -1,0 +1,71 @@
+//! Extractors for the request head. They reject with a [`Problem`].
+//!
+//! Unlike axum's `Path`, they do not percent-decode: `/a%2Fb` and `/a/b` are different streams.
+
+use crate::state::RouterState;
+use crate::{AdminState, Problem};
+use axum::extract::{FromRequestParts, MatchedPath};
+use headwater_metadata::NodeId;
+use http::request::Parts;
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// The node that serves the request.
+pub struct LocalNode(pub Arc<AdminState>);
+
+impl FromRequestParts<RouterState> for LocalNode {
+    type Rejection = Problem;
+
+    async fn from_request_parts(_: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+        state.node().map(Self)
+    }
+}
+
+/// The route's only path parameter. May be empty.
+pub struct PathParam(pub String);
+
+impl FromRequestParts<RouterState> for PathParam {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
+        let template = parts.extensions.get().map_or("", MatchedPath::as_str);
+        let mut segments = template.split('/').zip(parts.uri.path().split('/'));
+        let value = segments.find_map(|(pattern, value)| pattern.starts_with('{').then_some(value));
+        Ok(Self(value.unwrap_or_default().to_owned()))
+    }
+}
+
+/// The `{node}` path parameter.
+pub struct TargetNode(pub NodeId);
+
+impl FromRequestParts<RouterState> for TargetNode {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+        let PathParam(text) = PathParam::from_request_parts(parts, state).await?;
+        text.parse().map(|id| Self(NodeId(id))).map_err(|_| Problem::bad(format!("invalid node id `{text}`")))
+    }
+}
+
+/// The `{stream}` path parameter with its leading slash, as set by the router.
+#[derive(Clone)]
+pub struct StreamName(pub String);
+
+impl FromRequestParts<RouterState> for StreamName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
+        parts.extensions.remove().ok_or_else(|| Problem::internal("route has no stream parameter"))
+    }
+}
+
+/// The parsed query string.
+pub struct Query<T>(pub T);
+
+impl<T: FromStr<Err = String>> FromRequestParts<RouterState> for Query<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
+        parts.uri.query().unwrap_or_default().parse().map(Self).map_err(Problem::bad)
+    }
+}

@@ -1,0 +1,65 @@
+//! Accepts admin connections and passes their requests to the router.
+
+use crate::state::RouterState;
+use crate::{AdminSource, Problem, routes};
+use headwater_env::{Env, Listener};
+use headwater_node_http::connection::{self, Executor, Handlers, Timeouts};
+use hyper_util::server::conn::auto::Builder;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tower::ServiceExt;
+
+/// Further connections wait in the accept queue.
+const MAX_CONNECTIONS: usize = 512;
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The admin API of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Admin {
+    state: RouterState,
+}
+
+impl Admin {
+    /// Creates the API. If `token` is set, requests must present it as a bearer token.
+    pub fn new(env: Env, token: Option<String>, client_timeout: Duration) -> Admin {
+        Admin {
+            state: RouterState { env, token: token.map(Arc::from), client_timeout, node: Arc::default() },
+        }
+    }
+
+    /// Attaches the node. Until then, everything except `/health` is unavailable.
+    pub fn show(&self, node: Arc<impl AdminSource>) {
+        self.state.node.store(Some(Arc::new(node.admin_state())));
+    }
+
+    /// Accepts connections until the future is dropped.
+    pub async fn serve(self, listener: Box<dyn Listener>) {
+        let env = &self.state.env;
+        let router = routes::table().into_router(&self.state);
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let timeouts = Timeouts::of(self.state.client_timeout);
+        let builder = Arc::new(Builder::new(Executor::new(env, timeouts)).http1_only());
+        while let Ok(permit) = permits.clone().acquire_owned().await {
+            let socket = match listener.accept().await {
+                Ok((socket, _)) => socket,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept admin connection");
+                    env.clock.sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            let (env, router, builder) = (env.clone(), router.clone(), builder.clone());
+            tokio::spawn(async move {
+                let requests = |request| {
+                    let response = router.clone().oneshot(request);
+                    async move { response.await.unwrap_or_else(|never| match never {}) }
+                };
+                let handlers = Handlers { requests, refusals: Problem::unreadable };
+                // Never signalled: the admin API stays available while the node shuts down.
+                let (_sender, shutdown) = watch::channel(false);
+                connection::serve(socket, &builder, &env, timeouts, shutdown, permit, handlers).await;
+            });
+        }
+    }
+}

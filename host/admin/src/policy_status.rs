@@ -1,0 +1,58 @@
+//! Explains to an operator why the active policy is not in effect.
+
+use crate::AdminState;
+use headwater_metadata::{Digest, View};
+
+/// A policy's display name.
+pub fn policy_name(view: &View, digest: Digest) -> String {
+    match view.policy(digest) {
+        Some(policy) => policy.name.to_string(),
+        None if digest == Digest::BUILTIN => "native".to_owned(),
+        None => "unknown".to_owned(),
+    }
+}
+
+/// Why the active policy is not used for placement or routing, with the remedy. `None` if it is used for both.
+pub fn without_effect(state: &AdminState, view: &View) -> Option<String> {
+    placement_problem(state, view)
+        .or_else(|| state.policies.routing_is_suspended().then(|| suspension_message(view)))
+}
+
+/// Like [`without_effect`], for placement only.
+pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
+    let active = view.active_policy().policy;
+    let name = policy_name(view, active);
+    // The built-in component makes the same decisions as the fallback.
+    if active == Digest::BUILTIN || active == headwater_policy::builtin().0 {
+        None
+    } else if let Some(error) = state.policies.broken(active) {
+        Some(format!(
+            "`{name}` cannot run in this version of headwater, so the built-in rule is used: rebuild, push and \
+             activate it, or activate another policy ({error})"
+        ))
+    } else if view.common_engine().is_none() {
+        Some(format!(
+            "the nodes do not run the same build of headwater, so the built-in rule places streams: `{name}` \
+             resumes once all nodes run the same binary"
+        ))
+    } else if !state.policies.is_ready(active) {
+        Some(format!(
+            "`{name}` is not compiled on this node yet: placements are delayed and routing is unchanged"
+        ))
+    } else if view.active_policy().is_suspended() {
+        Some(suspension_message(view))
+    } else {
+        None
+    }
+}
+
+fn suspension_message(view: &View) -> String {
+    let active = view.active_policy().policy;
+    // The remedy uses the digest, because the previous version may have the same name.
+    let (name, digest) = (policy_name(view, active), active.to_string());
+    format!(
+        "`{name}` keeps failing or timing out, so it is suspended and the built-in rule is used between retries; \
+         to roll back: headwater policy rollback {}",
+        &digest[..12]
+    )
+}

@@ -1,0 +1,48 @@
+//! Liveness and readiness probes.
+
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::LocalNode;
+use crate::state::RouterState;
+use axum::extract::State;
+use headwater_node_api::Phase;
+use headwater_node_api::health::{Health, HealthStatus, Readiness, ReadinessStatus};
+
+/// Check that the process is alive
+#[utoipa::path(
+    get,
+    path = "/health",
+    operation_id = "health",
+    security(),
+    responses((status = 200, body = Health, description = "The process is alive.")),
+)]
+pub async fn health(State(state): State<RouterState>) -> Result<Json<Health>, Problem> {
+    match state.node().ok().and_then(|node| node.metadata.status().fatal) {
+        None => Ok(Json(Health { status: HealthStatus::Alive })),
+        Some(error) => Err(Problem::unavailable(format!("the metadata log has stopped: {error}"))),
+    }
+}
+
+/// Check that the node is registered and serving
+#[utoipa::path(
+    get,
+    path = "/ready",
+    operation_id = "ready",
+    security(),
+    responses((status = 200, body = Readiness, description = "The node is ready.")),
+)]
+pub async fn ready(LocalNode(state): LocalNode) -> Result<Json<Readiness>, Problem> {
+    let phase = state.phase.borrow().clone();
+    let status = state.metadata.status();
+    match (phase, status.behind) {
+        // Ready even without a quorum: open streams keep working, and no other node could do better.
+        (Phase::Serving(session), _) => Ok(Json(Readiness {
+            status: ReadinessStatus::Ready,
+            node: session.node.0,
+            epoch: session.epoch.0,
+            quorum: status.quorum,
+        })),
+        (Phase::Registering, Some(stale)) => Err(Problem::unavailable(stale.to_string())),
+        (phase, _) => Err(Problem::unavailable(phase.to_string())),
+    }
+}

@@ -1,0 +1,18 @@
+//! Request handlers, one module per resource. A handler's doc comment is its OpenAPI summary and description.
+
+pub mod activation;
+pub mod cluster;
+#[cfg(feature = "faults")]
+pub mod faults;
+pub mod health;
+pub mod metrics;
+pub mod nodes;
+pub mod placements;
+pub mod policies;
+pub mod rebalance;
+pub mod retention;
+pub mod shadow;
+pub mod simulation;
+pub mod streams;
+pub mod subscriptions;
+pub mod transfers;

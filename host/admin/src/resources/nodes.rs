@@ -1,0 +1,186 @@
+//! Lists, updates, drains and evicts nodes.
+
+use crate::body::Json;
+use crate::extract::{LocalNode, Query, TargetNode};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{BadRequest, Conflict, NodeParam, NotFound};
+use crate::{AdminState, Problem};
+use headwater_metadata::{self as model, Command, NodeId, View};
+use headwater_node_api::nodes::{
+    BlockedStreams, Drain, EvictQuery, Eviction, Load, Node, NodeState, UpdateNodeRequest,
+};
+use headwater_node_api::values;
+use headwater_node_control::movement;
+use std::collections::BTreeMap;
+
+/// List nodes
+#[utoipa::path(
+    get,
+    path = "/admin/nodes",
+    operation_id = "nodes",
+    responses((status = 200, body = Vec<Node>, description = "All nodes by id, including evicted ones.")),
+)]
+pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
+    let view = state.metadata.view();
+    // Empty except on the leader, which tracks heartbeats.
+    let unresponsive = state.metadata.silent_sessions();
+    let nodes = view.nodes().map(|node| {
+        let mut response = describe(&state, &view, node);
+        if unresponsive.iter().any(|entry| Some(entry.session) == node.session()) {
+            response.state = NodeState::Unresponsive;
+        }
+        response
+    });
+    Json(nodes.collect())
+}
+
+/// Get a node
+#[utoipa::path(
+    get,
+    path = "/admin/nodes/{node}",
+    operation_id = "node",
+    params(NodeParam),
+    responses((status = 200, body = Node, description = "The node."), BadRequest, NotFound),
+)]
+pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Result<Json<Node>, Problem> {
+    let view = latest_view(&state).await;
+    let mut node = describe(&state, &view, find(&view, id)?);
+    // Only the source of a transfer knows why it is blocked.
+    if let Some(drain) = &mut node.drain
+        && id != state.node
+        && let Ok(blocked) = state.peers.blocked_transfers(id).await
+    {
+        drain.cannot_move.extend(blocked.into_iter().map(blocked_streams));
+    }
+    Ok(Json(node))
+}
+
+/// Change a node's slots, labels or draining
+#[utoipa::path(
+    post,
+    path = "/admin/nodes/{node}",
+    operation_id = "setNode",
+    params(NodeParam),
+    request_body = UpdateNodeRequest,
+    responses((status = 200, body = Node, description = "The updated node."), NotFound),
+)]
+pub async fn update(
+    LocalNode(state): LocalNode,
+    TargetNode(id): TargetNode,
+    Json(UpdateNodeRequest { slots, labels, draining }): Json<UpdateNodeRequest>,
+) -> Result<Json<Node>, Problem> {
+    if slots.is_none() && labels.is_none() && draining.is_none() {
+        return Err(Problem::bad("nothing to change: set slots, labels or draining"));
+    }
+    let labels = labels.map(validate_labels).transpose().map_err(Problem::bad)?;
+    find(&*latest_view(&state).await, id)?;
+    propose(&state, Command::SetNode { node: id, slots, labels, draining }).await?;
+    let mut view = state.metadata.view();
+    if draining == Some(false) {
+        // Cancelling a drain also cancels its pending transfers.
+        movement::cancel(&state.controller, view.leaving(id).collect()).await;
+        view = state.metadata.view();
+    }
+    state.controller.movement.look(&view);
+    Ok(Json(describe(&state, &view, find(&view, id)?)))
+}
+
+fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
+    for (key, value) in &labels {
+        if key.contains('=') {
+            return Err(format!("invalid label key `{key}`: it contains an equals sign"));
+        }
+        values::label(&format!("{key}={value}"))?;
+    }
+    values::labels(labels)
+}
+
+/// End a node's session
+#[utoipa::path(
+    delete,
+    path = "/admin/nodes/{node}",
+    operation_id = "evict",
+    params(NodeParam, EvictQuery),
+    responses(
+        (status = 200, body = Eviction, description = "The session has ended."),
+        BadRequest, NotFound, Conflict,
+    ),
+)]
+pub async fn evict(
+    LocalNode(state): LocalNode,
+    TargetNode(id): TargetNode,
+    Query(query): Query<EvictQuery>,
+) -> Result<Json<Eviction>, Problem> {
+    let view = latest_view(&state).await;
+    let Some(session) = find(&view, id)?.session() else {
+        return Err(Problem::conflict(format!("node {id} has no session: it is already evicted")));
+    };
+    if query.if_silent && state.peers.is_reachable(id).await {
+        return Err(Problem::conflict(format!(
+            "node {id} is alive: use `headwater drain {id}` to transfer its streams without downtime, or \
+             `headwater evict {id} --force` to evict it anyway"
+        )));
+    }
+    propose(&state, Command::Evict { session, silent: false }).await?;
+    tracing::info!(%session, "session evicted on request");
+    Ok(Json(Eviction { id: id.0, epoch: session.epoch.0, state: NodeState::Evicted }))
+}
+
+fn find(view: &View, id: NodeId) -> Result<&model::Node, Problem> {
+    view.node(id).ok_or_else(|| Problem::absent(format!("node {id} not found")))
+}
+
+fn describe(state: &AdminState, view: &View, node: &model::Node) -> Node {
+    let assigned = view.assigned(node.id);
+    Node {
+        id: node.id.0,
+        epoch: node.highest.0,
+        address: node.live.as_ref().map(|live| live.info.address.to_string()),
+        slots: node.slots,
+        labels: (*node.labels).clone(),
+        draining: node.draining,
+        state: match &node.live {
+            None => NodeState::Evicted,
+            Some(live) if live.leaving => NodeState::Stopping,
+            Some(_) if node.draining => NodeState::Draining,
+            Some(_) => NodeState::Registered,
+        },
+        assigned: assigned.total(),
+        placed: assigned.placed,
+        opened: assigned.opened,
+        load: view.reported(node.id).map(|report| Load {
+            appends: report.load.appends,
+            bytes: report.load.bytes,
+            open: report.load.open,
+            memory: report.load.memory,
+            placed_since: report.placed_since,
+        }),
+        drain: node.empties().then(|| drain_progress(state, view, node.id)),
+    }
+}
+
+fn drain_progress(state: &AdminState, view: &View, id: NodeId) -> Drain {
+    let movement::Progress { moved, left: remaining } = state.controller.movement.progress(view, id);
+    let mut blocked = vec![
+        (
+            "no other node accepts streams: add slots, undrain a node or start one".to_owned(),
+            remaining.without_candidate,
+        ),
+        ("the WAL of an ended session of the node is not replayed yet".to_owned(), remaining.recovering),
+    ];
+    if id == state.node {
+        blocked.extend(state.controller.movement.held());
+    }
+    Drain {
+        done: remaining.left == 0,
+        left: remaining.left,
+        moved,
+        moving: remaining.moving,
+        recovering: remaining.recovering,
+        cannot_move: blocked.into_iter().filter(|(_, streams)| *streams > 0).map(blocked_streams).collect(),
+    }
+}
+
+fn blocked_streams((reason, streams): (String, u64)) -> BlockedStreams {
+    BlockedStreams { reason, streams }
+}

@@ -1,0 +1,279 @@
+//! Lists, pushes and removes policies. A component is validated before it is proposed.
+
+use crate::body::{Json, RawBody};
+use crate::extract::{LocalNode, PathParam, Query};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::policy_status::without_effect;
+use crate::state::RouterState;
+use crate::{AdminState, Problem};
+use axum::extract::FromRequestParts;
+use bytes::Bytes;
+use headwater_metadata::{Command, Digest, PolicyChange, View};
+use headwater_node_api::policies::{
+    AuditAction, AuditEntry, Policy, PolicyInputs, PolicyList, PushQuery, PushedPolicy, RemovedPolicy,
+};
+use headwater_policy::{CheckError, Report};
+use http::StatusCode;
+use http::request::Parts;
+use std::cell::LazyCell;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// Limits the test calls to a component, which block other pushes.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A validation error can quote megabytes of names from the component.
+const MAX_REASON_BYTES: usize = 2000;
+const MIN_DIGEST_PREFIX: usize = 6;
+
+/// Serializes validation. It is async so that waiting requests hold no blocking thread, which the store also needs.
+static VALIDATION_LOCK: Mutex<()> = Mutex::const_new(());
+
+/// List policies and their audit log
+#[utoipa::path(
+    get,
+    path = "/admin/policies",
+    operation_id = "policies",
+    responses((status = 200, body = PolicyList, description = "All policies.")),
+)]
+pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
+    let compiled = state.peers.ready_policies().await;
+    let view = state.metadata.view();
+    let policies = view.policies().map(|policy| Policy {
+        name: policy.name.to_string(),
+        digest: policy.digest.to_string(),
+        size: policy.component.len() as u64,
+        version: policy.version.to_string(),
+        needs: PolicyInputs { labels: policy.needs.labels, load: policy.needs.load },
+        put_index: policy.put_index,
+        ready_on: compiled
+            .iter()
+            .filter(|(_, result)| result.as_ref().is_ok_and(|digests| digests.contains(&policy.digest)))
+            .map(|(node, _)| node.0)
+            .collect(),
+        broken: state.policies.broken(policy.digest).map(|error| error.to_string()),
+        faults: state.policies.faults(policy.digest),
+        rollback_after: policy.fault_limit,
+    });
+    let active = view.active_policy();
+    Json(PolicyList {
+        active: active.policy.to_string(),
+        previous: active.previous().map(|digest| digest.to_string()),
+        shadow: active.shadow.map(|digest| digest.to_string()),
+        without_effect: without_effect(&state, &view),
+        policies: policies.collect(),
+        audit: audit_log(&view),
+    })
+}
+
+fn audit_log(view: &View) -> Vec<AuditEntry> {
+    let entries = view.audit().map(|entry| {
+        let (change, faults) = match entry.change {
+            PolicyChange::Put => (AuditAction::Pushed, None),
+            PolicyChange::Refused => (AuditAction::Rejected, None),
+            PolicyChange::Activated => (AuditAction::Activated, None),
+            PolicyChange::Removed => (AuditAction::Removed, None),
+            PolicyChange::Reset => (AuditAction::Reset, None),
+            PolicyChange::Limited(limit) => (AuditAction::Limited, limit.map(u64::from)),
+            // Zero marks a manual rollback.
+            PolicyChange::RolledBack(faults) => (AuditAction::RolledBack, (faults > 0).then_some(faults)),
+            PolicyChange::ShadowBegun => (AuditAction::ShadowStarted, None),
+            PolicyChange::ShadowEnded => (AuditAction::ShadowStopped, None),
+        };
+        AuditEntry {
+            index: entry.index,
+            at_ms: entry.at_ms,
+            by: entry.by.to_string(),
+            change,
+            faults,
+            digest: entry.policy.to_string(),
+            name: entry.name.to_string(),
+            why: (!entry.why.is_empty()).then(|| entry.why.to_string()),
+        }
+    });
+    entries.collect()
+}
+
+/// Push a policy
+#[utoipa::path(
+    put,
+    path = "/admin/policies/{policy}",
+    operation_id = "putPolicy",
+    params(PolicyParam, PushQuery),
+    request_body(
+        content = inline(serde_json::Value),
+        content_type = "application/wasm",
+        description = "A WebAssembly component that exports the world of wit/policy.wit.",
+    ),
+    responses((status = 201, body = PushedPolicy, description = "The policy is stored."), Conflict, Refused),
+)]
+pub async fn push(
+    LocalNode(state): LocalNode,
+    PolicyName(name): PolicyName,
+    Query(query): Query<PushQuery>,
+    RawBody(component): RawBody,
+) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
+    let Report { description, size, .. } = validate(&state, &name, &component, query.trusted).await?;
+    let (digest, built_in) = (headwater_policy::digest_of(&component), headwater_policy::builtin().0);
+    let view = state.metadata.view();
+    if digest != built_in && view.policy_by_name(&name).is_some_and(|policy| policy.digest == built_in) {
+        return Err(Problem::conflict(format!(
+            "`{name}` is the built-in policy: push this one under another name"
+        )));
+    }
+    let command = Command::PutPolicy {
+        name: name.as_str().into(),
+        version: description.version.as_str().into(),
+        needs: description.needs,
+        component,
+    };
+    propose(&state, command).await?;
+    tracing::info!(%name, %digest, "policy pushed");
+    let pushed = PushedPolicy {
+        digest: digest.to_string(),
+        name,
+        version: description.version,
+        summary: description.summary,
+        size: size as u64,
+    };
+    Ok((StatusCode::CREATED, Json(pushed)))
+}
+
+async fn validate(
+    state: &AdminState,
+    name: &str,
+    component: &Bytes,
+    trusted: bool,
+) -> Result<Report, Problem> {
+    if !trusted && let Err(error) = headwater_policy::all_is_metered(component) {
+        return Err(reject(state, name, component, &error).await);
+    }
+    let nodes = state.metadata.view().nodes().count();
+    let (policies, clock, bytes) = (state.policies.clone(), state.env.clock.clone(), component.clone());
+    let lock = VALIDATION_LOCK.lock().await;
+    let task = state.env.spawn_blocking(move || {
+        let _lock = lock;
+        // Starts at the first call, because compilation has its own time limit.
+        let deadline = LazyCell::new(|| clock.monotonic() + VALIDATION_TIMEOUT);
+        policies.check(&bytes, nodes, &|| clock.monotonic() < *deadline)
+    });
+    match task.await.map_err(|_| Problem::internal("policy validation task failed"))? {
+        Ok(report) => Ok(report),
+        Err(error) => Err(reject(state, name, component, &error).await),
+    }
+}
+
+/// Records a failed validation in the audit log, unless the host was at fault.
+async fn reject(state: &AdminState, name: &str, component: &[u8], error: &CheckError) -> Problem {
+    let mut reason = error.to_string();
+    if let CheckError::Host(_) = error {
+        return Problem::unavailable(reason);
+    }
+    reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
+    let policy = headwater_policy::digest_of(component);
+    let command = Command::RefusePolicy { name: name.into(), policy, why: reason.as_str().into() };
+    if let Err(error) = state.metadata.propose(command).await {
+        tracing::debug!(%error, "failed to record rejected policy in the audit log");
+    }
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, reason)
+}
+
+/// Remove a policy
+#[utoipa::path(
+    delete,
+    path = "/admin/policies/{policy}",
+    operation_id = "removePolicy",
+    params(PolicyParam),
+    responses(
+        (status = 200, body = RemovedPolicy, description = "The policy was removed."),
+        NotFound, Conflict,
+    ),
+)]
+pub async fn remove(
+    LocalNode(state): LocalNode,
+    PathParam(reference): PathParam,
+) -> Result<Json<RemovedPolicy>, Problem> {
+    let policy = resolve(&*latest_view(&state).await, &reference)?;
+    propose(&state, Command::RemovePolicy { policy }).await?;
+    Ok(Json(RemovedPolicy { digest: policy.to_string(), removed: true }))
+}
+
+/// Looks up a policy by name, digest or unique digest prefix.
+pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
+    if let Some(policy) = view.policy_by_name(reference) {
+        return Ok(policy.digest);
+    }
+    if reference == "native" || reference == Digest::BUILTIN.to_string() {
+        return Ok(Digest::BUILTIN);
+    }
+    let has_prefix =
+        |digest: &Digest| reference.len() >= MIN_DIGEST_PREFIX && digest.to_string().starts_with(reference);
+    let matches: Vec<_> = view.policies().map(|policy| policy.digest).filter(has_prefix).collect();
+    match matches.as_slice() {
+        [digest] => Ok(*digest),
+        [] => Err(Problem::absent(format!(
+            "the cluster has no policy `{reference}`. `native` is the built-in rule; `headwater policy push \
+             builtin --name least-ratio` restores the built-in component"
+        ))),
+        many => Err(Problem::conflict(format!(
+            "ambiguous prefix `{reference}`: it matches {} digests",
+            many.len()
+        ))),
+    }
+}
+
+/// A valid name for a new policy. It is an extractor so that a bad name is rejected before the upload.
+pub struct PolicyName(String);
+
+impl FromRequestParts<RouterState> for PolicyName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+        let PathParam(name) = PathParam::from_request_parts(parts, state).await?;
+        if !is_valid_name(&name) {
+            return Err(Problem::bad(format!(
+                "invalid policy name `{name}`: use up to 64 letters, digits, dots, dashes and underscores, \
+                 starting with a letter or digit; digests and `native` are reserved"
+            )));
+        }
+        Ok(Self(name))
+    }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let is_digest = name.len() == 64 && name.chars().all(|c| c.is_ascii_hexdigit());
+    let reserved = is_digest || matches!(name, "activate" | "rollback" | "shadow" | "native");
+    // Excludes `..`, which most clients remove from a path.
+    let valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    valid_start && name.len() <= 64 && name.chars().all(allowed) && !reserved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_collide_with_digests_or_routes() {
+        for name in ["least-ratio", "a", "v1.2_x"] {
+            assert!(is_valid_name(name), "{name}");
+        }
+        let digest = "0".repeat(64);
+        for name in [
+            "",
+            ".",
+            "..",
+            "-a",
+            "a b",
+            "a/b",
+            "activate",
+            "rollback",
+            "shadow",
+            "native",
+            &digest,
+            &"x".repeat(65),
+        ] {
+            assert!(!is_valid_name(name), "{name}");
+        }
+    }
+}

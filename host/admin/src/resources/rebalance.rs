@@ -1,0 +1,66 @@
+//! Starts a rebalance and reports its progress.
+
+use crate::body::Json;
+use crate::extract::LocalNode;
+use crate::metadata::latest_view;
+use crate::openapi::Conflict;
+use crate::policy_status::placement_problem;
+use crate::{Problem, deadline};
+use headwater_node_api::rebalance::{PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest};
+use headwater_node_control::rebalance::{self, NotPlanned, Progress};
+use http::StatusCode;
+
+const MAX_LISTED_TRANSFERS: usize = 1_000;
+
+/// Give every node its share of the streams with the fewest transfers
+#[utoipa::path(
+    post,
+    path = "/admin/rebalance",
+    operation_id = "rebalance",
+    request_body = RebalanceRequest,
+    responses(
+        (status = 200, body = RebalancePlan, description = "The plan of a dry run."),
+        (status = 202, body = RebalancePlan, description = "The plan, which is running in the background."),
+        Conflict,
+    ),
+)]
+pub async fn start(
+    LocalNode(state): LocalNode,
+    Json(RebalanceRequest { dry_run }): Json<RebalanceRequest>,
+) -> Result<(StatusCode, Json<RebalancePlan>), Problem> {
+    if let Some(reason) = placement_problem(&state, &*latest_view(&state).await) {
+        return Err(Problem::conflict(format!("cannot rebalance: {reason}")));
+    }
+    let (_guard, has_time) = deadline::start(&state.env);
+    let transfers = rebalance::plan(&state.controller, has_time).await.map_err(|error| match error {
+        NotPlanned::BrokeOff => Problem::internal(error.to_string()),
+        NotPlanned::TooSlow => Problem::conflict(error.to_string()),
+    })?;
+    let listed = transfers.iter().take(MAX_LISTED_TRANSFERS).map(|transfer| PlannedTransfer {
+        stream: transfer.name.to_string(),
+        from: transfer.source.0,
+        to: transfer.target.0,
+    });
+    let plan = RebalancePlan { planned: transfers.len() as u64, moves: listed.collect(), dry_run };
+    if dry_run {
+        return Ok((StatusCode::OK, Json(plan)));
+    }
+    if !rebalance::start(&state.controller, transfers) {
+        return Err(Problem::conflict(
+            "a rebalance is already running on this node: GET /admin/rebalance shows its progress",
+        ));
+    }
+    Ok((StatusCode::ACCEPTED, Json(plan)))
+}
+
+/// Get the progress of the last rebalance started on this node
+#[utoipa::path(
+    get,
+    path = "/admin/rebalance",
+    operation_id = "rebalanceProgress",
+    responses((status = 200, body = RebalanceProgress, description = "The progress.")),
+)]
+pub async fn progress(LocalNode(state): LocalNode) -> Json<RebalanceProgress> {
+    let Progress { running, planned, done, failed } = state.controller.rebalance.progress();
+    Json(RebalanceProgress { running, planned, done, failed })
+}

@@ -1,0 +1,103 @@
+//! Retention limits and manual trims.
+
+use super::streams;
+use crate::body::Json;
+use crate::extract::{LocalNode, StreamName};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{NotFound, StreamParam};
+use crate::{AdminState, Problem};
+use headwater_metadata::{self as model, Command, Position, Retention, StreamId, View};
+use headwater_node_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_api::streams::Stream;
+use headwater_node_api::values::duration;
+use headwater_node_protocol::offset::{self, Family, Offset};
+use std::time::Duration;
+
+/// How long a trim waits for its range to be committed. Longer than an owner's commit interval.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Set a stream's retention limits
+#[utoipa::path(
+    post,
+    path = "/admin/streams/{stream}/retention",
+    operation_id = "retain",
+    params(StreamParam),
+    request_body = RetentionRequest,
+    responses((status = 200, body = Stream, description = "The stream with its new limits."), NotFound),
+)]
+pub async fn set(
+    LocalNode(state): LocalNode,
+    StreamName(name): StreamName,
+    Json(RetentionRequest { age, bytes }): Json<RetentionRequest>,
+) -> Result<Json<Stream>, Problem> {
+    let age = age.as_deref().map(parse_seconds).transpose()?;
+    if age == Some(0) {
+        return Err(Problem::bad("retention age must be at least 1s"));
+    }
+    let stream = streams::find(&*latest_view(&state).await, &name)?.id;
+    propose(&state, Command::SetRetention { stream, retention: Retention { age, bytes } }).await?;
+    streams::current(&state, &name)
+}
+
+/// Delete the start of a stream
+#[utoipa::path(
+    post,
+    path = "/admin/streams/{stream}/trim",
+    operation_id = "trim",
+    params(StreamParam),
+    request_body = TrimRequest,
+    responses((status = 200, body = Stream, description = "The stream with its new start."), NotFound),
+)]
+pub async fn trim(
+    LocalNode(state): LocalNode,
+    StreamName(name): StreamName,
+    Json(TrimRequest { before, older_than, keep }): Json<TrimRequest>,
+) -> Result<Json<Stream>, Problem> {
+    let view = latest_view(&state).await;
+    let stream = streams::find(&view, &name)?;
+    let start = match (before, older_than, keep) {
+        (Some(offset), None, None) => Some(resolve_offset(&view, stream, &offset)?),
+        (None, Some(age), None) => {
+            let limit = Retention { age: Some(parse_seconds(&age)?), bytes: None };
+            let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
+            view.first_kept(stream, limit, now_ms)
+        }
+        (None, None, Some(bytes)) => view.first_kept(stream, Retention { age: None, bytes: Some(bytes) }, 0),
+        _ => return Err(Problem::bad("set exactly one of `before`, `older_than` and `keep`")),
+    };
+    if let Some(start) = start {
+        wait_for_commit(&state, stream.id, start).await?;
+        propose(&state, Command::Trim { stream: stream.id, start }).await?;
+    }
+    streams::current(&state, &name)
+}
+
+fn parse_seconds(age: &str) -> Result<u64, Problem> {
+    duration(age).map(|age| age.as_secs()).map_err(Problem::bad)
+}
+
+fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {
+    let position = offset::parse(text).and_then(|offset| match offset {
+        Offset::Start => Ok(Position(0)),
+        Offset::Now => Ok(stream.end),
+        Offset::Token(token) => token.position(&Family::of(view, stream)),
+    });
+    position.map_err(|error| Problem::bad(error.to_string()))
+}
+
+/// Waits until the local view shows the stream committed up to `position`.
+async fn wait_for_commit(state: &AdminState, stream: StreamId, position: Position) -> Result<(), Problem> {
+    let mut views = state.metadata.views();
+    let committed = async {
+        loop {
+            views.borrow_and_update();
+            // If the stream was deleted, the trim command reports it.
+            let done = state.metadata.view().stream(stream).is_none_or(|stream| stream.end >= position);
+            if done || views.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    let result = state.env.timeout(COMMIT_TIMEOUT, committed).await;
+    result.ok_or_else(|| Problem::unavailable("timed out waiting for the owner to commit the data to trim"))
+}

@@ -1,0 +1,143 @@
+//! Lists and inspects streams, and accepts data loss on damaged ones.
+
+use crate::body::Json;
+use crate::extract::{LocalNode, Query, StreamName};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{BadRequest, Conflict, NotFound, StreamParam};
+use crate::{AdminState, Problem};
+use headwater_metadata::{self as model, Command, Expiry, NodeId, Position, View};
+use headwater_node_api::retention::Retention;
+use headwater_node_api::streams::{ListStreamsQuery, Ownership, PendingTransfer, Stream, StreamPage};
+use headwater_node_api::values::show_duration;
+use headwater_node_protocol::offset::{self, Family};
+use std::time::Duration;
+
+/// How long to wait for the owner to report a stream's tail.
+const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// List streams
+#[utoipa::path(
+    get,
+    path = "/admin/streams",
+    operation_id = "streams",
+    params(ListStreamsQuery),
+    responses((status = 200, body = StreamPage, description = "One page, ordered by name."), BadRequest),
+)]
+pub async fn list(LocalNode(state): LocalNode, Query(query): Query<ListStreamsQuery>) -> Json<StreamPage> {
+    let view = state.metadata.view();
+    let mut matches =
+        view.streams_by_name(query.after.as_deref(), query.prefix.as_deref().unwrap_or_default()).fuse();
+    let streams: Vec<_> =
+        matches.by_ref().take(query.page_size()).map(|stream| describe(&view, stream)).collect();
+    let next = matches.next().and(streams.last()).map(|last| last.name.clone());
+    Json(StreamPage { streams, next })
+}
+
+/// Get a stream
+#[utoipa::path(
+    get,
+    path = "/admin/streams/{stream}",
+    operation_id = "stream",
+    params(StreamParam),
+    responses((status = 200, body = Stream, description = "The stream."), NotFound),
+)]
+pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> Result<Json<Stream>, Problem> {
+    let view = latest_view(&state).await;
+    let stream = find(&view, &name)?;
+    let mut response = describe(&view, stream);
+    let tail = state.env.timeout(TAIL_TIMEOUT, durable_tail(&state, stream)).await.flatten();
+    response.tail = Some(tail.map(|tail| tail.0));
+    if let Some(transfer) = &mut response.transfer {
+        transfer.held = Some(state.peers.blocked_transfer(NodeId(transfer.source), stream.id).await.ok());
+    }
+    Ok(Json(response))
+}
+
+/// The tail of an open stream can be ahead of the metadata, and only its owner knows it.
+async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<Position> {
+    let model::Ownership::Opened(session) = stream.ownership else { return Some(stream.end) };
+    if session.node == state.node {
+        let streams = state.streams.load_full()?;
+        return streams.look(stream.id).await.ok().map(|info| info.tail);
+    }
+    state.peers.tail(session.node, stream.id).await.ok()
+}
+
+/// Accept the data loss of a damaged stream
+#[utoipa::path(
+    post,
+    path = "/admin/streams/{stream}/accept-loss",
+    operation_id = "acceptLoss",
+    params(StreamParam),
+    responses(
+        (status = 200, body = Stream, description = "The stream, which accepts appends again."),
+        NotFound, Conflict,
+    ),
+)]
+pub async fn accept_loss(
+    LocalNode(state): LocalNode,
+    StreamName(name): StreamName,
+    // Ignored, but dropping a body that is still arriving makes hyper close the connection.
+    _body: axum::body::Body,
+) -> Result<Json<Stream>, Problem> {
+    let view = latest_view(&state).await;
+    let stream = find(&view, &name)?;
+    let now_ms = match state.metadata.lease().latest_ms() {
+        Some(now_ms) => now_ms,
+        // The TTL restarts now, so a wrong local clock could expire the stream immediately.
+        None if matches!(stream.expiry, Expiry::Ttl(_)) => return Err(cluster_time_unknown()),
+        None => state.env.now_ms(),
+    };
+    propose(&state, Command::AcceptLoss { stream: stream.id, epoch: stream.epoch, now_ms }).await?;
+    current(&state, &name)
+}
+
+pub fn cluster_time_unknown() -> Problem {
+    Problem::unavailable("cluster time is not synchronized yet; retry later")
+}
+
+/// Looks up a stream. One that was deleted but is retained for its forks counts as missing.
+pub fn find<'a>(view: &'a View, name: &str) -> Result<&'a model::Stream, Problem> {
+    match view.stream_by_name(name) {
+        Some(stream) if !stream.deleted => Ok(stream),
+        _ => Err(Problem::absent(format!("stream {name} not found"))),
+    }
+}
+
+/// The response to a request that changed a stream.
+pub fn current(state: &AdminState, name: &str) -> Result<Json<Stream>, Problem> {
+    let view = state.metadata.view();
+    Ok(Json(describe(&view, find(&view, name)?)))
+}
+
+fn describe(view: &View, stream: &model::Stream) -> Stream {
+    let (ownership, owner, last_owner) = match stream.ownership {
+        model::Ownership::Unplaced => (Ownership::Unplaced, None, None),
+        model::Ownership::Placed(node) => (Ownership::Placed, Some(node.0), None),
+        model::Ownership::Opened(session) => (Ownership::Opened, Some(session.node.0), None),
+        model::Ownership::Closed(node) => (Ownership::Released, None, Some(node.0)),
+    };
+    let model::Retention { age, bytes } = view.retention(stream.id);
+    Stream {
+        name: stream.name.to_string(),
+        id: stream.id.0,
+        content_type: stream.content_type.to_string(),
+        ownership,
+        owner,
+        last_owner,
+        epoch: stream.epoch.0,
+        start: stream.start.0,
+        end: stream.end.0,
+        tail: None,
+        earliest_offset: offset::encode(&Family::of(view, stream), stream.start),
+        retention: Retention { age: age.map(Duration::from_secs).map(show_duration), bytes },
+        eof: stream.eof,
+        damaged: stream.damaged,
+        transfer: stream.transfer.map(|transfer| PendingTransfer {
+            source: transfer.source.0,
+            target: transfer.target.0,
+            held: None,
+        }),
+        waits_for: view.waits_for_recovery(stream).map(|session| session.to_string()),
+    }
+}

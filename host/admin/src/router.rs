@@ -1,0 +1,126 @@
+//! Builds the axum router from a route table.
+//!
+//! Requests are checked in this order: authorization (401), startup (503), path (404), method (405).
+
+use crate::extract::StreamName;
+use crate::state::RouterState;
+use crate::{Problem, access};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::map_request_with_state;
+use axum::routing::{MethodRouter, any, any_service};
+use http::{Method, Uri};
+use std::sync::Arc;
+use tower::ServiceExt;
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+
+const STREAMS: &str = "/admin/streams";
+
+/// The handlers of one path and their OpenAPI operations.
+type Route = UtoipaMethodRouter<RouterState>;
+
+/// All routes, grouped by how they are matched.
+pub struct RouteTable {
+    /// Need no token and treat every method as GET, because health checkers vary.
+    pub probes: Vec<Route>,
+    /// Paths with at most one parameter, which is one segment.
+    pub resources: Vec<Route>,
+    /// `GET /admin/streams/{stream}`, where the name can have several segments.
+    pub stream: Route,
+    /// `POST /admin/streams/{stream}/ACTION`.
+    pub stream_actions: Vec<Route>,
+    /// Left out of the OpenAPI document.
+    pub undocumented: Vec<Router<RouterState>>,
+}
+
+impl RouteTable {
+    pub fn into_openapi(self) -> OpenApi {
+        let routes = [self.probes, self.resources, vec![self.stream], self.stream_actions];
+        routes.into_iter().flatten().fold(OpenApiRouter::default(), OpenApiRouter::routes).into_openapi()
+    }
+
+    pub fn into_router(self, state: &RouterState) -> Router {
+        let mut router = self.undocumented.into_iter().fold(Router::new(), Router::merge);
+        for route in self.resources {
+            let (path, allow) = (path(&route), allowed_methods(&route));
+            let handlers = reject_other_methods(route, allow);
+            // An empty last parameter is the handler's to reject, but axum would not match it.
+            if let Some((prefix, _)) = path.rsplit_once('{').filter(|_| path.ends_with('}')) {
+                router = router.route(prefix, handlers.clone());
+            }
+            router = router.route(&path, handlers);
+        }
+        let streams = stream_dispatcher(self.stream, self.stream_actions, state);
+        router = router
+            .route(&format!("{STREAMS}/"), streams.clone())
+            .route(&format!("{STREAMS}/{{*stream}}"), streams)
+            .fallback(not_found)
+            .layer(map_request_with_state(state.clone(), admit));
+        // A layer does not apply to routes that are added after it.
+        for route in self.probes {
+            let (path, (_, _, handlers)) = (path(&route), route);
+            let probe = handlers.with_state::<()>(state.clone()).map_request(|mut request: Request| {
+                *request.method_mut() = Method::GET;
+                request
+            });
+            router = router.route(&path, any_service(probe));
+        }
+        router.with_state(state.clone())
+    }
+}
+
+async fn admit(State(state): State<RouterState>, request: Request) -> Result<Request, Problem> {
+    access::check(state.token.as_deref(), request.headers())?;
+    state.node()?;
+    Ok(request)
+}
+
+/// Routes everything below `/admin/streams/`, because axum cannot match a suffix after a wildcard.
+fn stream_dispatcher(stream: Route, actions: Vec<Route>, state: &RouterState) -> MethodRouter<RouterState> {
+    let service =
+        |route, allow: &str| reject_other_methods(route, allow.to_owned()).with_state::<()>(state.clone());
+    let prefix = path(&stream);
+    let action = |route| (path(&route).split_off(prefix.len()), service(route, "GET, POST"));
+    let actions: Arc<[_]> = actions.into_iter().map(action).collect();
+    let stream = service(stream, "GET");
+    any(move |mut request: Request| {
+        let rest = &request.uri().path()[STREAMS.len()..];
+        let action = actions.iter().find_map(|(suffix, action)| Some((rest.strip_suffix(suffix)?, action)));
+        let (name, service) = match (action, request.method()) {
+            // A stream's own name can end in `/trim`, or be just that.
+            (None, _) | (_, &Method::GET) => (rest, &stream),
+            (Some(("", _)), method) if method != Method::POST => (rest, &stream),
+            (Some(action), _) => action,
+        };
+        let name = StreamName(name.to_owned());
+        request.extensions_mut().insert(name);
+        service.clone().oneshot(request)
+    })
+}
+
+fn path((_, paths, _): &Route) -> String {
+    assert_eq!(paths.paths.len(), 1, "the handlers of a route must share one path");
+    paths.paths.keys().cloned().collect()
+}
+
+/// The value of the `Allow` header.
+fn allowed_methods((_, paths, _): &Route) -> String {
+    let methods = paths.paths.values().flat_map(|item| {
+        [("GET", &item.get), ("POST", &item.post), ("PUT", &item.put), ("DELETE", &item.delete)]
+    });
+    methods.filter_map(|(name, operation)| operation.is_some().then_some(name)).collect::<Vec<_>>().join(", ")
+}
+
+fn reject_other_methods((_, _, handlers): Route, allow: String) -> MethodRouter<RouterState> {
+    let reject = |method: Method, uri: Uri| async move { Problem::method(&method, uri.path(), allow) };
+    // By default axum serves HEAD with the GET handler and adds its own `Allow`, even to a 401. `any` omits it.
+    any(reject.clone()).head(reject).merge(handlers)
+}
+
+pub async fn not_found(uri: Uri) -> Problem {
+    match uri.path() {
+        path if path.starts_with("/admin") => Problem::absent(format!("unknown admin API path {path}")),
+        _ => Problem::absent("the admin API is under /admin; streams are on the client listener"),
+    }
+}

@@ -1,0 +1,110 @@
+//! The route table, and the endpoint that serves the OpenAPI document generated from it.
+
+use crate::extract::PathParam;
+use crate::openapi::{self, NotFound};
+use crate::resources::{
+    activation, cluster, health, metrics, nodes, placements, policies, rebalance, retention, shadow,
+    simulation, streams, subscriptions, transfers,
+};
+use crate::router::RouteTable;
+use crate::{Body, Problem, body};
+use http::Response;
+use std::sync::LazyLock;
+use utoipa_axum::routes;
+
+/// Each `routes!` lists all handlers of one path.
+pub fn table() -> RouteTable {
+    RouteTable {
+        probes: vec![routes!(health::health), routes!(health::ready)],
+        resources: vec![
+            routes!(metrics::get),
+            routes!(cluster::get),
+            routes!(cluster::keep_state),
+            routes!(nodes::list),
+            routes!(nodes::get, nodes::update, nodes::evict),
+            routes!(streams::list),
+            routes!(subscriptions::list),
+            routes!(transfers::start, transfers::cancel),
+            routes!(rebalance::progress, rebalance::start),
+            routes!(policies::list),
+            routes!(policies::push, policies::remove),
+            routes!(activation::activate),
+            routes!(activation::rollback),
+            routes!(shadow::report, shadow::start, shadow::stop),
+            routes!(simulation::run),
+            routes!(placements::list),
+            routes!(document),
+        ],
+        stream: routes!(streams::get),
+        stream_actions: vec![
+            routes!(streams::accept_loss),
+            routes!(retention::set),
+            routes!(retention::trim),
+        ],
+        undocumented: vec![
+            #[cfg(feature = "faults")]
+            crate::resources::faults::router(),
+        ],
+    }
+}
+
+/// Get the OpenAPI 3.1 document of a listener
+#[utoipa::path(
+    get,
+    path = "/admin/openapi/{listener}",
+    operation_id = "description",
+    params(openapi::ListenerParam),
+    responses((status = 200, body = Object, description = "The document."), NotFound),
+)]
+async fn document(PathParam(listener): PathParam) -> Result<Response<Body>, Problem> {
+    static ADMIN: LazyLock<String> = LazyLock::new(|| openapi::render(table().into_openapi()));
+    let text = match listener.as_str() {
+        "clients" => headwater_node_protocol::OPENAPI,
+        "admin" => ADMIN.as_str(),
+        other => {
+            return Err(Problem::absent(format!(
+                "unknown listener `{other}`: expected `clients` or `admin`"
+            )));
+        }
+    };
+    Ok(body::json_response(Body::from(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::RouterState;
+    use headwater_env::Env;
+    use http::Request;
+    use std::time::Duration;
+    use tower::ServiceExt;
+
+    #[tokio::test]
+    async fn authorization_and_startup_are_checked_before_routing() {
+        let router = table().into_router(&RouterState {
+            env: Env::real(),
+            token: Some("secret".into()),
+            client_timeout: Duration::from_secs(1),
+            node: Default::default(),
+        });
+        for (method, path, anonymous, authorized) in [
+            ("GET", "/health", 200, 200),
+            ("POST", "/health", 200, 200),
+            ("HEAD", "/ready", 503, 503),
+            ("GET", "/metrics", 401, 503),
+            ("GET", "/unknown", 401, 503),
+            ("PUT", "/admin/cluster", 401, 503),
+            ("GET", "/admin/nodes/x", 401, 503),
+            ("POST", "/admin/streams/a/b/trim", 401, 503),
+            ("PUT", "/admin/faults", 401, 503),
+        ] {
+            for (credentials, status) in [("", anonymous), ("Bearer secret", authorized)] {
+                let request =
+                    Request::builder().method(method).uri(path).header("authorization", credentials);
+                let response = router.clone().oneshot(request.body(Body::default()).unwrap()).await.unwrap();
+                assert_eq!(response.status(), status, "{method} {path}");
+                assert_eq!(response.headers().get("allow"), None, "{method} {path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! `/admin/policies`.
+
+use crate::query;
+use crate::schema::{self, WithoutEffect};
+use crate::string_enum::string_enum;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::num::NonZeroU32;
+use std::str::FromStr;
+use utoipa::{IntoParams, ToSchema};
+
+/// The cluster's policies and their audit log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyList {
+    /// Digest of the active policy.
+    pub active: String,
+    /// Digest of the policy that a rollback would activate.
+    #[schema(required)]
+    pub previous: Option<String>,
+    /// Digest of the shadow policy.
+    #[schema(required)]
+    pub shadow: Option<String>,
+    /// Why the active policy is not in effect.
+    #[schema(value_type = WithoutEffect)]
+    pub without_effect: Option<String>,
+    /// All stored policies.
+    pub policies: Vec<Policy>,
+    /// Recent changes.
+    pub audit: Vec<AuditEntry>,
+}
+
+/// A stored policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Policy {
+    /// The name it was pushed under.
+    pub name: String,
+    /// Digest of the component.
+    pub digest: String,
+    /// Size of the component in bytes.
+    pub size: u64,
+    /// The version that the component declares.
+    pub version: String,
+    /// The optional inputs that it requests.
+    pub needs: PolicyInputs,
+    /// Log index of the push.
+    pub put_index: u64,
+    /// Nodes that have compiled it.
+    pub ready_on: Vec<u64>,
+    /// Why it cannot run in this node's version.
+    #[schema(required)]
+    pub broken: Option<String>,
+    /// Number of its decisions on this node that fell back to the built-in rule.
+    pub faults: u64,
+    /// Faults per minute on any one node that trigger a rollback.
+    #[schema(required, minimum = 1)]
+    pub rollback_after: Option<u32>,
+}
+
+/// Optional inputs of a policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyInputs {
+    /// Node labels.
+    pub labels: bool,
+    /// Node load.
+    pub load: bool,
+}
+
+/// An entry of the policy audit log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AuditEntry {
+    /// Log index.
+    pub index: u64,
+    /// Unix time in milliseconds, by the clock of the node that received the request.
+    pub at_ms: u64,
+    /// The session that proposed the change.
+    pub by: String,
+    /// What happened.
+    pub change: AuditAction,
+    /// The fault limit that was set, or the fault count that caused a rollback. Null for a manual rollback.
+    #[schema(required)]
+    pub faults: Option<u64>,
+    /// Policy digest.
+    pub digest: String,
+    /// Policy name.
+    pub name: String,
+    /// Why the component was rejected.
+    #[schema(required)]
+    pub why: Option<String>,
+}
+
+string_enum! {
+    /// What happened to a policy.
+    AuditAction {
+        /// It was pushed.
+        Pushed = "put",
+        /// It failed validation.
+        Rejected = "refused",
+        /// It was activated.
+        Activated = "activated",
+        /// It was removed.
+        Removed = "removed",
+        /// The cluster reverted to the built-in rule.
+        Reset = "reset",
+        /// Its fault limit changed.
+        Limited = "limited",
+        /// It was rolled back.
+        RolledBack = "rolled-back",
+        /// Shadow evaluation started.
+        ShadowStarted = "shadow-begun",
+        /// Shadow evaluation stopped.
+        ShadowStopped = "shadow-ended",
+    }
+}
+
+/// Query of `PUT /admin/policies/{policy}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct PushQuery {
+    /// Also accept a composed component. Fuel does not limit the calls between its parts.
+    #[param(required = false, default = false)]
+    pub trusted: bool,
+}
+
+impl FromStr for PushQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self { trusted: query::flag(text, "trusted")? })
+    }
+}
+
+impl fmt::Display for PushQuery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "trusted={}", self.trusted)
+    }
+}
+
+/// A policy that was validated and stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PushedPolicy {
+    /// Digest of the component.
+    pub digest: String,
+    /// The name it was pushed under.
+    pub name: String,
+    /// The version that the component declares.
+    pub version: String,
+    /// The summary that the component declares.
+    pub summary: String,
+    /// Size of the component in bytes.
+    pub size: u64,
+}
+
+/// Activates a policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ActivateRequest {
+    /// A digest, digest prefix or name.
+    pub digest: String,
+    /// Roll back after this many faults within a minute on any one node. By default, never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    pub rollback_after: Option<NonZeroU32>,
+}
+
+/// Reactivates the previous policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// The policy to roll back, by default the active one: a digest, digest prefix or name. A name that the
+    /// active policy shares with other versions is rejected. Nothing changes if another policy is already
+    /// active, for example after an automatic rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+}
+
+/// The policy that is active after an activation or rollback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Active)]
+pub struct ActivePolicy {
+    /// Policy digest.
+    pub digest: String,
+    /// Policy name.
+    pub name: String,
+    /// Log index of the activation.
+    pub activated_index: u64,
+    /// Why the policy is not in effect.
+    #[schema(value_type = WithoutEffect)]
+    pub without_effect: Option<String>,
+}
+
+/// A policy that was removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RemovedPolicy {
+    /// Policy digest.
+    pub digest: String,
+    /// Always true.
+    #[schema(schema_with = schema::always_true)]
+    pub removed: bool,
+}

@@ -1,0 +1,52 @@
+//! `/admin/rebalance`.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// Starts a rebalance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RebalanceRequest {
+    /// Return the plan without running it.
+    #[serde(default)]
+    #[schema(default = false)]
+    pub dry_run: bool,
+}
+
+/// The transfers of a rebalance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Moves)]
+pub struct RebalancePlan {
+    /// Total number of transfers.
+    pub planned: u64,
+    /// The first 1,000 transfers.
+    pub moves: Vec<PlannedTransfer>,
+    /// Whether this was a dry run.
+    pub dry_run: bool,
+}
+
+/// One transfer of a rebalance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Move)]
+pub struct PlannedTransfer {
+    /// Stream name.
+    pub stream: String,
+    /// Source node.
+    pub from: u64,
+    /// Target node.
+    pub to: u64,
+}
+
+/// Progress of the last rebalance started on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RebalanceProgress {
+    /// Whether it is still running.
+    pub running: bool,
+    /// Planned transfers.
+    pub planned: u64,
+    /// Completed transfers.
+    pub done: u64,
+    /// Failed transfers by reason.
+    pub failed: BTreeMap<String, u64>,
+}

@@ -1,0 +1,91 @@
+//! `/admin/policies/shadow`.
+
+use crate::schema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// Starts shadow evaluation of a policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShadowRequest {
+    /// A digest, digest prefix or name.
+    pub digest: String,
+}
+
+/// The policy under shadow evaluation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ShadowPolicy {
+    /// Policy digest.
+    pub digest: String,
+    /// Policy name.
+    pub name: String,
+}
+
+/// Confirms that shadow evaluation has stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoShadowPolicy {
+    /// Always null.
+    #[schema(required, schema_with = schema::always_null)]
+    pub digest: Option<String>,
+}
+
+/// Results of shadow evaluation. Without a shadow policy, `digest` is null and the other fields are absent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ShadowReport {
+    /// Policy digest.
+    #[schema(required)]
+    pub digest: Option<String>,
+    /// Policy name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub name: Option<String>,
+    /// The nodes whose results are included.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub nodes: Option<Vec<u64>>,
+    /// Placement decisions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub placements: Option<Tally>,
+    /// Routing decisions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub routes: Option<Tally>,
+    /// Decisions that were not evaluated because the queue was full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub skipped: Option<u64>,
+}
+
+/// Compares the shadow policy's decisions with the actual ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Tally {
+    /// Decisions evaluated.
+    pub judged: u64,
+    /// Decisions that matched.
+    pub agreed: u64,
+    /// The rest, by what the shadow policy did instead.
+    pub differed: BTreeMap<String, Differences>,
+}
+
+/// Differences of one kind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Differences {
+    /// Number of decisions.
+    #[schema(minimum = 1)]
+    pub count: u64,
+    /// Recent examples.
+    pub examples: Vec<Difference>,
+}
+
+/// A decision on which the shadow policy differed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Difference {
+    /// The input.
+    pub asked: String,
+    /// The actual decision.
+    pub decided: String,
+    /// The shadow policy's decision.
+    pub candidate: String,
+}
