@@ -1,0 +1,68 @@
+//! Every released subcommand keeps its arguments, variables, defaults and accepted values.
+
+use crate::fixtures;
+use crate::sandbox::Sandbox;
+use anyhow::{Result, ensure};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+#[derive(Deserialize)]
+struct Subcommand {
+    command: Vec<String>,
+    /// Annotations such as `env` and `default`, by syntax such as `--voters <N>`.
+    arguments: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Splits help text into the syntax and the description of each argument.
+fn arguments(help: &str) -> Vec<(&str, String)> {
+    let mut arguments = Vec::new();
+    for line in help.lines() {
+        let text = line.trim_start();
+        if (2..=6).contains(&(line.len() - text.len())) && text.starts_with(['-', '<', '[']) {
+            arguments.push((text.split("  ").next().unwrap_or(text), String::new()));
+        }
+        if let Some((_, description)) = arguments.last_mut() {
+            description.extend([" ", text]);
+        }
+    }
+    arguments
+}
+
+/// Value names are documentation and may change, and a flag may gain a short form.
+fn same_syntax(released: &str, current: &str) -> bool {
+    match (released.split_once(" <"), current.split_once(" <")) {
+        (Some((released, _)), Some((current, _))) => current.ends_with(released),
+        _ if released.starts_with('-') => current.ends_with(released),
+        _ => current.starts_with('[') || current[..1] == released[..1],
+    }
+}
+
+fn has_annotation(description: &str, key: &str, released: &str) -> bool {
+    let current = description.split_once(&format!("[{key}: ")).and_then(|(_, rest)| rest.split_once(']'));
+    current.is_some_and(|(current, _)| {
+        released.split(", ").all(|value| current.trim_end_matches('=').split(", ").any(|it| it == value))
+    })
+}
+
+#[tokio::test]
+async fn released_arguments_are_still_offered() -> Result<()> {
+    let sandbox = Sandbox::new()?;
+    let mut missing = Vec::new();
+    for released in fixtures::jsonl::<Subcommand>("flags")? {
+        let output =
+            sandbox.command().args(&released.command).arg("-h").env("COLUMNS", "10000").output().await?;
+        let help = String::from_utf8(output.stdout)?;
+        let current = arguments(&help);
+        for (syntax, annotations) in &released.arguments {
+            let found = current.iter().any(|(current, description)| {
+                same_syntax(syntax, current)
+                    && annotations.iter().all(|(key, value)| has_annotation(description, key, value))
+            });
+            if !found {
+                missing.push(format!("{} {syntax} {annotations:?}", released.command.join(" ")));
+            }
+        }
+    }
+    ensure!(missing.is_empty(), "missing or changed:\n{}", missing.join("\n"));
+    Ok(())
+}

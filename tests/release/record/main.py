@@ -1,0 +1,67 @@
+"""Records the compatibility fixtures of a release. See ../README.md."""
+
+import argparse
+import hashlib
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import flags
+import interfaces
+import peers
+import rust_api
+import storage
+from node import Workspace
+
+
+def record_policy(binary: Path, source: Path, out: Path) -> None:
+    """Keeps a shipped component, its scenarios, and the source that `policy new` generates."""
+    policy = out / "policy"
+    with tempfile.TemporaryDirectory() as crate:
+        command = [str(binary), "policy", "new", "pinned", "--dir", crate, "--sdk", str(source)]
+        subprocess.run(command, env={}, check=True, capture_output=True)
+        shutil.copytree(Path(crate) / "src", policy)
+    shutil.copy(source / "guest/prebuilt/zone-affinity.wasm", policy / "policy.wasm")
+    shutil.copy(source / "guest/zone-affinity/scenarios/zones.toml", policy / "scenarios.toml")
+
+
+def write_checksums(out: Path) -> str:
+    """Writes SHA256SUMS and returns its own digest."""
+    files = sorted(path for path in out.rglob("*") if path.is_file())
+    sums = "".join(f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.relative_to(out)}\n" for f in files)
+    (out / "SHA256SUMS").write_text(sums)
+    return hashlib.sha256(sums.encode()).hexdigest()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="the released headwater binary")
+    parser.add_argument("source", type=Path, help="a checkout of the release")
+    parser.add_argument("rustdoc", type=Path, help="a directory with the rustdoc JSON of the release")
+    parser.add_argument("out", type=Path, help="the fixture directory to create")
+    args = parser.parse_args()
+    binary, out = args.binary.resolve(), args.out.resolve()
+    if out.exists():
+        parser.error(f"{out} already exists: fixtures are never overwritten")
+    out.mkdir(parents=True)
+
+    record_policy(binary, args.source.resolve(), out)
+    rust_api.record(args.rustdoc, out)
+    for scenario in (
+        flags.record,
+        interfaces.record_offline,
+        interfaces.record_admin,
+        interfaces.record_cli,
+        storage.record_files,
+        storage.record_objects,
+        peers.record_leader,
+        peers.record_follower,
+    ):
+        with Workspace(binary, out) as workspace:
+            scenario(workspace)
+    print(f"digest of SHA256SUMS: {write_checksums(out)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,102 @@
+"""Records a node's files, then the peer requests that it serves after restarting from them."""
+
+import time
+from collections.abc import Iterable
+
+from node import Json, Node, Workspace, wait_until
+from storage import Workload
+from tap import Exchange, Tap
+from transcript import JSON, TEXT
+
+# Protocol version, `Ok`, first variant: a successful append, proposal, heartbeat or digest request.
+SUCCESS = bytes([1, 0, 0])
+
+
+def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None:
+    distinct: dict[tuple[str, bytes, bytes], Json] = {}
+    for exchange in exchanges:
+        request, response = exchange.request, exchange.response
+        distinct[exchange.path, request.body, response.body] = {
+            "method": request.headers[":method"],
+            "path": exchange.path,
+            "headers": {key: value for key, value in request.headers.items() if not key.startswith(":")},
+            "request": request.body.hex(),
+            "status": int(response.headers[":status"]),
+            "response": response.body.hex(),
+        }
+    workspace.write_jsonl(name, distinct.values())
+
+
+def record_leader(workspace: Workspace) -> None:
+    """A learner joins the only voter, proposes commands, forwards requests and makes node RPCs."""
+    leader = Node(workspace, 1, "--voters 1 --evict-after 2s")
+    tap = Tap(leader)
+    leader.start().activate_policy()
+    leader.ok("PUT /s/wake", "", JSON)
+    leader.kill()
+    workspace.archive("peer-leader", leader)
+
+    leader.start()
+    learner = Node(workspace, 2, "--voters 1 --slots 0 --routing forward --evict-after 60s").start()
+    learner.ok("POST /admin/policies/rollback")
+    # The replay mixes two builds, and such a cluster always places streams with the native rule.
+    learner.ok("POST /admin/policies/activate", {"digest": "native"})
+    learner.ok("PUT /s/a", "", TEXT)
+    learner.ok("POST /s/a", "forwarded;", TEXT)
+    learner.ok("GET /s/a")
+    learner.ok("PUT /s/__ds/subscriptions/pull", {"type": "pull-wake", "pattern": "a", "wake_stream": "wake"})
+    learner.ok("GET /admin/streams/s/a")
+    learner.ok("POST /admin/policies/shadow", {"digest": "least-ratio"})
+    time.sleep(1)
+    learner.ok("GET /admin/policies/shadow")
+    assert learner.send("DELETE /admin/nodes/1?if_silent=true").status == 409
+    learner.kill()
+    # The replayed leader writes its own log, so its digests differ. The follower scenario compares digests.
+    save(workspace, "peer-leader", (e for e in list(tap.exchanges) if e.path != "/state"))
+
+
+def record_follower(workspace: Workspace) -> None:
+    """A lagging voter votes, installs a snapshot, applies a varied log and sees a leadership transfer."""
+    first, second, follower = (Node(workspace, n, f"--snapshot-every 20 --label zone={n}") for n in (1, 2, 3))
+    tap = Tap(follower)
+    for node in (first, second, follower):
+        node.start()
+    wait_until("three voters", lambda: follower.get("/admin/cluster")["voters"] == [1, 2, 3])
+    time.sleep(1)
+    follower.kill()
+    workspace.archive("peer-follower", follower)
+    tap.exchanges.clear()
+
+    # Enough entries to purge the log. Node 2 then needs the follower's vote, and is the only one that can win.
+    for _ in range(300):
+        second.ok("POST /admin/nodes/2", {"slots": 2})
+    first.kill()
+    wait_until("the loss of quorum", lambda: not second.get("/admin/cluster")["quorum"])
+    follower.start()
+    first.start()
+    workload = Workload(first)
+    workload.write_committed()
+    workload.write_uncommitted()
+    first.ok("POST /admin/transfer", {"stream": "/s/plain", "to": 3})
+    wait_until("the transfer", lambda: first.get("/admin/streams/s/plain")["owner"] == 3)
+    first.ok("POST /s/plain", "redirected;", TEXT)
+    seen = len(tap.exchanges)
+    wait_until("a digest request", lambda: any(e.path == "/state" for e in tap.exchanges[seen:]))
+    assert follower.get("/admin/cluster")["leader"] == 2
+    second.process.terminate()
+    wait_until("the leadership transfer", lambda: any(e.path == "/raft/transfer" for e in tap.exchanges))
+
+    end = [e.path for e in tap.exchanges].index("/raft/transfer")
+    exchanges = tap.exchanges[: end + 1]
+    last = {e.path: e for e in exchanges}
+
+    def is_repeatable(exchange: Exchange) -> bool:
+        if exchange.path in ("/raft/prevote", "/raft/vote"):
+            return exchange is last[exchange.path]  # Earlier ones were rejected because of a timer.
+        if exchange.path == "/state":
+            return exchange.response.body.startswith(SUCCESS)
+        return exchange.path.startswith(("/raft/", "/forward/seen/"))
+
+    # A digest request can overtake the append that commits its index, so these go last.
+    exchanges.sort(key=lambda exchange: exchange.path == "/state")
+    save(workspace, "peer-follower", filter(is_repeatable, exchanges))

@@ -1,0 +1,170 @@
+"""Records a node's files after kill -9, and how the release serves them after a restart."""
+
+from dataclasses import dataclass, field
+
+from node import Json, Node, Workspace, wait_until
+from transcript import JSON, TEXT, Transcript
+
+CENTURY = 100 * 365 * 86400
+SUBSCRIPTIONS = "/s/__ds/subscriptions"
+
+
+def producer(name: str, epoch: int, seq: int) -> dict[str, str]:
+    return TEXT | {"producer-id": name, "producer-epoch": str(epoch), "producer-seq": str(seq)}
+
+
+@dataclass
+class Workload:
+    """Writes streams and remembers what was acknowledged."""
+
+    node: Node
+    contents: dict[str, str] = field(default_factory=dict)
+    offsets: dict[str, dict[str, int]] = field(default_factory=dict)
+    claims: dict[str, Json] = field(default_factory=dict)
+
+    def write(self, method: str, name: str, data: str, headers: dict[str, str] | None = None) -> str:
+        offset = self.node.ok(f"{method} /s/{name}", data, TEXT | (headers or {})).offset
+        self.contents[name] = self.contents.get(name, "") + data
+        self.offsets.setdefault(name, {})[offset] = len(self.contents[name])
+        return offset
+
+    def fork(self, name: str, source: str, offset: str) -> None:
+        self.contents[name] = self.contents[source][: self.offsets[source][offset]]
+        self.write("PUT", name, "", {"stream-forked-from": f"/s/{source}", "stream-fork-offset": offset})
+        self.write("POST", name, "forked;")
+
+    def is_committed(self, name: str) -> bool:
+        stream = self.node.get(f"/admin/streams/s/{name}")
+        return bool(stream["end"] == stream["tail"])
+
+    def write_committed(self) -> None:
+        node = self.node
+        node.activate_policy()
+        node.ok("PUT /s/wake", "", JSON)
+        for name in ("acked", "released"):
+            pull = {"type": "pull-wake", "pattern": "plain", "wake_stream": "wake", "lease_ttl_ms": 600_000}
+            node.ok(f"PUT {SUBSCRIPTIONS}/{name}", pull)
+        webhook = {"url": f"http://{node.address('listen')}/hook"}
+        node.ok(f"PUT {SUBSCRIPTIONS}/hook", {"type": "webhook", "pattern": "none/*", "webhook": webhook})
+        first = self.write("PUT", "plain", "one;")
+        self.write("POST", "plain", "two;", {"stream-seq": "a"})
+        self.fork("fork", "plain", first)
+        self.fork("orphan", "deleted-source", self.write("PUT", "deleted-source", "inherited;"))
+        self.write("PUT", "producers", "")
+        self.write("POST", "producers", "p0;", producer("committed", 3, 0))
+        self.write("PUT", "ttl", "ttl;", {"stream-ttl": str(CENTURY)})
+        self.write("PUT", "expires", "expires;", {"stream-expires-at": "2200-01-01T00:00:00Z"})
+        self.write("PUT", "closed", "last;", {"stream-closed": "true"})
+        self.write("PUT", "deleted", "gone;")
+        self.json_offset = node.ok("PUT /s/json", [{"n": 1}, {"n": 2}], JSON).offset
+        self.trimmed_offset = node.ok("PUT /s/trimmed", "old;", TEXT).offset
+        start = node.ok("POST /s/trimmed", "older;", TEXT).offset
+        node.ok("POST /s/trimmed", "kept;", TEXT)
+        node.ok("POST /admin/streams/s/trimmed/retention", {"age": f"{CENTURY}s", "bytes": 1 << 20})
+        node.ok("POST /admin/streams/s/trimmed/trim", {"before": start})
+        wait_until("a commit", lambda: all(map(self.is_committed, [*self.contents, "json", "trimmed"])))
+
+    def snapshots(self) -> set[str]:
+        return {path.name for path in (self.node.workspace.root / self.node.data / "snapshots").glob("*")}
+
+    def force_snapshot(self) -> None:
+        before = self.snapshots()
+        while self.snapshots() == before:
+            self.node.ok("POST /admin/nodes/1", {"slots": 2})
+
+    def write_uncommitted(self) -> None:
+        """Metadata changes stay in the Raft log, and appends stay in the WAL."""
+        node = self.node
+        node.ok("POST /admin/nodes/1", {"slots": 3, "labels": {"zone": "a", "rack": "r1"}})
+        for name in ("deleted", "deleted-source"):
+            node.ok(f"DELETE /s/{name}")
+            del self.offsets[name]
+        self.fork("late-fork", "fork", max(self.offsets["fork"]))
+        self.write("PUT", "late-closed", "late;")
+        for name in ("acked", "released"):
+            self.claims[name] = node.ok(f"POST {SUBSCRIPTIONS}/{name}/claim", {"worker": "w1"}).json()
+        self.write("POST", "late-closed", "last;", {"stream-closed": "true"})
+        self.write("POST", "plain", "three;", {"stream-seq": "b"})
+        self.write("POST", "producers", "q0;", producer("logged", 1, 0))
+        self.write("POST", "producers", "q1;", producer("logged", 1, 1))
+        node.ok("POST /s/json", {"n": 3}, JSON)
+        assert not any(map(self.is_committed, ["plain", "producers", "json", "late-closed"]))
+
+
+def check_streams(t: Transcript, workload: Workload) -> None:
+    for name, offsets in workload.offsets.items():
+        t.http(200, f"HEAD /s/{name}")
+        for offset, position in {"-1": 0, **offsets}.items():
+            assert t.http(200, f"GET /s/{name}?offset={offset}").text == workload.contents[name][position:]
+    assert t.http(200, "GET /s/json").json() == [{"n": 1}, {"n": 2}, {"n": 3}]
+    assert t.http(200, f"GET /s/json?offset={workload.json_offset}").json() == [{"n": 3}]
+    assert t.http(200, "GET /s/trimmed").text == "kept;"
+    t.http(200, "HEAD /s/trimmed")
+    t.http(410, f"GET /s/trimmed?offset={workload.trimmed_offset}")
+    t.http(400, f"GET /s/plain?offset={workload.trimmed_offset}")
+    t.http(404, "GET /s/deleted")
+    t.http(410, "GET /s/deleted-source")
+    for name in ("closed", "late-closed"):
+        t.http(409, f"POST /s/{name}", "more;", TEXT)
+    t.http(409, "POST /s/plain", "stale;", TEXT | {"stream-seq": "b"})
+    t.http(204, "POST /s/plain", "four;", TEXT | {"stream-seq": "c"})
+    for name, epoch, seq in (("committed", 3, 0), ("logged", 1, 1)):
+        t.http(204, "POST /s/producers", "duplicate;", producer(name, epoch, seq))
+        t.http(403, "POST /s/producers", "fenced;", producer(name, epoch - 1, 0))
+        t.http(409, "POST /s/producers", "gap;", producer(name, epoch, seq + 2))
+        t.http(200, "POST /s/producers", "next;", producer(name, epoch, seq + 1))
+    t.http(200, "GET /s/producers")
+    t.http(204, "OPTIONS /s/plain")
+    t.http(204, "DELETE /s/expires")
+
+
+def check_subscriptions(t: Transcript, workload: Workload) -> None:
+    t.http(409, f"POST {SUBSCRIPTIONS}/acked/claim", {"worker": "w2"})
+    acks = [{"stream": "plain", "offset": min(workload.offsets["plain"])}]
+    for name, action, status in (("acked", "ack", 200), ("released", "release", 204)):
+        claim = workload.claims[name]
+        body = {"wake_id": claim["wake_id"], "generation": claim["generation"], "acks": acks}
+        t.http(
+            status,
+            f"POST {SUBSCRIPTIONS}/{name}/{action}",
+            body,
+            {"authorization": f"Bearer {claim['token']}"},
+        )
+    t.http(200, f"GET {SUBSCRIPTIONS}/acked")
+    t.http(200, f"POST {SUBSCRIPTIONS}/released/claim", {"worker": "w2"})
+    t.http(204, f"POST {SUBSCRIPTIONS}/acked/streams", {"streams": ["fork"]})
+    t.http(204, f"DELETE {SUBSCRIPTIONS}/acked/streams/fork")
+    t.http(200, f"GET {SUBSCRIPTIONS}/hook")
+    t.http(401, f"POST {SUBSCRIPTIONS}/hook/callback", {"wake_id": "none", "generation": 1})
+    t.http(204, f"DELETE {SUBSCRIPTIONS}/hook")
+
+
+def record(workspace: Workspace, form: str) -> None:
+    node = Node(
+        workspace, 1, f"--wal-form {form} --label zone=a --snapshot-every 100 --evict-after 2s"
+    ).start()
+    workload = Workload(node)
+    workload.write_committed()
+    keys = node.get("/s/__ds/jwks.json")
+    workload.force_snapshot()
+    workload.write_uncommitted()
+    node.kill()
+    workspace.archive(f"wal-{form}", node)
+
+    t = Transcript(workspace, node.start())
+    t.settled("/admin/policies")
+    check_streams(t, workload)
+    assert t.http(200, "GET /s/__ds/jwks.json").json() == keys
+    check_subscriptions(t, workload)
+    t.http(200, "GET /admin/nodes/1")
+    t.http(204, "POST /s/trimmed", "new;", TEXT)
+    t.http(200, "GET /admin/streams/s/trimmed")
+    t.save(f"wal-{form}")
+
+
+def record_files(workspace: Workspace) -> None:
+    record(workspace, "files")
+
+
+def record_objects(workspace: Workspace) -> None:
+    record(workspace, "objects")

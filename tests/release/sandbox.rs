@@ -1,0 +1,197 @@
+//! Runs nodes of the current build in this process, on real files and loopback sockets.
+//!
+//! Fixtures contain the times and addresses of their recording. A sandbox therefore resumes the wall clock
+//! at the recorded time, and refuses connections to anything but its own listeners.
+
+use crate::fixtures;
+use anyhow::{Context, Result, ensure};
+use flate2::read::GzDecoder;
+use headwater_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
+use headwater_harness::{Client, eventually};
+use headwater_metadata::NodeId;
+use headwater_node::config::{LogFormat, ServeConfig};
+use headwater_node::node::{Node, Parts};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use std::{fs, future, io};
+use tempfile::TempDir;
+use tokio::process::Command;
+use tokio::runtime::{Builder, Runtime};
+
+pub struct Sandbox {
+    root: TempDir,
+    env: Env,
+    net: Arc<PrivateNet>,
+}
+
+impl Sandbox {
+    /// A directory with the released component and its scenarios.
+    pub fn new() -> Result<Sandbox> {
+        headwater_node::cli::logging::init(LogFormat::Text);
+        let root = tempfile::tempdir()?;
+        for name in ["policy.wasm", "scenarios.toml"] {
+            fs::copy(fixtures::path("policy").join(name), root.path().join(name))?;
+        }
+        let mut env = Env::real();
+        let net = Arc::new(PrivateNet { real: env.net, listeners: Mutex::default() });
+        env.net = net.clone();
+        Ok(Sandbox { root, env, net })
+    }
+
+    /// Also unpacks a recorded data directory and store.
+    pub fn restore(name: &str) -> Result<Sandbox> {
+        let mut sandbox = Sandbox::new()?;
+        let archive = fs::File::open(fixtures::path(&format!("{name}.tar.gz")))?;
+        tar::Archive::new(GzDecoder::new(archive)).unpack(sandbox.root())?;
+        let start_ms = fs::read_to_string(sandbox.root().join("time-ms"))?.parse()?;
+        let real = sandbox.env.clock;
+        sandbox.env.clock = Arc::new(ResumedClock { start_ms, started: real.monotonic(), real });
+        Ok(sandbox)
+    }
+
+    pub fn root(&self) -> &Path {
+        self.root.path()
+    }
+
+    /// The current binary, with an empty environment.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+        command.current_dir(self.root()).env_clear().kill_on_drop(true);
+        command
+    }
+
+    /// Starts a node and waits until streams can be placed on it.
+    pub async fn serve(&self, id: u16, configure: impl FnOnce(&mut ServeConfig)) -> Result<Server> {
+        let mut server = self.start(id, configure).await?;
+        let node = server.node.take().context("the node is already running")?;
+        let runtime = server.runtime.as_ref().context("the node was killed")?;
+        runtime.spawn(async move { eprintln!("node {id} exited: {:?}", node.run(future::pending()).await) });
+        let client = Client::new();
+        eventually("the node to become ready", || async {
+            client.get(server.url("/ready")).send().await?.expect(200)?;
+            let view = server.parts.metadata.view();
+            ensure!(view.reported(NodeId(id.into())).is_some(), "no load report");
+            ensure!(view.unrecovered().next().is_none(), "a WAL is not recovered");
+            ensure!(server.parts.policies.active().is_some(), "no active policy");
+            Ok(())
+        })
+        .await?;
+        Ok(server)
+    }
+
+    /// Starts a node's Raft member and listeners without registering a session.
+    pub async fn start(&self, id: u16, configure: impl FnOnce(&mut ServeConfig)) -> Result<Server> {
+        let store = format!("file://{}/store", self.root().display());
+        let mut config = ServeConfig::local(NodeId(id.into()), self.root().join(format!("data-{id}")), store);
+        let ports = [1, 2, 3].map(|listener| 10 * id + listener);
+        [config.listen, config.admin, config.peer] = ports.map(|port| ([127, 0, 0, 1], port).into());
+        config.cluster_secret_file = Some(self.root().join("secret")).filter(|file| file.exists());
+        config.allow_loopback_webhooks = true;
+        config.evict_after = Duration::from_secs(60);
+        config.voters = 1;
+        configure(&mut config);
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        match runtime.spawn(Node::start(config, self.env.clone(), None)).await? {
+            Ok(node) => {
+                let (parts, net) = (node.parts().clone(), self.net.clone());
+                Ok(Server { parts, node: Some(node), runtime: Some(runtime), net, ports })
+            }
+            Err(error) => {
+                runtime.shutdown_background();
+                Err(error.into())
+            }
+        }
+    }
+}
+
+/// A node on its own runtime. Dropping it kills the node.
+pub struct Server {
+    pub parts: Arc<Parts>,
+    node: Option<Node>,
+    runtime: Option<Runtime>,
+    net: Arc<PrivateNet>,
+    ports: [u16; 3],
+}
+
+impl Server {
+    /// The base URLs of the client, admin and peer listeners.
+    pub fn urls(&self) -> [String; 3] {
+        self.ports.map(|port| format!("http://{}", self.net.listeners()[&port]))
+    }
+
+    /// The URL of a path on the client or admin listener, whichever serves it.
+    pub fn url(&self, path: &str) -> String {
+        let [client, admin, _] = self.urls();
+        let is_admin = ["/admin", "/health", "/ready", "/metrics"].iter().any(|root| path.starts_with(root));
+        format!("{}{path}", if is_admin { admin } else { client })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.net.listeners().retain(|port, _| !self.ports.contains(port));
+        let runtime = self.runtime.take();
+        // Dropping a runtime waits for its tasks to stop, which tokio forbids in async code.
+        let _ = std::thread::spawn(move || drop(runtime)).join();
+    }
+}
+
+struct PrivateNet {
+    real: Arc<dyn Net>,
+    /// Bound addresses by configured port. The configured port is only a name; the kernel picks the real one.
+    listeners: Mutex<BTreeMap<u16, String>>,
+}
+
+impl PrivateNet {
+    fn listeners(&self) -> MutexGuard<'_, BTreeMap<u16, String>> {
+        self.listeners.lock().expect("no panic while the lock is held")
+    }
+}
+
+impl Net for PrivateNet {
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let listener = self.real.bind(SocketAddr::new(address.ip(), 0)).await?;
+            self.listeners().insert(address.port(), listener.local().to_string());
+            Ok(listener)
+        })
+    }
+
+    fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        if self.listeners().values().any(|own| own == authority) {
+            return self.real.connect(authority);
+        }
+        Box::pin(future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
+    }
+
+    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        Box::pin(future::ready(host.parse().map(|ip| vec![ip]).map_err(io::Error::other)))
+    }
+}
+
+struct ResumedClock {
+    start_ms: u64,
+    started: Duration,
+    real: Arc<dyn Clock>,
+}
+
+impl Clock for ResumedClock {
+    fn wall_ms(&self) -> u64 {
+        self.start_ms + (self.real.monotonic() - self.started).as_millis() as u64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.real.monotonic()
+    }
+
+    fn boot(&self) -> Duration {
+        self.real.boot()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.real.sleep(duration)
+    }
+}

@@ -1,0 +1,106 @@
+//! Replays recorded HTTP requests and CLI commands, and compares their results.
+
+use crate::compare::differences;
+use crate::fixtures;
+use crate::sandbox::{Sandbox, Server};
+use anyhow::{Context, Result, ensure};
+use headwater_harness::{Client, eventually};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+
+/// The digest of the policy embedded in the release. Later builds may embed a recompiled one.
+const RELEASED_BUILTIN: &str = "4b13cf6071141102200b6109c15a31e96419138fe56da502baa7c22a959b31de";
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Step {
+    /// `METHOD /path`, or empty for a command.
+    http: String,
+    headers: BTreeMap<String, String>,
+    /// Text, `@file` or JSON.
+    body: Value,
+    /// Arguments, optionally followed by `> file`.
+    cli: String,
+    env: BTreeMap<String, String>,
+    /// The step waits for background work.
+    poll: bool,
+    expect: Value,
+}
+
+pub struct Replay<'a> {
+    pub sandbox: &'a Sandbox,
+    pub server: Option<&'a Server>,
+    /// See [`differences`].
+    pub volatile: &'a [&'a str],
+}
+
+impl Replay<'_> {
+    /// Runs every step of a transcript and reports all that differ.
+    pub async fn run(&self, name: &str) -> Result<()> {
+        let mut failures = Vec::new();
+        for (line, step) in (1..).zip(fixtures::jsonl::<Step>(name)?) {
+            let result = match step.poll {
+                true => eventually("the recorded state", || self.check(&step)).await,
+                false => self.check(&step).await,
+            };
+            if let Err(error) = result {
+                failures.push(format!("{name}.jsonl:{line}: {}{}: {error:#}", step.http, step.cli));
+                if step.poll {
+                    break;
+                }
+            }
+        }
+        ensure!(failures.is_empty(), "{}", failures.join("\n"));
+        Ok(())
+    }
+
+    async fn check(&self, step: &Step) -> Result<()> {
+        let actual = match step.http.split_once(' ') {
+            Some((method, path)) => self.request(method, path, step).await?,
+            None => self.command(step).await?,
+        };
+        let actual = actual.to_string().replace(&headwater_policy::builtin().0.to_string(), RELEASED_BUILTIN);
+        let differences = differences(&step.expect, &actual.parse()?, self.volatile);
+        ensure!(differences.is_empty(), "{}", differences.join("; "));
+        Ok(())
+    }
+
+    async fn request(&self, method: &str, path: &str, step: &Step) -> Result<Value> {
+        let body = match &step.body {
+            Value::Null => Vec::new(),
+            Value::String(text) => match text.strip_prefix('@') {
+                Some(file) => fs::read(self.sandbox.root().join(file))?,
+                None => text.clone().into_bytes(),
+            },
+            json => serde_json::to_vec(json)?,
+        };
+        let client = Client::new();
+        let mut request = client.request(method, self.server.context("no server")?.url(path)).body(body);
+        for (name, value) in &step.headers {
+            request = request.header(name, value);
+        }
+        let response = request.send().await?;
+        let headers: BTreeMap<_, _> =
+            response.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok())).collect();
+        let body = response.json().unwrap_or_else(|_| response.text().into());
+        Ok(json!({ "status": response.status.as_u16(), "headers": headers, "body": body }))
+    }
+
+    async fn command(&self, step: &Step) -> Result<Value> {
+        let (args, file) = step.cli.split_once(" > ").unwrap_or((&step.cli, ""));
+        let mut command = self.sandbox.command();
+        if let Some([client, admin, _]) = self.server.map(Server::urls) {
+            command.env("HEADWATER_URL", client).env("HEADWATER_ADMIN_URL", admin);
+        }
+        let output = command.args(args.split(' ')).envs(&step.env).output().await?;
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8(output.stdout)?;
+        if !file.is_empty() {
+            fs::write(self.sandbox.root().join(file), &stdout)?;
+        }
+        let json = serde_json::from_str::<Value>(&stdout).ok();
+        Ok(json!({ "code": output.status.code(), "json": json, "stdout": stdout }))
+    }
+}
