@@ -160,7 +160,15 @@ mod tests {
         })
     }
 
+    /// Generating several blocks per case is slow without optimisation.
+    fn config() -> ProptestConfig {
+        let long = std::env::var_os("HEADWATER_TEST_LONG").is_some();
+        if long { ProptestConfig::default() } else { ProptestConfig::with_cases(16) }
+    }
+
     proptest! {
+        #![proptest_config(config())]
+
         #[test]
         fn round_trip(entries in proptest::collection::vec(entry(), 0..20), parts in parts()) {
             let data = parts.iter().map(|part| part.len() as u64).sum();
@@ -185,7 +193,9 @@ mod tests {
             all[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(index.verify(0, all.into()).is_err());
         }
+    }
 
+    proptest! {
         #[test]
         fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), marked: bool) {
             let mut bytes = bytes;

@@ -112,7 +112,7 @@ async fn a_crash_between_any_two_requests_loses_nothing() {
     for options in [options(), often()] {
         let total = requests(&options).await;
         assert!(total > 20, "{total}");
-        for request in 0..=total {
+        for request in (0..=total).step_by(if super::is_long() { 1 } else { 5 }) {
             for done in [false, true] {
                 let when = format!("request {request}, done {done}");
                 let (cluster, first, mut client) = die_at(request, done, &options).await;

@@ -401,7 +401,8 @@ async fn htp_13_a_fork_inherits_its_sources_life_or_has_its_own() {
 async fn htp_13_fifty_thousand_that_end_at_once_are_swept_in_parts() {
     let (cluster, p) = one();
     let now_ms = cluster.env().clock.wall_ms();
-    for n in 0..50_000 {
+    let count: u64 = if super::is_long() { 50_000 } else { 2_000 };
+    for n in 0..count {
         let create = CreateStream {
             name: format!("/{n}").into(),
             content_type: "text/plain".into(),
@@ -414,7 +415,7 @@ async fn htp_13_fifty_thousand_that_end_at_once_are_swept_in_parts() {
         };
         assert!(matches!(p.log.now(Command::CreateStream(create)), Outcome::Applied(_)));
     }
-    let used = cluster.view().stream_by_name("/49999").expect("it").id;
+    let used = cluster.view().stream_by_name(&format!("/{}", count - 1)).expect("it").id;
     super::pause(Duration::from_secs(4)).await;
     p.put(used, "x").await;
     super::pause(Duration::from_secs(3)).await;
@@ -424,8 +425,8 @@ async fn htp_13_fifty_thousand_that_end_at_once_are_swept_in_parts() {
     while p.streams.sweep().await.expect("a part") > 0 {
         parts += 1;
     }
-    assert!(parts > 300, "{parts}");
-    assert_eq!(p.streams.counters().swept, 49_999);
+    assert!(parts > count * 6 / 1_000, "{parts}");
+    assert_eq!(p.streams.counters().swept, count - 1);
     assert_eq!(cluster.view().totals().total(), 1, "the open one is its owner's to judge");
 }
 

@@ -11,6 +11,11 @@ mod ownership;
 mod real;
 mod trims;
 
+/// Whether tests run at full scale, as in `tests/run long`.
+pub(crate) fn is_long() -> bool {
+    std::env::var_os("HEADWATER_TEST_LONG").is_some()
+}
+
 /// Advances the paused clock.
 #[allow(clippy::disallowed_methods, reason = "tests own this clock")]
 async fn pause(time: std::time::Duration) {

@@ -231,8 +231,14 @@ mod tests {
         let most = u64::try_from(MAX_PRODUCERS).unwrap();
         let silence = u64::try_from(PRODUCER_SILENCE.as_millis()).unwrap();
         let mut writers = Writers::default();
-        // Producers append one millisecond apart.
-        for number in 0..most {
+        // Producers append one millisecond apart. Admitting them all takes quadratic time, so the short
+        // form starts with an almost full table.
+        let prefilled = if crate::tests::is_long() { 0 } else { most - 100 };
+        for number in 0..prefilled {
+            let producer = KnownProducer { state: ProducerState { epoch: 0, seq: 0 }, heard_ms: number };
+            writers.producers.insert(number.to_string().into(), producer);
+        }
+        for number in prefilled..most {
             assert!(writers.has_room(number));
             writers.apply(&meta(number, number));
         }
