@@ -1,104 +1,95 @@
-//! Every dependency comes from crates.io and under a licence that `.deny.toml` allows.
+//! Rules for the dependency graph: the licences and sources in `.deny.toml`, and the host crates' layering.
 
 use serde_json::Value;
-use std::collections::BTreeSet;
-use std::path::Path;
+use spdx::{Expression, Licensee, ParseMode};
 use std::process::Command;
 
-fn root() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
-}
+/// The host crates, lowest first, and the host crates that each may use besides [`FOUNDATION`].
+const LAYERS: &[(&str, &str)] = &[
+    ("policy", ""),
+    ("raft", ""),
+    ("store", ""),
+    ("protocol", ""),
+    ("api", "protocol"),
+    ("stream", "policy protocol raft store"),
+    ("peer", "policy raft stream"),
+    ("subscriptions", "peer protocol raft stream"),
+    ("control", "peer policy raft store stream"),
+    ("http", "peer policy protocol raft stream subscriptions"),
+    ("admin", "api control http peer policy protocol raft store stream subscriptions"),
+    ("server", "admin api control http peer policy protocol raft store stream subscriptions"),
+    ("cli", "api policy protocol server"),
+    ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
+];
 
-/// The strings of `key = [ … ]` in `.deny.toml`.
-fn list(key: &str) -> BTreeSet<String> {
-    #[allow(clippy::disallowed_methods, reason = "a file of the repository")]
-    let text = std::fs::read_to_string(root().join(".deny.toml")).expect("read .deny.toml");
-    let (_, after) = text.split_once(&format!("\n{key} = [")).expect("the key in .deny.toml");
-    let (inside, _) = after.split_once(']').expect("the end of the list");
-    inside.split('"').skip(1).step_by(2).map(str::to_owned).collect()
-}
+/// The crates that every layer may use. They use no other host crate.
+const FOUNDATION: [&str; 2] = ["env", "metadata"];
 
-fn packages() -> Vec<Value> {
+fn cargo_metadata(arguments: &[&str]) -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--locked"])
-        .current_dir(root())
+        .args(arguments)
         .output()
-        .expect("run cargo metadata");
+        .expect("cannot run cargo metadata");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON of cargo metadata");
-    metadata["packages"].as_array().expect("packages").clone()
-}
-
-/// Whether an SPDX expression can be satisfied with the allowed licences.
-fn allowed(expression: &str, licences: &BTreeSet<String>) -> bool {
-    let expression = expression.trim();
-    let either = parts(expression, &[" OR ", "/"]);
-    if either.len() > 1 {
-        return either.iter().any(|part| allowed(part, licences));
-    }
-    let all = parts(expression, &[" AND "]);
-    if all.len() > 1 {
-        return all.iter().all(|part| allowed(part, licences));
-    }
-    match expression.strip_prefix('(').and_then(|e| e.strip_suffix(')')) {
-        Some(inside) => allowed(inside, licences),
-        None => licences.contains(expression),
-    }
-}
-
-/// Splits at the separators that are not inside of parentheses.
-fn parts<'e>(expression: &'e str, separators: &[&str]) -> Vec<&'e str> {
-    let (mut depth, mut start, mut parts) = (0, 0, Vec::new());
-    for (at, character) in expression.char_indices() {
-        match character {
-            '(' => depth += 1,
-            ')' => depth -= 1,
-            _ => {}
-        }
-        let separator =
-            separators.iter().find(|s| depth == 0 && at >= start && expression[at..].starts_with(**s));
-        if let Some(separator) = separator {
-            parts.push(&expression[start..at]);
-            start = at + separator.len();
-        }
-    }
-    parts.push(&expression[start..]);
-    parts
-}
-
-#[test]
-fn expressions_are_read_as_spdx_means_them() {
-    let licences = ["MIT", "ISC"].map(str::to_owned).into();
-    for (expression, expected) in [
-        ("MIT", true),
-        ("GPL-3.0", false),
-        ("GPL-3.0 OR MIT", true),
-        ("GPL-3.0/MIT", true),
-        ("GPL-3.0 AND MIT", false),
-        ("(GPL-3.0 OR MIT) AND ISC", true),
-        ("ISC AND (GPL-3.0 OR BSD-3-Clause)", false),
-    ] {
-        assert_eq!(allowed(expression, &licences), expected, "{expression}");
-    }
+    serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
 }
 
 #[test]
 fn licences_and_sources_are_allowed() {
-    let (licences, registries) = (list("allow"), list("allow-registry"));
-    let mut wrong = Vec::new();
-    for package in packages() {
+    let config: toml::Table = include_str!("../../../.deny.toml").parse().unwrap();
+    let list = |table: &str, key: &str| -> Vec<&str> {
+        config[table][key].as_array().unwrap().iter().map(|item| item.as_str().unwrap()).collect()
+    };
+    let registries = list("sources", "allow-registry");
+    let licences: Vec<_> = list("licenses", "allow").iter().map(|id| Licensee::parse(id).unwrap()).collect();
+    // Lax, because older crates write `MIT/Apache-2.0`.
+    let is_allowed = |text: &str| {
+        Expression::parse_mode(text, ParseMode::LAX).is_ok_and(|expression| {
+            expression.evaluate(|required| licences.iter().any(|licence| licence.satisfies(required)))
+        })
+    };
+    assert!(is_allowed("GPL-3.0/MIT") && !is_allowed("GPL-3.0 AND MIT") && !is_allowed(""));
+
+    let mut violations = Vec::new();
+    for package in cargo_metadata(&[])["packages"].as_array().unwrap() {
         let name = format!("{} {}", package["name"], package["version"]);
         let licence = package["license"].as_str().unwrap_or_default();
-        if !allowed(licence, &licences) {
-            wrong.push(format!("{name}: the licence {licence:?}"));
+        if !is_allowed(licence) {
+            violations.push(format!("{name}: licence {licence:?}"));
         }
-        // A package without a source is one of this repository.
-        if let Some(source) = package["source"].as_str() {
-            let registry = source.strip_prefix("registry+").unwrap_or(source);
-            if !registries.contains(registry) {
-                wrong.push(format!("{name}: the source {source:?}"));
-            }
+        // Workspace members have no source.
+        if let Some(source) = package["source"].as_str()
+            && !registries.contains(&source.trim_start_matches("registry+"))
+        {
+            violations.push(format!("{name}: source {source:?}"));
         }
     }
-    assert!(wrong.is_empty(), "not allowed by .deny.toml:\n{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "not allowed by .deny.toml:\n{}", violations.join("\n"));
+}
+
+#[test]
+fn host_crates_follow_the_layering() {
+    let metadata = cargo_metadata(&["--no-deps"]);
+    let host = format!("{}/host/", metadata["workspace_root"].as_str().unwrap());
+    let host_crate = |path: &Value| Some(path.as_str()?.strip_prefix(&host)?.split('/').next()?.to_owned());
+
+    let (mut crates, mut violations) = (Vec::new(), Vec::new());
+    for package in metadata["packages"].as_array().unwrap() {
+        let Some(name) = host_crate(&package["manifest_path"]) else { continue };
+        let layer = LAYERS.iter().filter(|(layer, _)| *layer == name);
+        let allowed: Vec<_> = layer.flat_map(|(_, below)| below.split(' ').chain(FOUNDATION)).collect();
+        // Includes dev-dependencies, for which cargo itself permits cycles.
+        for dependency in package["dependencies"].as_array().unwrap() {
+            if let Some(used) = host_crate(&dependency["path"])
+                && used != name
+                && !allowed.contains(&used.as_str())
+            {
+                violations.push(format!("host/{name} must not depend on host/{used}"));
+            }
+        }
+        crates.push(name);
+    }
+    assert_eq!(crates.len(), FOUNDATION.len() + LAYERS.len(), "LAYERS must list every crate: {crates:?}");
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
