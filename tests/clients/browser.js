@@ -17,7 +17,7 @@ function browser() {
   try {
     return execFileSync("sh", ["-c", "command -v chromium || command -v chromium-browser"]).toString().trim()
   } catch {
-    console.error("there is no chromium on the PATH: run `.ci/run install`, or name one in HEADWATER_CHROMIUM")
+    console.error("there is no chromium on the PATH: run `tests/run install`, or name one in HEADWATER_CHROMIUM")
     process.exit(1)
   }
 }

@@ -5,7 +5,7 @@ use crate::common::{ENTRY, move_all, start};
 use crate::program::Program;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Head, Raw, request};
-use headwater_harness::{Cluster, eventually, placed_stream, run};
+use headwater_harness::{Cluster, eventually, placed_stream, run, scale};
 use serde_json::{Value, json};
 
 /// Numbers, appended to several streams while things happen.
@@ -53,10 +53,7 @@ async fn sum(cluster: &Cluster, metric: &str) -> Result<f64> {
 #[test]
 fn rte_08_readers_come_back_once_each_from_the_right_place() {
     run(async {
-        let readers: u32 = match std::env::var("HEADWATER_READERS") {
-            Ok(readers) => readers.parse().context("HEADWATER_READERS is not a number")?,
-            Err(_) => 150,
-        };
+        let readers = u32::try_from(scale("HEADWATER_READERS", 50, 2_000))?;
         let cluster = start(&["--sse-life", "3s"]).await?;
         let streams: Vec<String> = (0..5).map(|number| format!("/events/{number}")).collect();
         for stream in &streams {

@@ -1,7 +1,7 @@
 //! Clients that nobody changed for this server, on a cluster: the official ones in TypeScript and in Python,
 //! `curl`, `fetch`, a browser. Streams move and owners die while they work.
 //!
-//! The programs beside this file are in JavaScript and Python; `.ci/run install` installs what they need.
+//! The programs beside this file are in JavaScript and Python; `tests/run install` installs what they need.
 //! They wait for conditions and assert no speed.
 
 #![allow(

@@ -17,7 +17,7 @@ async fn curl(arguments: &[&str], input: &str) -> Result<String> {
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .context("cannot run curl: run `.ci/run install`")?;
+        .context("cannot run curl: run `tests/run install`")?;
     child.stdin.take().context("no input")?.write_all(input.as_bytes()).await?;
     let output = child.wait_with_output().await?;
     let said = String::from_utf8_lossy(&output.stderr);

@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
 /// What installs everything that the tests need.
-const INSTALL: &str = "run `.ci/run install`";
+const INSTALL: &str = "run `tests/run install`";
 
 /// A running client program.
 pub struct Program {
@@ -32,12 +32,9 @@ impl Program {
         Program::start(Path::new("node"), script, arguments)
     }
 
-    /// Starts a program in Python, with what `requirements.txt` names.
+    /// Starts a program in Python, with what `tests/requirements.txt` names.
     pub fn python(script: &str, arguments: &[&str]) -> Result<Program> {
-        let target = Path::new(env!("CARGO_BIN_EXE_headwater")).ancestors().nth(2).context("no target")?;
-        let python = target.join("python-clients/bin/python");
-        ensure!(python.exists(), "the client from PyPI is not in {}: {INSTALL}", python.display());
-        Program::start(&python, script, arguments)
+        Program::start(&headwater_harness::tools::python()?, script, arguments)
     }
 
     fn start(interpreter: &Path, script: &str, arguments: &[&str]) -> Result<Program> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::SOON;
-use headwater_harness::{Node, Receiver, eventually, placed_stream, run};
+use headwater_harness::{Node, Receiver, eventually, placed_stream, ports, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::process::Stdio;
@@ -28,9 +28,9 @@ async fn has_a_reader(node: &Node) -> Result<()> {
 #[test]
 fn a_reader_where_nobody_listens_is_told_so() {
     run(async {
-        // Nobody listens on port 1.
-        let nobody = "http://127.0.0.1:1";
-        for (arguments, why) in [(vec![], "127.0.0.1:1"), (vec!["--offset", "a b"], "is not a URL")] {
+        let address = format!("127.0.0.1:{}", ports::reserve());
+        let nobody = &format!("http://{address}");
+        for (arguments, why) in [(vec![], address.as_str()), (vec!["--offset", "a b"], "is not a URL")] {
             let ended = timeout(SOON, tail(nobody, &arguments).output()).await.context("it goes on")??;
             let said = String::from_utf8_lossy(&ended.stderr);
             ensure!(!ended.status.success() && said.contains(why), "{}: {said}", ended.status);

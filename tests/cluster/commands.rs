@@ -143,32 +143,3 @@ fn what_cannot_be_written_is_an_error() {
         Ok(())
     });
 }
-
-#[test]
-fn nothing_is_sent_in_clear_text_to_where_tls_is_spoken() {
-    run(async {
-        let (node, proxy) = (
-            tokio::net::TcpListener::bind("127.0.0.1:0").await?,
-            std::net::TcpListener::bind("127.0.0.1:0")?,
-        );
-        let location = format!("https://{}/x", proxy.local_addr()?);
-        let url = format!("http://{}", node.local_addr()?);
-        let redirect = async {
-            let (mut connection, _) = node.accept().await?;
-            let _ = connection.read(&mut [0; 4096]).await?;
-            let answer =
-                format!("HTTP/1.1 307 Elsewhere\r\nlocation: {location}\r\ncontent-length: 0\r\n\r\n");
-            connection.write_all(answer.as_bytes()).await?;
-            anyhow::Ok(())
-        };
-        let append = ["append", "/x", "secret", "--content-type", "text/plain", "--url", &url];
-        let mut append = headwater(&append);
-        let (told, said) = tokio::join!(timeout(SOON, redirect), refused(&mut append));
-        told.context("it asks nobody")??;
-        let said = said?;
-        ensure!(said.contains("speaks no TLS"), "{said}");
-        proxy.set_nonblocking(true)?;
-        ensure!(proxy.accept().is_err(), "it has connected");
-        Ok(())
-    });
-}

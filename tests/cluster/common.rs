@@ -1,10 +1,9 @@
-//! The cluster that read-only tests share.
+//! The cluster that most tests start.
 
+use anyhow::Result;
 use headwater_harness::Cluster;
-use std::sync::LazyLock;
 
-/// Three nodes that no test stops or changes.
-pub fn shared() -> &'static Cluster {
-    static SHARED: LazyLock<Cluster> = LazyLock::new(|| headwater_harness::cluster!().start_shared());
-    &SHARED
+/// Three nodes, for tests that need no failover.
+pub async fn three_nodes() -> Result<Cluster> {
+    headwater_harness::cluster!().slow_eviction().start().await
 }

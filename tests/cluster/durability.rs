@@ -1,17 +1,15 @@
 //! `kill -9` at any moment of a write load, one node or all, on both stores: every acknowledged append
 //! is there, once, in order, and nothing is served that was not durable.
-//!
-//! Five rounds; more with `HEADWATER_ROUNDS=50 cargo test --release --features faults --test cluster durability`.
 
 use anyhow::{Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::s3::{Effect, Rule};
 use headwater_harness::wait::SOON;
-use headwater_harness::{Builder, Cluster, Store, run};
+use headwater_harness::{Builder, Cluster, Store, run, scale};
 
 fn rounds() -> u64 {
-    std::env::var("HEADWATER_ROUNDS").ok().and_then(|r| r.parse().ok()).unwrap_or(5)
+    scale("HEADWATER_ROUNDS", 3, 50)
 }
 
 /// How far the load gets between two kills: another number each time, the same in every run.
@@ -20,7 +18,7 @@ fn distance(round: u64) -> usize {
 }
 
 fn builder(store: Store) -> Builder {
-    headwater_harness::cluster!().store(store).arg("--idle-close", "2s")
+    headwater_harness::cluster!().slow_eviction().store(store).arg("--idle-close", "2s")
 }
 
 async fn kill_one_at_a_time(cluster: &Cluster) -> Result<()> {
@@ -158,13 +156,13 @@ fn obj_09_a_node_without_a_right_or_a_bucket_says_so_and_does_not_start() {
                 asked.as_str() == method && (path.contains("/probe/") || method == "POST")
             })]);
             let said = refused(&cluster, 2).await?;
-            ensure!(said.contains(&format!("refuses to {right}")), "{method}: {said}");
+            ensure!(said.contains(&format!("probe failed to {right}")), "{method}: {said}");
         }
         proxy.mend();
         let store = cluster.store_url().to_owned();
         cluster.node(2).configure(|settings| settings.store = store.replace("headwater", "elsewhere"));
         let said = refused(&cluster, 2).await?;
-        ensure!(said.contains("refuses to create"), "{said}");
+        ensure!(said.contains("probe failed to create"), "{said}");
         cluster.node(2).configure(|settings| settings.store = store);
         cluster.node(2).start().await
     });

@@ -1,7 +1,6 @@
 //! Tests of whole clusters: real `headwater serve` processes, asked over HTTP. A file per topic.
 //!
-//! They wait for conditions and assert no speed. `HEADWATER_ROUNDS` says how often the rounds of
-//! `durability.rs` are repeated.
+//! They wait for conditions and assert no speed.
 
 #![allow(
     clippy::disallowed_methods,
@@ -20,4 +19,5 @@ mod redirects;
 mod request_ids;
 mod snapshots;
 mod store;
+mod tls;
 mod wire;

@@ -1,8 +1,8 @@
 //! Who gets a stream: exactly by the weights, once, at the first need, and never moved by a weight.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Client, Cluster, eventually, run};
+use headwater_harness::{Client, Cluster, eventually, run, scale};
 use std::collections::BTreeMap;
 
 /// Creates and appends once to each of the streams, sixteen at a time, through all nodes in turn. All nodes have
@@ -47,8 +47,7 @@ fn counts(owners: &BTreeMap<String, u64>) -> [i64; 3] {
 #[test]
 fn a_thousand_streams_follow_the_weights() {
     run(async {
-        let cluster =
-            headwater_harness::cluster!().slots(&[4, 1, 1]).arg("--evict-after", "20s").start().await?;
+        let cluster = headwater_harness::cluster!().slots(&[4, 1, 1]).slow_eviction().start().await?;
         fill(&cluster, "/weights/first", 1_000).await?;
         let first = owners(&cluster, "/weights/first").await?;
         let got = counts(&first);
@@ -77,7 +76,7 @@ fn a_thousand_streams_follow_the_weights() {
 #[test]
 fn a_put_without_a_body_places_nothing() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/placement/put-only";
         cluster.client().create(cluster.url(2, stream)).await?;
         let shown = cluster.node(2).admin().stream(stream).await?;
@@ -101,8 +100,8 @@ fn a_put_without_a_body_places_nothing() {
 #[test]
 fn two_nodes_that_race_to_place_a_stream_agree() {
     run(async {
-        let cluster = shared();
-        let rounds = 1_000_u64;
+        let cluster = &three_nodes().await?;
+        let rounds = scale("HEADWATER_ROUNDS", 100, 1_000);
         let mut tasks = tokio::task::JoinSet::new();
         for lane in 0..8 {
             let bases = [cluster.node(1).base(), cluster.node(2).base(), cluster.node(3).base()];

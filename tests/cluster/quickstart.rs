@@ -1,16 +1,22 @@
 //! What the README promises a newcomer: `headwater dev`, the binary's own client, and a clean end.
 
 use anyhow::{Context, Result, bail, ensure};
-use headwater_harness::{Client, eventually, run};
+use headwater_harness::{Client, eventually, ports, run};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
+/// The shipped binary, which `tests/run long release` smoke-tests with these tests.
+fn release_binary() -> Option<PathBuf> {
+    std::env::var_os("HEADWATER_TEST_RELEASE_BINARY").map(PathBuf::from)
+}
+
+fn binary() -> PathBuf {
+    release_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_headwater").into())
+}
 
 /// `headwater dev` with its output in a file; it is interrupted when the test ends.
 struct Dev {
@@ -24,7 +30,7 @@ impl Dev {
         fs::create_dir_all(folder)?;
         let output = folder.join("dev.log");
         let log = fs::File::create(&output)?;
-        let child = Command::new(BINARY)
+        let child = Command::new(binary())
             .args(["dev", "--port", &port.to_string(), "--dir"])
             .arg(folder.join("dev"))
             .stdin(Stdio::null())
@@ -71,7 +77,7 @@ impl Drop for Dev {
 
 /// A run of the binary's client; what it printed.
 fn headwater(dev: &Dev, arguments: &[&str], input: Option<&str>) -> Result<String> {
-    let mut child = Command::new(BINARY)
+    let mut child = Command::new(binary())
         .args(arguments)
         .env("HEADWATER_URL", dev.url(1, ""))
         .env("HEADWATER_ADMIN_URL", format!("http://127.0.0.1:{}", dev.port + 100))
@@ -93,20 +99,9 @@ fn folder(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("headwater-{name}-{}", std::process::id()))
 }
 
-/// A base so that `port`, `port+100` and `port+200` and the two after each are free; each test gets
-/// another one, above the ports of the harness.
-fn free_base() -> Result<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(30_300);
-    loop {
-        let base = NEXT.fetch_add(10, Ordering::Relaxed);
-        ensure!(base < 32_500, "no free ports for dev");
-        let taken = [0, 1, 2, 100, 101, 102, 200, 201, 202]
-            .iter()
-            .any(|step| std::net::TcpListener::bind(("127.0.0.1", base + step)).is_err());
-        if !taken && (base / 100).is_multiple_of(3) {
-            return Ok(base);
-        }
-    }
+/// Reserves the client, admin and peer ports of three nodes and returns the first.
+fn reserve_ports() -> u16 {
+    ports::reserve_with_offsets(&[1, 2, 100, 101, 102, 200, 201, 202])
 }
 
 async fn all_ready(dev: &Dev) -> Result<()> {
@@ -125,7 +120,7 @@ async fn all_ready(dev: &Dev) -> Result<()> {
 fn dev_serves_a_newcomer_and_ends_cleanly() {
     run(async {
         let folder = folder("dev");
-        let mut dev = Dev::start(&folder, free_base()?)?;
+        let mut dev = Dev::start(&folder, reserve_ports())?;
         all_ready(&dev).await?;
         eventually("the three URLs", || async {
             let said = dev.said();
@@ -153,6 +148,8 @@ fn dev_serves_a_newcomer_and_ends_cleanly() {
         headwater(&dev, &["head", "/greetings"], None)?;
         ensure!(headwater(&dev, &["nodes"], None)?.lines().count() >= 3);
         headwater(&dev, &["cluster"], None)?;
+        let fail_points = client.get(format!("http://127.0.0.1:{}/admin/faults", dev.port + 100));
+        fail_points.send().await?.expect(if release_binary().is_some() { 404 } else { 200 })?;
 
         dev.interrupt()?;
         let code = dev.ended().await?;
@@ -173,7 +170,7 @@ fn dev_serves_a_newcomer_and_ends_cleanly() {
         let read = headwater(&dev, &["read", "/greetings"], None)?;
         ensure!(read.contains("hello"), "after a restart the client reads {read:?}");
         drop(dev);
-        let fewer = Command::new(BINARY)
+        let fewer = Command::new(binary())
             .args(["dev", "--nodes", "1", "--port"])
             .arg(port.to_string())
             .arg("--dir")
@@ -190,7 +187,7 @@ fn dev_serves_a_newcomer_and_ends_cleanly() {
 fn dev_names_a_port_that_is_taken() {
     run(async {
         let folder = folder("taken");
-        let base = free_base()?;
+        let base = reserve_ports();
         let _taken = std::net::TcpListener::bind(("127.0.0.1", base + 1))?;
         let mut dev = Dev::start(&folder, base)?;
         let code = dev.ended().await?;
@@ -206,7 +203,7 @@ fn dev_names_a_port_that_is_taken() {
 fn a_dead_parent_takes_the_nodes_with_it() {
     run(async {
         let folder = folder("orphans");
-        let mut dev = Dev::start(&folder, free_base()?)?;
+        let mut dev = Dev::start(&folder, reserve_ports())?;
         all_ready(&dev).await?;
         dev.child.kill()?;
         dev.ended().await?;

@@ -1,7 +1,7 @@
 //! Any node takes any request: exactly one serves a stream, the others answer 307 with the exact
 //! `Location`, or relay under `--routing forward`.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::SOON;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 #[test]
 fn a_stream_is_read_back_through_every_node() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/redirects/one";
         cluster.client().create(cluster.url(1, stream)).await?;
         let mut expected = Vec::new();
@@ -48,7 +48,7 @@ async fn one_serves_and_two_redirect(cluster: &Cluster, stream: &str) -> Result<
 #[test]
 fn a_location_repeats_path_and_query_byte_for_byte() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let names = ["/redirects/a%20b", "/redirects/%e2%82%ac", "/redirects/100%25", "/redirects/a;b=c+d"];
         for name in names {
             let owner = placed_stream(cluster, cluster.node(1), name).await?;
@@ -68,7 +68,8 @@ fn a_location_repeats_path_and_query_byte_for_byte() {
 #[test]
 fn nothing_is_redirected_when_nodes_forward() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--routing", "forward").start().await?;
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--routing", "forward").start().await?;
         let stream = "/forwarded";
         let client = cluster.client();
         client
@@ -105,7 +106,7 @@ fn nothing_is_redirected_when_nodes_forward() {
 #[test]
 fn a_stream_closed_by_a_stopped_owner_is_revived_elsewhere() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let stream = "/revived";
         let owner = placed_stream(&cluster, cluster.node(1), stream).await?;
         cluster.node(owner).terminate().await?;
@@ -179,6 +180,7 @@ fn rte_01_no_node_redirects_to_itself_however_its_address_is_spelled() {
     run(async {
         // Each node is reached under another spelling than the one that it advertises.
         let cluster = headwater_harness::cluster!()
+            .slow_eviction()
             .each(|settings| {
                 let port = settings.port;
                 let spelled = match settings.id {
@@ -242,7 +244,7 @@ fn rte_01_two_nodes_with_one_address_are_told() {
 #[test]
 fn a_node_whose_view_lags_costs_hops_and_nothing_else() {
     run(async {
-        let cluster = headwater_harness::cluster!().peer_proxies().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().peer_proxies().start().await?;
         let client = cluster.client();
         // Everything that the others tell one node comes late; its questions to them go at once. It does not
         // lead: a leader knows first.
@@ -281,7 +283,7 @@ fn a_node_whose_view_lags_costs_hops_and_nothing_else() {
 #[test]
 fn rte_01_a_stream_that_moves_to_and_fro_costs_three_hops_at_most() {
     run(async {
-        let cluster = headwater_harness::cluster!().peer_proxies().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().peer_proxies().start().await?;
         let stream = "/to-and-fro";
         let first = placed_stream(&cluster, cluster.node(1), stream).await?;
         // One end learns late who has the stream: it would send clients back to where they come from. It does

@@ -8,7 +8,7 @@ use headwater_harness::{Cluster, run};
 fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
     run(async {
         let log = "info,headwater_node=debug,headwater_raft=debug";
-        let cluster = headwater_harness::cluster!().env("HEADWATER_LOG", log).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().env("HEADWATER_LOG", log).start().await?;
         let (mut redirected, mut led) = (0, 0);
         for number in 0..6 {
             let leader = cluster.leader().await?;

@@ -319,18 +319,21 @@ async fn fails_to_flush(cluster: &Cluster, what: &str) -> Result<String> {
     let leader = led_by_another(cluster).await?;
     let node = cluster.node(3);
     if what == "votes" {
-        // Without a leader there is nothing to flush but the vote of the next term; before its end there
-        // may be an entry.
+        // No election can start before the fail point is armed, and none can be won without node 3's vote.
+        // So that vote is the next thing that it flushes.
+        let follower = cluster.node(3 - leader);
+        follower.pause()?;
         cluster.node(leader).kill().await?;
-    }
-    node.admin().arm("raft.log.sync", "error*1").await?;
-    if what == "entries" {
+        node.admin().arm("raft.log.sync", "error*1").await?;
+        follower.resume()?;
+    } else {
+        node.admin().arm("raft.log.sync", "error*1").await?;
         commands(cluster, "/flush/entries", 20).await?;
     }
     let ended = node.wait_exit(SOON).await?;
     ensure!(ended != Ended::Code(0), "it ended as if all were well");
     let said = node.log_of_this_start();
-    let failed = said.lines().find(|line| line.contains("writing the raft log failed"));
+    let failed = said.lines().find(|line| line.contains("raft log write failed"));
     let failed = failed.with_context(|| format!("what failed is not said: {said}"))?;
     ensure!(!said.contains("retrying"), "a flush was tried again");
     cluster.start_all().await?;
@@ -346,13 +349,7 @@ fn rft_14_a_failed_flush_ends_the_node() {
         let failed = fails_to_flush(&cluster, "entries").await?;
         ensure!(!failed.contains("entries=0"), "no entries were flushed: {failed}");
         ensure!(failed.contains("votes=0"), "votes were flushed: {failed}");
-        let mut failed = fails_to_flush(&cluster, "votes").await?;
-        for _ in 0..4 {
-            // The vote was over before its flush could fail: what failed was the next entry's.
-            if failed.contains("votes=0") {
-                failed = fails_to_flush(&cluster, "votes").await?;
-            }
-        }
+        let failed = fails_to_flush(&cluster, "votes").await?;
         ensure!(!failed.contains("votes=0"), "no votes were flushed: {failed}");
         ensure!(failed.contains("entries=0"), "entries were flushed: {failed}");
         Ok(())

@@ -16,7 +16,7 @@ fn objects(cluster: &Cluster, kind: &str) -> Vec<PathBuf> {
 #[test]
 fn obj_04_leftovers_of_a_crash_are_ignored() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let stream = "/leftovers";
         let owner = placed_stream(&cluster, cluster.node(1), stream).await?;
         let mut expected = format!("first of {stream}\n");
@@ -45,7 +45,7 @@ fn obj_04_leftovers_of_a_crash_are_ignored() {
 #[test]
 fn obj_04_a_damaged_object_is_named_and_hurts_its_stream_only() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--idle-close", "1s").start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().arg("--idle-close", "1s").start().await?;
         let (bad, good) = ("/damage/bad", "/damage/good");
         for stream in [bad, good] {
             // Nobody waits for its owner: it may be closed before it was asked for.

@@ -1,7 +1,7 @@
 //! Redirects as bytes on the wire: names and queries come back as they were sent, HEAD has no body,
 //! large bodies and `Expect` do not hurt, and no client loses a body unseen.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Head, Raw, exchange, request};
 use headwater_harness::{Cluster, Node, placed_stream, run};
@@ -31,7 +31,7 @@ async fn follow(
 #[test]
 fn rte_05_names_come_back_as_they_were_sent() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let long = format!("/rte05/{}", "n".repeat(1024));
         let names = [
             "/rte05/a%20b",
@@ -95,7 +95,7 @@ fn rte_05_names_come_back_as_they_were_sent() {
 #[test]
 fn rte_06_the_query_comes_back_as_it_was_sent() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/rte06";
         let owner = placed_stream(cluster, cluster.node(2), stream).await?;
         let other = cluster.other_than(owner)?;
@@ -138,7 +138,7 @@ fn rte_06_the_query_comes_back_as_it_was_sent() {
 #[test]
 fn rte_07_head_has_no_body_whatever_the_answer() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/rte07";
         let owner = placed_stream(cluster, cluster.node(3), stream).await?;
         let other = cluster.other_than(owner)?;
@@ -166,7 +166,7 @@ fn rte_07_head_has_no_body_whatever_the_answer() {
 #[test]
 fn rte_10_a_large_body_meets_a_redirect() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/rte10";
         let owner = placed_stream(cluster, cluster.node(1), stream).await?;
         let other = cluster.other_than(owner)?;
@@ -214,7 +214,7 @@ fn rte_10_a_large_body_meets_a_redirect() {
 #[test]
 fn rte_12_a_body_is_never_lost_in_a_redirect() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let closing = [BYTES, ("stream-closed", "true")];
         for number in 0..3 {
             let stream = format!("/rte12/{number}");
@@ -253,7 +253,7 @@ fn expecting(stream: &str, expect: &str, length: usize) -> Vec<u8> {
 #[test]
 fn rte_13_expect_100_continue_is_answered_after_the_decision() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/rte13";
         let owner = placed_stream(cluster, cluster.node(2), stream).await?;
         let (own, other) = (cluster.node(owner), cluster.other_than(owner)?);
@@ -311,7 +311,7 @@ fn rte_13_expect_100_continue_is_answered_after_the_decision() {
 #[test]
 fn rte_12_a_closing_append_is_relayed_whole_under_load() {
     run(async {
-        let cluster = headwater_harness::cluster!().nodes(2).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().nodes(2).start().await?;
         let big = vec![b'c'; 2 << 20];
         for number in 0..4 {
             let stream = format!("/closing/{number}");

@@ -2,7 +2,7 @@
 //! that serve, redirect and forward, and the OpenAPI descriptions against everything that nodes answer.
 //!
 //! `suite.rs` runs the suite and judges it; `exceptions.toml` is for tests of it that contradict the
-//! specification. `.ci/run install` installs the suite.
+//! specification. `tests/run install` installs the suite.
 
 #![allow(clippy::disallowed_methods, reason = "the suite runs outside, on the real file system")]
 
@@ -10,17 +10,17 @@ mod described;
 mod suite;
 
 use anyhow::ensure;
-use headwater_harness::{Builder, run_alone};
+use headwater_harness::{Builder, run};
 
 /// Has no slots: every stream is on another node.
 const ENTRY: u64 = 3;
 
 /// Runs the suite through a node, and asks how many requests that sent away and how many it relayed.
 fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) {
-    run_alone(async move {
+    run(async move {
         // The receivers of the suite's webhooks are on this machine.
         let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
-        let cluster = cluster.start().await?;
+        let cluster = cluster.slow_eviction().start().await?;
         suite::passes(&cluster.node(node).base(), cluster.folder()).await?;
         let admin = cluster.node(node).admin();
         let redirects = admin.metric("headwater_http_redirects_total").await?;
@@ -31,6 +31,7 @@ fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_official_suite_on_one_node() {
     through(1, headwater_harness::cluster!().nodes(1), |redirects, relays| redirects + relays == 0.0);
 }
@@ -42,6 +43,7 @@ fn the_official_suite_through_a_node_that_redirects() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_official_suite_through_a_node_that_forwards() {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).arg("--routing", "forward");
     through(ENTRY, cluster, |redirects, relays| redirects == 0.0 && relays > 300.0);

@@ -39,7 +39,7 @@ pub async fn passes(url: &str, scratch: &Path) -> Result<()> {
     let is_late = |test: &&Test| test.status == "failed" && TIMED.iter().any(|it| test.name.starts_with(it));
     let late: Vec<String> = tests.iter().filter(is_late).map(|test| test.name.clone()).collect();
     if !late.is_empty() {
-        println!("once more, as they are timed: {late:#?}");
+        println!("RETRY: these timed tests failed and run once more: {late:#?}");
         let again = self::tests(&ran(url, scratch, &late).await?);
         tests.retain(|test| !late.contains(&test.name));
         tests.extend(again.into_iter().filter(|test| late.contains(&test.name)));
@@ -51,7 +51,7 @@ pub async fn passes(url: &str, scratch: &Path) -> Result<()> {
 /// Runs the tests of these names, or all; the report.
 async fn ran(url: &str, scratch: &Path, names: &[String]) -> Result<Value> {
     let vitest = folder().join("../node_modules/vitest/vitest.mjs");
-    ensure!(vitest.exists(), "the official suite is not installed: run `.ci/run install`");
+    ensure!(vitest.exists(), "the official suite is not installed: run `tests/run install`");
     let report = scratch.join("conformance.json");
     // A regular expression, in which a dot stands for any character; every name begins with nothing.
     let plain = |name: &String| name.replace(|c: char| !c.is_alphanumeric(), ".");
@@ -68,7 +68,7 @@ async fn ran(url: &str, scratch: &Path, names: &[String]) -> Result<Value> {
         .kill_on_drop(true)
         .output()
         .await
-        .context("cannot run node: run `.ci/run install`")?;
+        .context("cannot run node: run `tests/run install`")?;
     let text = std::fs::read_to_string(&report).with_context(|| {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         format!("the suite left no report: {said}")
@@ -121,7 +121,8 @@ fn judge(report: &Value, tests: &[Test]) -> Result<()> {
         wrong.map(|test| format!("{}: {}\n    {}", test.status, test.name, test.why)).collect()
     };
     let (failed, healed) = (with(false, false), with(true, true));
-    println!("{} tests, {} exceptions", tests.len(), exceptions.len());
+    let passed = tests.iter().filter(|test| test.status == "passed").count();
+    println!("{passed} of {} tests passed, {} exceptions", tests.len(), exceptions.len());
     ensure!(failed.is_empty(), "these do not pass:\n{}", failed.join("\n"));
     ensure!(healed.is_empty(), "these pass now: take them off exceptions.toml\n{}", healed.join("\n"));
     let known = |name: &String| tests.iter().any(|test| test.name == *name);
@@ -151,7 +152,7 @@ fn described(answers: &str) -> Result<()> {
     let wrong: Vec<String> = wrong.into_iter().take(20).collect();
     ensure!(
         wrong.is_empty(),
-        "answers that host/node/src/http/openapi.json does not have:\n{}",
+        "answers that host/protocol/src/openapi.json does not have:\n{}",
         wrong.join("\n")
     );
     Ok(())

@@ -55,7 +55,7 @@ async fn native_choice(cluster: &Cluster) -> Result<u64> {
 #[test]
 fn wsm_01_wsm_02_wsm_03_a_placement_that_misbehaves_leaves_the_choice_to_the_native_rule() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let deeds = [
             ("loop", Deed::Loop),
             ("recurse", Deed::Recurse),
@@ -101,7 +101,7 @@ fn wsm_01_wsm_02_wsm_03_a_placement_that_misbehaves_leaves_the_choice_to_the_nat
 #[test]
 fn wsm_01_wsm_02_wsm_03_a_routing_that_misbehaves_is_replaced_by_the_native_rule() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         for (name, deed) in [
             ("loop", Deed::Loop),
             ("recurse", Deed::Recurse),
@@ -135,7 +135,7 @@ async fn natively(cluster: &Cluster, decision: &str, cause: &str) -> Result<u64>
 #[test]
 fn wsm_02_a_policy_that_uses_all_it_may_holds_nobody_else_up() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let sessions = |nodes: Vec<Value>| nodes.iter().map(|node| node["epoch"].clone()).collect::<Vec<_>>();
         let before = sessions(cluster.node(1).admin().nodes().await?);
         let load = Load::start(&cluster, Shape::default()).await?;
@@ -229,7 +229,8 @@ async fn asks_nobody_after_a_restart(cluster: &Cluster, node: &Node) -> Result<(
 #[test]
 fn wsm_02_slow_placements_are_not_made_again_after_a_restart() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--snapshot-every", "1000000").start().await?;
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--snapshot-every", "1000000").start().await?;
         let node = cluster.node(1);
         // A placement that waits for the compiler is a slow one.
         let policy = node.admin().cluster().await?["policy"].clone();
@@ -247,7 +248,8 @@ fn wsm_02_slow_placements_are_not_made_again_after_a_restart() {
 #[test]
 fn wsm_02_a_replaced_policy_is_not_asked_again_after_a_restart() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--snapshot-every", "1000000").start().await?;
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--snapshot-every", "1000000").start().await?;
         let node = cluster.node(1);
         activate(&cluster, "rendezvous", prebuilt("rendezvous")?.to_vec()).await?;
         placed_stream(&cluster, cluster.node(2), "/placed").await?;
@@ -262,7 +264,8 @@ fn wsm_02_a_replaced_policy_is_not_asked_again_after_a_restart() {
 #[test]
 fn wsm_02_policies_are_swapped_no_faster_than_what_they_decided_is_saved() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--snapshot-every", "1000000").start().await?;
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--snapshot-every", "1000000").start().await?;
         let node = cluster.node(2);
         placed_stream(&cluster, node, "/placed").await?;
         node.admin().arm("raft.snapshot.written", "pause").await?;
@@ -283,7 +286,8 @@ fn wsm_02_policies_are_swapped_no_faster_than_what_they_decided_is_saved() {
 #[test]
 fn wsm_02_a_slow_policy_does_not_hold_up_its_own_rollback() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--snapshot-every", "1000000").start().await?;
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--snapshot-every", "1000000").start().await?;
         let (node, admin) = (cluster.node(2), cluster.node(1).admin());
         activate(&cluster, "rendezvous", prebuilt("rendezvous")?.to_vec()).await?;
         node.admin().arm("raft.snapshot.written", "pause").await?;
@@ -304,7 +308,7 @@ fn wsm_02_a_slow_policy_does_not_hold_up_its_own_rollback() {
 #[test]
 fn rte_01_a_policy_that_sends_requests_in_circles_is_stopped() {
     run(async {
-        let cluster = headwater_harness::cluster!().slots(&[0, 0, 1]).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().slots(&[0, 0, 1]).start().await?;
         // Node 3 owns everything and is told to send everything to node 1, which sends it back.
         activate(&cluster, "circle", hostile(Entry::Route, Deed::Names(1), When::Provoked)?).await?;
         let stream = "/circle";

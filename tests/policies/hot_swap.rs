@@ -48,7 +48,7 @@ async fn active_everywhere(cluster: &Cluster, digest: &str) -> Result<()> {
 #[test]
 fn a_policy_is_swapped_under_a_running_cluster() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let epochs: Vec<Value> =
             cluster.node(1).admin().nodes().await?.iter().map(|n| n["epoch"].clone()).collect();
         let built_in = active(&cluster, 1).await?["digest"].as_str().context("no digest")?.to_owned();
@@ -146,7 +146,7 @@ fn what_is_not_a_policy_is_refused_with_the_reason() {
 #[test]
 fn a_node_that_could_not_compile_a_policy_in_time_tries_again() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let busy = cluster.node(2).admin();
         busy.arm("policy.compile", "error*1").await?;
         let pushed = cluster.node(1).admin().put_policy("highest-id", prebuilt("highest-id")?).await?;

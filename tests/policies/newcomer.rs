@@ -1,4 +1,4 @@
-//! The way of `guest/README.md` from an empty folder to a policy that decides on a running cluster: the
+//! The way of `docs/policies.md` from an empty folder to a policy that decides on a running cluster: the
 //! very commands of the page, run by a shell.
 
 use anyhow::{Context, Result, ensure};
@@ -22,9 +22,9 @@ fn a_newcomer_gets_from_nothing_to_an_active_policy_by_the_page_alone() {
         return;
     }
     run(async {
-        let cluster = headwater_harness::cluster!().slots(&[1, 4, 4]).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().slots(&[1, 4, 4]).start().await?;
         let root = Workspace::default().root().to_owned();
-        let page = std::fs::read_to_string(root.join("guest/README.md"))?;
+        let page = std::fs::read_to_string(root.join("docs/policies.md"))?;
         let commands = commands(&page)?;
         ensure!(commands.len() <= 10, "{} commands", commands.len());
         // The versions of this repository instead of the newest ones, which would need a network.

@@ -41,7 +41,7 @@ async fn slots(cluster: &Cluster, slots: [u64; 3]) -> Result<()> {
 #[test]
 fn plc_01_weights_of_nothing_too_much_and_nonsense() {
     run(async {
-        let cluster = headwater_harness::cluster!().slots(&[0, 1, 1]).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().slots(&[0, 1, 1]).start().await?;
         ensure!(place(&cluster, "/zero", 6).await? == [(2, 3), (3, 3)].into());
         slots(&cluster, [0, 0, 1]).await?;
         ensure!(place(&cluster, "/one", 4).await? == [(3, 4)].into(), "what has no slots takes nothing");
@@ -103,7 +103,7 @@ fn plc_01_a_stream_that_was_closed_goes_where_a_new_one_would() {
 #[test]
 fn plc_02_equal_nodes_fill_evenly_however_streams_come() {
     run(async {
-        let cluster = headwater_harness::cluster!().nodes(5).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().nodes(5).start().await?;
         ensure!(place(&cluster, "/first", 5).await?.values().eq(&[1; 5]), "one each");
         for (prefix, nodes) in [("/through-one", 1), ("/through-all", 5)] {
             let mut tasks = tokio::task::JoinSet::new();
@@ -228,7 +228,7 @@ fn plc_06_a_second_node_comes_and_goes_under_every_policy() {
 #[test]
 fn plc_07_when_no_node_takes_streams_the_answer_names_each_and_why() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let admin = cluster.node(1).admin();
         placed_stream(&cluster, cluster.node(2), "/before").await?;
         let owner = cluster.agreed_owner("/before").await?;
@@ -260,7 +260,7 @@ fn plc_07_when_no_node_takes_streams_the_answer_names_each_and_why() {
 #[test]
 fn plc_07_a_policy_that_wants_no_node_for_a_stream_refuses_nobody() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let admin = cluster.node(1).admin();
         let reserve = |node: u64, labels: Value| {
             let admin = admin.clone();
@@ -339,6 +339,7 @@ fn rte_02_clients_that_cannot_reach_the_owner_are_served_through_the_node_that_t
     run(async {
         // Nobody reaches what the nodes advertise.
         let cluster = headwater_harness::cluster!()
+            .slow_eviction()
             .arg("--routing", "forward")
             .each(|it| {
                 let address = format!("http://unreachable-{}.invalid:4437", it.id);
@@ -378,7 +379,7 @@ fn forwarding(gateway: Option<u64>) -> Result<Vec<u8>> {
 #[test]
 fn rte_01_rte_02_a_policy_that_forwards_has_requests_relayed_once() {
     run(async {
-        let cluster = headwater_harness::cluster!().slots(&[1, 0, 0]).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().slots(&[1, 0, 0]).start().await?;
         activate(&cluster, "forwarding", forwarding(None)?).await?;
         let digest = cluster.node(1).admin().cluster().await?["policy"]["digest"].clone();
         let digest = digest.as_str().and_then(|digest| digest.get(..12)).context("no digest")?.to_owned();

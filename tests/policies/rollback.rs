@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 #[test]
 fn a_policy_that_fails_too_often_is_rolled_back_once_for_all_nodes() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let admin = cluster.node(1).admin();
         let before = admin.cluster().await?["policy"]["digest"].clone();
         let component = hostile(Entry::Place, Deed::Panic, When::Provoked)?;
@@ -58,7 +58,7 @@ fn a_policy_that_fails_too_often_is_rolled_back_once_for_all_nodes() {
 #[test]
 fn each_rollback_goes_one_further_back_and_none_to_what_was_rolled_back() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let admin = cluster.node(1).admin();
         let first = admin.cluster().await?["policy"]["digest"].clone();
         let mut digests = Vec::new();

@@ -37,7 +37,7 @@ async fn judged(cluster: &Cluster, placements: u64) -> Result<Value> {
 #[test]
 fn a_shadow_says_what_it_would_have_done_and_does_nothing() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         begin(&cluster, "highest-id", prebuilt("highest-id")?).await?;
         let mut owners = [0; 3];
         for number in 0..9 {

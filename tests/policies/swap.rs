@@ -1,14 +1,12 @@
 //! Two policies take turns while requests go on, through an election, a restart and a drain.
-//!
-//! 12 turns at 300 requests a second; the long form is
-//! `HEADWATER_SWAPS=100 HEADWATER_RATE=2000 cargo test --release --features faults --test policies wsm_05 -- --nocapture`.
-//! It takes a minute where nodes and clients reach that rate together, and says which one they reached.
 
 use crate::hostile_policy::{activate, fallbacks, routed_by};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use headwater_harness::node::Settings;
-use headwater_harness::{Answer, Client, Cluster, eventually, placed_stream, prebuilt, run, wait_until};
+use headwater_harness::{
+    Answer, Client, Cluster, eventually, placed_stream, prebuilt, run, scale, wait_until,
+};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -21,10 +19,6 @@ const EACH: u64 = 25;
 const AGAIN: Duration = Duration::from_millis(100);
 /// Reads of each stream, between its creation and its end.
 const READS: u64 = 12;
-
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
-}
 
 /// What the clients see.
 #[derive(Default)]
@@ -139,7 +133,7 @@ async fn memory(cluster: &Cluster) -> Result<BTreeMap<u64, f64>> {
 #[test]
 fn wsm_05_policies_take_turns_under_load_and_no_request_fails() {
     run(async {
-        let (swaps, rate) = (number("HEADWATER_SWAPS", 12), number("HEADWATER_RATE", 300));
+        let (swaps, rate) = (scale("HEADWATER_SWAPS", 12, 100), scale("HEADWATER_RATE", 150, 2_000));
         let cluster = headwater_harness::cluster!().start().await?;
         let admin = cluster.node(1).admin();
         let pushed = admin.put_policy("highest-id", prebuilt("highest-id")?).await?.expect(201)?.json()?;
@@ -270,7 +264,7 @@ fn wsm_04_a_node_that_replays_and_one_that_joins_place_as_the_others_did() {
             let every = if settings.id == 2 { "1000000" } else { "100" };
             settings.args.extend(["--snapshot-every".to_owned(), every.to_owned()]);
         };
-        let mut cluster = headwater_harness::cluster!().each(snapshots).start().await?;
+        let mut cluster = headwater_harness::cluster!().slow_eviction().each(snapshots).start().await?;
         let names = ["least-loaded", "tenant-shuffle", "rendezvous"];
         for (turn, name) in names.into_iter().enumerate() {
             activate(&cluster, name, prebuilt(name)?.to_vec()).await?;

@@ -29,7 +29,7 @@ fn a_component_that_compiles_for_ever_is_refused_in_bounded_time() {
     let _ = std::fs::remove_file(&file);
     let said = String::from_utf8_lossy(&done.stderr);
     assert_eq!(done.status.code(), Some(1), "the check itself goes on: {said}");
-    assert!(said.contains("too much processor time"), "{said}");
+    assert!(said.contains("exceeded the CPU time limit"), "{said}");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn without_a_process_nothing_is_compiled() {
     let said: Vec<_> =
         (4..40).map(check).take_while(|(accepted, _)| !accepted).map(|(_, said)| said).collect();
     assert!(said.len() < 36, "it never starts: {said:?}");
-    assert!(said.iter().any(|said| said.contains("no process to compile it in")), "{said:#?}");
+    assert!(said.iter().any(|said| said.contains("failed to run the compiler process")), "{said:#?}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ async fn next(cluster: &Cluster, policy: &str) -> Result<Vec<u64>> {
 #[test]
 fn a_policy_is_tried_on_a_clusters_past_and_future_and_its_code_outlives_restarts() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         for number in 0..9 {
             placed_stream(&cluster, cluster.node(1 + number % 3), &format!("/past/{number}")).await?;
         }

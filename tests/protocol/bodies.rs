@@ -1,7 +1,7 @@
 //! Bodies that do not come whole, in both directions: nothing of a cut body is stored, and a read that
 //! breaks does not end as if it were complete.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Raw, request};
 use headwater_harness::{Cluster, Node, eventually, files_below, placed_stream, run};
@@ -52,7 +52,7 @@ async fn only(cluster: &Cluster, stream: &str, content_type: &str, body: &str, e
 #[test]
 fn htp_01_nothing_of_a_cut_body_is_stored() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp01/append";
         let owner = placed_stream(cluster, cluster.node(2), stream).await?;
         let (own, other) = (cluster.node(owner), cluster.other_than(owner)?);
@@ -81,7 +81,7 @@ fn htp_01_nothing_of_a_cut_body_is_stored() {
 #[test]
 fn htp_01_a_producer_repeats_what_was_cut() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp01/producer";
         let owner = placed_stream(cluster, cluster.node(1), stream).await?;
         let own = cluster.node(owner);
@@ -107,7 +107,7 @@ fn htp_01_a_producer_repeats_what_was_cut() {
 #[test]
 fn htp_01_a_cut_create_leaves_no_stream() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let head = "host: a\r\ncontent-type: text/plain\r\n";
         for (number, (what, body)) in cut_bodies(head).into_iter().enumerate() {
             let (node, stream) = (cluster.node(1 + number as u64 % 3), format!("/htp01/create/{number}"));
@@ -126,7 +126,7 @@ fn htp_01_a_cut_create_leaves_no_stream() {
 #[test]
 fn htp_01_json_cut_after_a_whole_value_is_not_taken_for_it() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp01/json";
         let create = cluster.client().put(cluster.url(3, stream)).content_type("application/json");
         create.body("[0]").follow().await?.expect(201)?;
@@ -147,7 +147,7 @@ fn htp_01_json_cut_after_a_whole_value_is_not_taken_for_it() {
 #[test]
 fn htp_01_a_read_that_breaks_does_not_end_cleanly() {
     run(async {
-        let cluster = headwater_harness::cluster!().nodes(2).start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().nodes(2).start().await?;
         let (plain, json) = ("/htp01/plain", "/htp01/messages");
         let body: Vec<u8> = (0..2_000_000u32).map(|n| b'a' + (n % 23) as u8).collect();
         let messages = format!("[\"{}\"]", "m".repeat(2_000_000));
@@ -195,7 +195,7 @@ fn htp_01_a_read_that_breaks_does_not_end_cleanly() {
 #[test]
 fn htp_03_bodies_that_are_too_large_are_refused_and_not_stored() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp03/large";
         cluster.client().create(cluster.url(1, stream)).await?;
         let kind = "content-type: application/octet-stream";

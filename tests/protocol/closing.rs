@@ -1,9 +1,9 @@
 //! A stream is closed while readers wait: each gets the last bytes before he hears of the end.
 
-use crate::common::{shared, transferred};
+use crate::common::{three_nodes, transferred};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::sse::Events;
-use headwater_harness::{Client, Cluster, eventually, run};
+use headwater_harness::{Client, Cluster, eventually, run, scale};
 
 /// Reads by long-poll from the start to the end of the stream.
 async fn polls(client: Client, url: String) -> Result<Vec<u8>> {
@@ -76,8 +76,8 @@ async fn is_closed(cluster: &Cluster, stream: &str, content: &[u8]) -> Result<()
 #[test]
 fn htp_12_readers_get_the_last_bytes_before_the_end() {
     run(async {
-        let cluster = shared();
-        let rounds = std::env::var("HEADWATER_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(10u64);
+        let cluster = &three_nodes().await?;
+        let rounds = scale("HEADWATER_ROUNDS", 10, 200);
         for round in 0..rounds {
             let stream = format!("/htp12/{round}");
             let client = cluster.client();

@@ -1,13 +1,11 @@
-//! The cluster that most tests share, and what they do with streams on it.
+//! The cluster that most tests start, and what they do with streams on it.
 
 use anyhow::Result;
 use headwater_harness::{Cluster, transfer};
-use std::sync::LazyLock;
 
-/// Three nodes that no test stops or changes.
-pub fn shared() -> &'static Cluster {
-    static SHARED: LazyLock<Cluster> = LazyLock::new(|| headwater_harness::cluster!().start_shared());
-    &SHARED
+/// Three nodes, for tests that need no failover.
+pub async fn three_nodes() -> Result<Cluster> {
+    headwater_harness::cluster!().slow_eviction().start().await
 }
 
 /// Moves a stream from its owner to the next node, and waits until that one has it open.

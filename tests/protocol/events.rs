@@ -104,7 +104,7 @@ async fn agree(cluster: &Cluster, text: &str, binary: &str, large: &[u8]) -> Res
 #[test]
 fn htp_08_hostile_data_is_data() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let (text, binary) = ("/htp08/text", "/htp08/binary");
         let (plain, bytes) = ("text/plain", "application/octet-stream");
         create(&cluster, text, plain).await?;
@@ -131,7 +131,7 @@ fn htp_08_hostile_data_is_data() {
 #[test]
 fn htp_08_proxies_are_told_not_to_hold_events_back() {
     run(async {
-        let cluster = crate::common::shared();
+        let cluster = &crate::common::three_nodes().await?;
         let stream = "/htp08/proxied";
         create(cluster, stream, "image/png").await?;
         for node in cluster.nodes() {

@@ -1,7 +1,7 @@
 //! Forks whose sources are elsewhere, move, die or are deleted: the same bytes and offsets everywhere, no
 //! reference that is leaked, and nothing left in the store when all are gone.
 
-use crate::common::{shared, transferred};
+use crate::common::{three_nodes, transferred};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::SOON;
 use headwater_harness::{
@@ -35,7 +35,7 @@ async fn status(cluster: &Cluster, method: &str, node: u64, stream: &str) -> Res
 #[test]
 fn htp_14_a_refused_fork_holds_nothing() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let source = "/htp14/refused";
         placed_stream(cluster, cluster.node(1), source).await?;
         for (node, source, headers, status) in [
@@ -67,7 +67,7 @@ fn htp_14_a_refused_fork_holds_nothing() {
 #[test]
 fn htp_14_an_offset_of_another_stream_is_not_where_a_fork_began() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let (source, child, other) = ("/htp14/begun", "/htp14/begun/fork", "/htp14/begun/other");
         let owner = placed_stream(cluster, cluster.node(1), source).await?;
         placed_stream(cluster, cluster.node(1), other).await?;
@@ -89,7 +89,7 @@ fn htp_14_an_offset_of_another_stream_is_not_where_a_fork_began() {
 #[test]
 fn htp_14_a_deleted_source_is_gone_for_all_but_its_forks() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let (source, child) = ("/htp14/source", "/htp14/child");
         placed_stream(cluster, cluster.node(1), source).await?;
         fork(cluster, 2, child, source, &[]).await?.expect(201)?;
@@ -149,7 +149,7 @@ fn htp_14_a_deleted_source_is_gone_for_all_but_its_forks() {
 #[test]
 fn htp_14_chains_end_in_any_order() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         for (turn, order) in
             [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [2, 0, 4, 1, 3], [1, 3, 0, 2, 4]].iter().enumerate()
         {
@@ -184,7 +184,7 @@ fn htp_14_chains_end_in_any_order() {
 #[test]
 fn htp_14_a_fork_of_a_busy_tail_begins_where_an_append_ended() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let source = "/htp14/busy";
         placed_stream(cluster, cluster.node(2), source).await?;
         let writers: Vec<_> = (0..4u64)

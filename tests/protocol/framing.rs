@@ -1,6 +1,6 @@
 //! How long a body is must be said once: what a proxy in front and this server understand is the same.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::ensure;
 use headwater_harness::raw::Raw;
 use headwater_harness::run;
@@ -12,7 +12,7 @@ const NAME: &str = "/framing/ambiguous";
 #[test]
 fn a_length_beside_a_transfer_encoding_is_refused() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let node = cluster.node(1);
         cluster.client().create(node.url(NAME)).await?;
         let before = node.admin().metric("headwater_http_ambiguous_heads_total").await?;
@@ -43,7 +43,7 @@ fn a_length_beside_a_transfer_encoding_is_refused() {
 #[test]
 fn line_feeds_in_trailers_are_refused() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/framing/trailers";
         cluster.client().create(cluster.url(1, stream)).await?;
         let head = format!("POST {stream} HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\n");
@@ -72,7 +72,7 @@ fn line_feeds_in_trailers_are_refused() {
 #[test]
 fn heads_that_can_be_read_in_two_ways_are_refused() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/framing/heads";
         cluster.client().create(cluster.url(1, stream)).await?;
         let typed = "content-type: application/octet-stream\r\n";

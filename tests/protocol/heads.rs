@@ -1,7 +1,7 @@
 //! Heads that are too long, too many, twice or not text: each is answered in words before the connection is
 //! closed, the same by the owner and by another node, and nothing of it reaches an answer or the metadata.
 
-use crate::common::shared;
+use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Head, Raw};
 use headwater_harness::{Node, placed_stream, run};
@@ -26,7 +26,7 @@ fn post(headers: &str) -> Vec<u8> {
 #[test]
 fn htp_03_what_is_too_much_is_refused_in_words() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let owner = placed_stream(cluster, cluster.node(1), STREAM).await?;
         let nodes = [cluster.node(owner), cluster.other_than(owner)?];
         let long = |length: usize| "n".repeat(length);
@@ -68,7 +68,7 @@ fn htp_03_what_is_too_much_is_refused_in_words() {
 #[test]
 fn htp_03_fields_have_limits_of_their_own() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp03/fields";
         let owner = placed_stream(cluster, cluster.node(2), stream).await?;
         let own = cluster.node(owner);

@@ -1,6 +1,6 @@
 //! Odd JSON in, the same JSON out: tokens as they were written, one valid array, wherever it is read from.
 
-use crate::common::{restarted, shared, transferred};
+use crate::common::{restarted, three_nodes, transferred};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::sse::Events;
 use headwater_harness::{Cluster, eventually, run};
@@ -48,7 +48,7 @@ async fn holds(cluster: &Cluster, stream: &str, expected: &[String]) -> Result<(
 #[test]
 fn htp_07_valid_json_comes_back_as_it_was_written() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let (stream, fork) = ("/htp07/good", "/htp07/fork");
         let create =
             cluster.client().put(cluster.url(1, stream)).content_type("application/json; charset=utf-8");
@@ -89,7 +89,7 @@ fn htp_07_valid_json_comes_back_as_it_was_written() {
 #[test]
 fn htp_07_invalid_json_is_refused_whole() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp07/bad";
         cluster.client().put(cluster.url(2, stream)).content_type(JSON).follow().await?.expect(201)?;
         ensure!(append(cluster, 1, stream, b"0".to_vec()).await? == 204);

@@ -1,7 +1,7 @@
 //! Offsets that no stream gave out, or another one, or this one for another time: refused alike by every node
 //! and in every mode, and never answered with old data.
 
-use crate::common::{shared, transferred};
+use crate::common::{three_nodes, transferred};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{exchange, request};
 use headwater_harness::{Cluster, Node, run};
@@ -46,7 +46,7 @@ async fn refused_everywhere(cluster: &Cluster, stream: &str, offsets: &[(&str, S
 #[test]
 fn htp_06_malformed_and_alien_offsets_are_refused_in_every_mode() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let client = cluster.client();
         let stream = "/htp06/stream";
         client.create(cluster.url(1, stream)).await?;
@@ -124,7 +124,7 @@ fn htp_06_malformed_and_alien_offsets_are_refused_in_every_mode() {
 #[test]
 fn htp_06_a_last_event_id_changes_nothing() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp06/events";
         let owner = headwater_harness::placed_stream(cluster, cluster.node(2), stream).await?;
         let mut raw = headwater_harness::raw::Raw::connect(&cluster.node(owner).base()).await?;

@@ -1,8 +1,8 @@
 //! Idempotent producers whose requests overtake each other, take different ways and come twice.
 
-use crate::common::{shared, transferred};
+use crate::common::{three_nodes, transferred};
 use anyhow::{Context, Result, bail, ensure};
-use headwater_harness::{Answer, Client, Cluster, run};
+use headwater_harness::{Answer, Client, Cluster, run, scale};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,8 +77,8 @@ async fn pipeline(cluster: &Cluster, stream: &str, epoch: u64, batches: u64) -> 
 #[test]
 fn htp_09_pipelined_batches_are_there_once_and_in_order() {
     run(async {
-        let cluster = shared();
-        let batches = std::env::var("HEADWATER_BATCHES").ok().and_then(|n| n.parse().ok()).unwrap_or(500);
+        let cluster = &three_nodes().await?;
+        let batches = scale("HEADWATER_BATCHES", 500, 10_000);
         let stream = "/htp09/pipe";
         cluster
             .client()
@@ -106,7 +106,7 @@ fn htp_09_pipelined_batches_are_there_once_and_in_order() {
 #[test]
 fn htp_09_batches_overtake_each_other_on_a_connection_of_http_2() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp09/http2";
         let urls = cluster.ids().into_iter().map(|node| cluster.url(node, stream)).collect::<Vec<_>>();
         cluster.client().put(&urls[1]).content_type("text/plain").follow().await?.expect(201)?;
@@ -133,7 +133,7 @@ fn htp_09_batches_overtake_each_other_on_a_connection_of_http_2() {
 #[test]
 fn htp_09_an_epoch_that_is_over_lands_nowhere() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/htp09/epochs";
         let client = cluster.client();
         client.put(cluster.url(2, stream)).content_type("text/plain").follow().await?.expect(201)?;
@@ -166,7 +166,7 @@ fn htp_09_an_epoch_that_is_over_lands_nowhere() {
 #[test]
 fn htp_09_numbers_are_answered_to_the_letter_by_every_node() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         for (turn, node) in cluster.nodes().iter().enumerate() {
             let url = node.url(&format!("/htp09/codes/{turn}"));
             let client = cluster.client();
@@ -218,7 +218,7 @@ fn htp_09_numbers_are_answered_to_the_letter_by_every_node() {
 #[test]
 fn an_append_is_taken_only_where_it_expects_the_end() {
     run(async {
-        let cluster = shared();
+        let cluster = &three_nodes().await?;
         let stream = "/expected/chain";
         let created =
             cluster.client().put(cluster.url(1, stream)).content_type("text/plain").follow().await?;

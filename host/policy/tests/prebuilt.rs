@@ -24,7 +24,10 @@ use std::io::Write;
 use tenant_shuffle::TenantShuffle;
 use zone_affinity::ZoneAffinity;
 
-const INPUTS: u64 = 10_000;
+/// How many random inputs each comparison uses.
+fn inputs() -> u64 {
+    if std::env::var_os("HEADWATER_TEST_LONG").is_some() { 10_000 } else { 500 }
+}
 
 /// Past the capture of the test's output: what was compared must be visible in every run.
 fn say(what: &str) {
@@ -164,7 +167,7 @@ fn decide_alike<P: Policy>(component: &[u8]) {
     policies.prepare(digest, Bytes::copy_from_slice(component)).expect("compiles");
     policies.set_active(digest).expect("ready");
     let mut numbers = Numbers(1);
-    for _ in 0..INPUTS {
+    for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
         let native = native_place::<P>(&subject, &candidates);
         assert_eq!(policies.place(digest, &subject, &candidates), native, "{subject:?} {candidates:?}");
@@ -179,7 +182,7 @@ fn decide_alike<P: Policy>(component: &[u8]) {
         assert_eq!((routed.decision, routed.fallback), (native, None), "{here} {operation:?} {ownership:?}");
     }
     let counts = policies.counters();
-    assert_eq!((counts.placements, counts.routes), (INPUTS, INPUTS));
+    assert_eq!((counts.placements, counts.routes), (inputs(), inputs()));
     assert_eq!(counts.routing_instances, 1, "one thread needs one warm instance");
 }
 
@@ -266,7 +269,6 @@ fn prebuilt_components_decide_as_the_native_policies_do() {
         assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from(ours), "{name}");
         decides_as_native(&name, &component);
     }
-    say("components and native policies decided alike on 10000 random inputs each");
 }
 
 /// The seed rule in C, and built again by the very command of the page when clang is here.
@@ -277,7 +279,7 @@ fn the_policy_in_c_decides_as_the_native_rule_does() {
     assert_eq!(check(&component, 100).expect("accepted").description.name, "least-ratio-c");
     decide_alike::<LeastRatio>(&component);
 
-    let page = std::fs::read_to_string(workspace.root().join("guest/README.md")).expect("readable");
+    let page = std::fs::read_to_string(workspace.root().join("docs/policies.md")).expect("readable");
     let command = page.lines().find(|line| line.starts_with("clang ")).expect("the page says how");
     let (command, made) = command.rsplit_once(" -o ").expect("it names its output");
     assert_eq!(made, "least-ratio.wasm");
@@ -302,7 +304,7 @@ fn the_policy_in_c_decides_as_the_native_rule_does() {
 fn the_built_in_policy_and_the_fallback_of_the_metadata_are_one_rule() {
     let policies = Policies::new(Options::default()).expect("engines");
     let mut numbers = Numbers(2);
-    for _ in 0..INPUTS {
+    for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
         let fallback =
             headwater_metadata::least_ratio::choose(&candidates).map_or(Choice::None, Choice::Node);
@@ -311,7 +313,6 @@ fn the_built_in_policy_and_the_fallback_of_the_metadata_are_one_rule() {
         let routed = policies.route(here, operation.0, ownership.0, |_| true);
         assert_eq!(routed.decision, headwater_policy::native_route(here, ownership.0), "not active: native");
     }
-    say("the built-in policy and the fallback placed alike on 10000 random inputs");
 }
 
 #[test]

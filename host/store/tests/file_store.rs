@@ -263,11 +263,11 @@ async fn a_folder_is_a_store() {
 #[tokio::test]
 async fn a_url_that_is_no_store_is_refused_in_plain_words() {
     for (url, words) in [
-        ("ftp://host/path", "ftp: none of file, s3, memory"),
+        ("ftp://host/path", "unsupported scheme ftp; use file, s3 or memory"),
         ("nonsense", "relative URL"),
-        ("s3://", "names no bucket"),
-        ("s3:///prefix", "names no bucket"),
-        ("file://host/path", "not a path of this machine"),
+        ("s3://", "missing bucket name"),
+        ("s3:///prefix", "missing bucket name"),
+        ("file://host/path", "not a local file path"),
         ("file:///proc/nowhere", "/proc/nowhere is not a store"),
     ] {
         let error = Store::open(url, Env::real()).expect_err("refused").to_string();
@@ -349,7 +349,7 @@ async fn obj_04_nothing_is_stored_in_another_place_while_the_folder_is_away() {
             () = clock.sleep(std::time::Duration::from_millis(300)) => {}
         }
         let error = store.probe().await.expect_err("not the store").to_string();
-        assert!(error.contains("nowhere to create"), "{error}");
+        assert!(error.contains("bucket or directory not found"), "{error}");
         store.prepare_log(N2, WalForm::Files).await.expect_err("not the store");
     }
     std::fs::remove_dir(&here).expect("it has nothing in it");

@@ -1,5 +1,4 @@
-//! A cluster of real processes on this machine. Two at most run at a time, so that a machine with few
-//! cores is not asked for more than it has.
+//! A cluster of real processes on this machine.
 
 use crate::http::Client;
 use crate::node::{self, Node, Settings, held};
@@ -13,9 +12,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-static SLOTS: Semaphore = Semaphore::const_new(2);
 
 /// Which store the nodes share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +52,11 @@ impl Builder {
         self
     }
 
+    /// Raises the eviction timeout so that a busy machine evicts no node. For tests that need no failover.
+    pub fn slow_eviction(self) -> Self {
+        self.env("HEADWATER_EVICT_AFTER", "20s")
+    }
+
     /// A flag for every node.
     pub fn arg(self, flag: &str, value: &str) -> Self {
         let (flag, value) = (flag.to_owned(), value.to_owned());
@@ -85,9 +86,7 @@ impl Builder {
 
     /// Starts the nodes and waits until all serve.
     pub async fn start(self) -> Result<Cluster> {
-        let permit = SLOTS.acquire().await?;
-        let mut cluster = self.build().await?;
-        cluster.permit = Some(permit);
+        let cluster = self.prepare().await?;
         cluster.start_all().await?;
         cluster.formed().await?;
         Ok(cluster)
@@ -95,34 +94,9 @@ impl Builder {
 
     /// Makes everything ready and starts no node.
     pub async fn prepare(self) -> Result<Cluster> {
-        let permit = SLOTS.acquire().await?;
-        let mut cluster = self.build().await?;
-        cluster.permit = Some(permit);
-        Ok(cluster)
-    }
-
-    /// Starts a cluster that several tests share: it lives as long as the test process.
-    pub fn start_shared(self) -> Cluster {
-        let start = async {
-            let cluster = self.build().await?;
-            cluster.start_all().await?;
-            cluster.formed().await?;
-            anyhow::Ok(cluster)
-        };
-        // The caller is inside of a `run`: another thread has to wait.
-        let started = std::thread::scope(|scope| scope.spawn(|| run::runtime().block_on(start)).join());
-        match started {
-            Ok(Ok(cluster)) => cluster,
-            Ok(Err(error)) => panic!("the shared cluster does not start: {error:#}"),
-            Err(_) => panic!("the shared cluster does not start"),
-        }
-    }
-
-    async fn build(self) -> Result<Cluster> {
         let folder = new_folder(&self.binary)?;
         let secret = folder.join("secret");
         node::write(&secret, "a secret of this test, long enough to be one\n")?;
-        let (mut env, sources) = (BTreeMap::new(), Sources::default());
         let (store_url, moto, store_proxy) = match self.store {
             Store::File => {
                 let path = folder.join("store");
@@ -130,9 +104,8 @@ impl Builder {
                 (format!("file://{}", path.display()), None, None)
             }
             Store::S3 => {
-                let moto = Moto::start(&self.binary, &folder).await?;
-                let proxy = StoreProxy::start(moto.address(), sources.clone()).await?;
-                env = proxy.environment();
+                let moto = Moto::start(&folder).await?;
+                let proxy = StoreProxy::start(moto.address()).await?;
                 ("s3://headwater/test".to_owned(), Some(moto), Some(proxy))
             }
         };
@@ -142,15 +115,13 @@ impl Builder {
             secret,
             store_url,
             client: Client::new(),
-            sources,
+            sources: Sources::default(),
             nodes: Vec::new(),
             peer_proxies: BTreeMap::new(),
             with_peer_proxies: self.peer_proxies,
-            env,
             change: self.change,
             store_proxy,
             _moto: moto,
-            permit: None,
         };
         for id in 1..=self.nodes {
             cluster.add(id).await?;
@@ -170,11 +141,9 @@ pub struct Cluster {
     nodes: Vec<Node>,
     peer_proxies: BTreeMap<u64, PeerProxy>,
     with_peer_proxies: bool,
-    env: BTreeMap<String, String>,
     change: Vec<Change>,
     store_proxy: Option<StoreProxy>,
     _moto: Option<Moto>,
-    permit: Option<SemaphorePermit<'static>>,
 }
 
 impl Cluster {
@@ -276,9 +245,9 @@ impl Cluster {
     /// A second process of a node id: other ports and an own data directory, outside [`Cluster::nodes`].
     pub async fn twin(&self, id: u64) -> Result<Node> {
         let settings = Settings {
-            port: ports::free(),
-            admin_port: ports::free(),
-            peer_port: ports::free(),
+            port: ports::reserve(),
+            admin_port: ports::reserve(),
+            peer_port: ports::reserve(),
             advertise_peer: None,
             data: self.folder.join(format!("twin-{id}")),
             join: self.joins(),
@@ -297,7 +266,7 @@ impl Cluster {
     }
 
     async fn settings(&mut self, id: u64, name: &str) -> Result<Settings> {
-        let peer_port = ports::free();
+        let peer_port = ports::reserve();
         let advertise_peer = if self.with_peer_proxies {
             let proxy = PeerProxy::start(peer_port, self.sources.clone()).await?;
             let url = proxy.url();
@@ -308,8 +277,8 @@ impl Cluster {
         };
         let mut settings = Settings {
             id,
-            port: ports::free(),
-            admin_port: ports::free(),
+            port: ports::reserve(),
+            admin_port: ports::reserve(),
             peer_port,
             advertise_peer,
             data: self.folder.join(name),
@@ -317,7 +286,7 @@ impl Cluster {
             join: self.joins(),
             slots: None,
             args: Vec::new(),
-            env: self.env.clone(),
+            env: self.store_proxy.as_ref().map(|proxy| proxy.environment(id)).unwrap_or_default(),
         };
         for change in &self.change {
             change(&mut settings);
@@ -376,9 +345,9 @@ impl Cluster {
         let node = self.node(id);
         ensure!(!node.is_running() && !self.with_peer_proxies, "node {id} cannot move now");
         node.configure(|settings| {
-            settings.port = ports::free();
-            settings.admin_port = ports::free();
-            settings.peer_port = ports::free();
+            settings.port = ports::reserve();
+            settings.admin_port = ports::reserve();
+            settings.peer_port = ports::reserve();
         });
         Ok(())
     }

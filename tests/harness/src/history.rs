@@ -105,20 +105,29 @@ impl Entry {
 #[derive(Clone)]
 pub struct History {
     start: Instant,
+    last: Arc<Mutex<Duration>>,
     entries: Arc<Mutex<Vec<Entry>>>,
     acked: Arc<AtomicUsize>,
 }
 
 impl Default for History {
     fn default() -> Self {
-        History { start: Instant::now(), entries: Arc::default(), acked: Arc::default() }
+        History {
+            start: Instant::now(),
+            last: Arc::default(),
+            entries: Arc::default(),
+            acked: Arc::default(),
+        }
     }
 }
 
 impl History {
-    /// Now, on the history's clock.
+    /// The time since the history began. Strictly increasing, so that events within one simulated instant
+    /// keep their order.
     pub fn now(&self) -> Duration {
-        self.start.elapsed()
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = self.start.elapsed().max(*last + Duration::from_nanos(1));
+        *last
     }
 
     /// Records what began then and ends now.

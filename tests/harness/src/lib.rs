@@ -22,22 +22,26 @@ pub mod http;
 pub mod load;
 pub mod node;
 pub mod openapi;
-mod ports;
+pub mod ports;
 pub mod proxy;
 pub mod raw;
 pub mod receiver;
 mod run;
 pub mod s3;
+mod scale;
 pub mod sse;
 pub mod streams;
+pub mod tools;
 pub mod wait;
+mod watchdog;
 
 pub use admin::Admin;
 pub use cluster::{Builder, Cluster, Store};
 pub use http::{Answer, Client};
 pub use node::Node;
 pub use receiver::Receiver;
-pub use run::{run, run_alone};
+pub use run::run;
+pub use scale::{is_long, scale};
 pub use streams::{files_below, placed_stream, prebuilt, reads_everywhere, transfer};
 pub use wait::{eventually, wait_until};
 

@@ -60,14 +60,18 @@ impl Load {
     /// Creates the streams and starts writers and readers, each on a node of its own choice.
     pub async fn start(cluster: &Cluster, shape: Shape) -> Result<Load> {
         let bases = cluster.nodes().iter().map(crate::Node::base).collect();
-        Load::start_at(cluster.client(), bases, shape).await
-    }
-
-    /// The same at nodes with these base URLs, wherever they are.
-    pub async fn start_at(client: &Client, bases: Vec<String>, shape: Shape) -> Result<Load> {
         // Several loads on one cluster have streams of their own.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let prefix = format!("/load/{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Load::start_under(&prefix, cluster.client(), bases, shape).await
+    }
+
+    /// Starts a load on the nodes at `bases`. Stream names are fixed, so that a simulation is reproducible.
+    pub async fn start_at(client: &Client, bases: Vec<String>, shape: Shape) -> Result<Load> {
+        Load::start_under("/load", client, bases, shape).await
+    }
+
+    async fn start_under(prefix: &str, client: &Client, bases: Vec<String>, shape: Shape) -> Result<Load> {
         let (history, stop) = (History::default(), watch::Sender::new(false));
         let (mut streams, mut tasks) = (Vec::new(), Vec::new());
         for number in 0..shape.streams {

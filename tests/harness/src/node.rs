@@ -5,6 +5,7 @@ use crate::admin::Admin;
 use crate::http::Client;
 use crate::proxy::Sources;
 use crate::wait::{self, wait_until};
+use crate::watchdog::Watchdog;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, getrlimit, kill_process, prlimit, waitid,
@@ -50,8 +51,7 @@ pub struct Settings {
 
 struct Running {
     child: Child,
-    // Holds a pipe whose end kills the node when this process dies, however it dies.
-    watchdog: Child,
+    _watchdog: Watchdog,
 }
 
 /// How a process ended.
@@ -202,17 +202,8 @@ impl Node {
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
         let child = command.spawn().with_context(|| format!("start {}", self.binary.display()))?;
-        let pid = child.id();
-        // Before anything else: a proxy looks once whose a connection is, when it is made.
-        self.sources.add(pid, self.id);
-        let watchdog = Command::new("sh")
-            .args(["-c", "read -r _; kill -KILL \"$0\"", &pid.to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .context("start a watchdog")?;
-        *running = Some(Running { child, watchdog });
+        self.sources.add(child.id(), self.id);
+        *running = Some(Running { _watchdog: Watchdog::start(&child)?, child });
         Ok(())
     }
 
@@ -324,10 +315,8 @@ impl Node {
     pub fn poll_exit(&self) -> Option<Ended> {
         let mut running = held(&self.running);
         let status = running.as_mut()?.child.try_wait().ok()??;
-        if let Some(mut ended) = running.take() {
+        if let Some(ended) = running.take() {
             self.sources.remove(ended.child.id());
-            let _ = ended.watchdog.kill();
-            let _ = ended.watchdog.wait();
         }
         Some(match (status.code(), status.signal()) {
             (Some(code), _) => Ended::Code(code),
@@ -362,8 +351,6 @@ impl Node {
             self.sources.remove(running.child.id());
             let _ = running.child.kill();
             let _ = running.child.wait();
-            let _ = running.watchdog.kill();
-            let _ = running.watchdog.wait();
         }
     }
 }

@@ -1,23 +1,55 @@
-//! Free ports, below the range that the kernel gives to clients, so that no connection takes one
-//! between our finding it and the node's listening on it.
+//! Loopback ports that stay reserved until the test process exits.
+//!
+//! A reservation is a socket that is bound but does not listen. Linux never picks such a port for another
+//! socket and refuses connections to it, yet lets a server bind it with `SO_REUSEADDR`. A node therefore
+//! keeps its ports across restarts, whatever other test processes do.
 
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::io;
+use std::net::Ipv4Addr;
+use tokio::net::TcpSocket;
 
-const FIRST: u16 = 10_000;
-const COUNT: u16 = 20_000;
+/// Reserves a port. Connections to it are refused until something listens on it.
+pub fn reserve() -> u16 {
+    reserve_with_offsets(&[])
+}
 
-/// A port of the loopback interface on which nobody listens, never given out twice by this process.
-pub(crate) fn free() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test binaries that run at the same time begin at different places.
-    let start = (std::process::id().wrapping_mul(7919) % u32::from(COUNT)) as u16;
-    for _ in 0..COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;
-        let port = FIRST + (start % COUNT + step) % COUNT;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
+/// Reserves a port and the ports at these distances above it.
+pub fn reserve_with_offsets(offsets: &[u16]) -> u16 {
+    (0..1_000).find_map(|_| try_reserve(offsets)).expect("cannot reserve loopback ports")
+}
+
+fn try_reserve(offsets: &[u16]) -> Option<u16> {
+    let mut sockets = vec![bind(0).ok()?];
+    let base = sockets[0].local_addr().ok()?.port();
+    for offset in offsets {
+        sockets.push(bind(base.checked_add(*offset)?).ok()?);
+    }
+    std::mem::forget(sockets);
+    Some(base)
+}
+
+fn bind(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    // Bind first: without the option, binding fails if another test has reserved the port.
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    socket.set_reuseaddr(true)?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn a_port_stays_reserved_while_servers_come_and_go() {
+        let base = reserve_with_offsets(&[100]);
+        for port in [base, base + 100, base] {
+            let address = (Ipv4Addr::LOCALHOST, port);
+            assert_eq!(bind(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+            assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+            let _server = TcpListener::bind(address).unwrap();
+            TcpStream::connect(address).unwrap();
         }
     }
-    panic!("no free port between {FIRST} and {}", FIRST + COUNT);
 }

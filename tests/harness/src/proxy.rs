@@ -1,7 +1,7 @@
 //! A TCP proxy before one node's peer listener. It can cut the node off from all others or from some of
 //! them, silently (bytes vanish into a wait, as when a cable is pulled) or with a reset, and slow it.
 //!
-//! Who connects is found out from the kernel's socket tables, since all nodes share one address.
+//! All nodes share one address, so a cut of one node identifies callers through the kernel's socket table.
 
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,12 +61,6 @@ struct Rules {
     delay: Duration,
 }
 
-impl Rules {
-    fn cuts(&self, source: Option<u64>) -> bool {
-        self.cut_all || source.is_some_and(|node| self.cut_from.contains(&node))
-    }
-}
-
 /// The proxy before one node's peer listener.
 pub struct PeerProxy {
     address: SocketAddr,
@@ -87,7 +81,8 @@ impl PeerProxy {
             while let Ok((stream, peer)) = listener.accept().await {
                 let (rules, sources, met) = (sender.subscribe(), sources.clone(), counter.clone());
                 tokio::spawn(async move {
-                    let way = Way { source: sources.of_connection(peer.port(), address.port()), rules, met };
+                    let ports = (peer.port(), address.port());
+                    let way = Way { sources, ports, source: None, rules, met };
                     // How a relayed connection ends is the business of its two ends.
                     let _ = relay(stream, target, way).await;
                 });
@@ -143,6 +138,8 @@ impl Drop for PeerProxy {
 /// One connection and what it is subject to.
 #[derive(Clone)]
 struct Way {
+    sources: Sources,
+    ports: (u16, u16),
     source: Option<u64>,
     rules: watch::Receiver<Rules>,
     met: Arc<AtomicU64>,
@@ -199,7 +196,12 @@ impl Way {
         loop {
             {
                 let now = self.rules.borrow_and_update();
-                if !now.cuts(self.source) {
+                // Reading the socket table is slow and can miss an entry, so it is read only when a rule
+                // needs it, and a miss is not cached.
+                if self.source.is_none() && !now.cut_from.is_empty() {
+                    self.source = self.sources.of_connection(self.ports.0, self.ports.1);
+                }
+                if !now.cut_all && !self.source.is_some_and(|node| now.cut_from.contains(&node)) {
                     return true;
                 }
                 self.met.fetch_add(1, Ordering::Relaxed);

@@ -3,7 +3,6 @@
 use super::*;
 use crate::s3::{Effect, Moto, Rule, StoreProxy};
 use crate::{Client, LIVE};
-use std::path::Path;
 
 async fn echo() -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("listen");
@@ -60,13 +59,11 @@ fn a_node_is_cut_off_by_its_process_and_mended() {
 #[test]
 fn store_faults_are_planted_before_or_after_the_effect() {
     crate::run(async {
-        let exe = std::env::current_exe()?;
-        let deps = exe.parent().unwrap_or(Path::new("."));
         let folder = std::env::temp_dir().join(format!("headwater-proxy-{}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
-        let moto = Moto::start(deps, &folder).await?;
-        let proxy = StoreProxy::start(moto.address(), Sources::default()).await?;
-        let base = format!("{}/headwater", proxy.environment()["AWS_ENDPOINT"]);
+        let moto = Moto::start(&folder).await?;
+        let proxy = StoreProxy::start(moto.address()).await?;
+        let base = format!("{}/headwater", proxy.environment(7)["AWS_ENDPOINT"]);
         let client = Client::new();
         let put = |name: &str, body: &'static str| {
             let url = format!("{base}/{name}");
@@ -91,10 +88,15 @@ fn store_faults_are_planted_before_or_after_the_effect() {
         proxy.mend();
         assert_eq!(get("e").send().await?.expect(200)?.body, "stored");
         assert_eq!(proxy.met(), 3);
+
+        for (node, status) in [(8, 200), (7, 503)] {
+            proxy.plant(vec![Rule::of_node(Effect::AnswerInstead(503), node)]);
+            get("a").send().await?.expect(status)?;
+        }
         std::fs::remove_dir_all(&folder)?;
         Ok(())
     });
 }
 
-const AUTHORIZATION: &str = "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request, \
+const AUTHORIZATION: &str = "AWS4-HMAC-SHA256 Credential=node-7/20260101/us-east-1/s3/aws4_request, \
                              SignedHeaders=host, Signature=0";

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The head of an answer as it came over the wire.
@@ -50,8 +50,8 @@ pub fn request(method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]
 }
 
 /// A connection that shows every byte.
-pub struct Raw {
-    stream: TcpStream,
+pub struct Raw<S = TcpStream> {
+    stream: S,
     buffer: Vec<u8>,
 }
 
@@ -62,15 +62,7 @@ impl Raw {
         let authority = authority.split('/').next().unwrap_or(authority);
         let stream = TcpStream::connect(authority).await.with_context(|| format!("connect {authority}"))?;
         stream.set_nodelay(true)?;
-        Ok(Raw { stream, buffer: Vec::new() })
-    }
-
-    /// Sends bytes.
-    pub async fn send(&mut self, bytes: impl AsRef<[u8]>) -> Result<()> {
-        tokio::time::timeout(crate::LIVE, self.stream.write_all(bytes.as_ref()))
-            .await
-            .context("the other side takes no bytes")??;
-        Ok(())
+        Ok(Raw::over(stream))
     }
 
     /// Sends bytes while it waits for the head of the answer, which may come first; then stops sending.
@@ -103,6 +95,21 @@ impl Raw {
     /// Breaks the connection: the other side sees a reset, not an end.
     pub fn reset(self) -> Result<()> {
         Ok(self.stream.set_zero_linger()?)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
+    /// Wraps an established connection, such as a simulated one.
+    pub fn over(stream: S) -> Self {
+        Raw { stream, buffer: Vec::new() }
+    }
+
+    /// Sends bytes.
+    pub async fn send(&mut self, bytes: impl AsRef<[u8]>) -> Result<()> {
+        tokio::time::timeout(crate::LIVE, self.stream.write_all(bytes.as_ref()))
+            .await
+            .context("the other side takes no bytes")??;
+        Ok(())
     }
 
     /// No more bytes will be sent.

@@ -81,7 +81,7 @@ impl Receiver {
     async fn listen(body: Value, tls: Option<TlsAcceptor>) -> Result<Receiver> {
         let script = Script { status: StatusCode::OK, location: None, body, calls: Vec::new() };
         let script = Arc::new(Mutex::new(script));
-        let receiver = Receiver { port: ports::free(), tls, script, task: Mutex::new(None) };
+        let receiver = Receiver { port: ports::reserve(), tls, script, task: Mutex::new(None) };
         receiver.up().await?;
         Ok(receiver)
     }

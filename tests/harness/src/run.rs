@@ -1,17 +1,11 @@
-//! Runs the body of one test on a runtime that all tests share, and prints the nodes' logs when it fails.
+//! Runs the body of a test with a timeout, and prints the nodes' logs when it fails.
 
 use anyhow::{Context, Result};
 use std::cell::RefCell;
 use std::fs;
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, RwLock};
 use std::time::Duration;
-use tokio::runtime::Runtime;
-
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime for the tests")
-});
 
 thread_local! {
     static FOLDERS: RefCell<Vec<PathBuf>> = const { RefCell::new(Vec::new()) };
@@ -19,28 +13,17 @@ thread_local! {
 
 const LINES: usize = 60;
 
-/// A test that takes longer hangs.
-const LIMIT: Duration = Duration::from_secs(15 * 60);
-
-/// Held by each test while it runs.
-static TESTS: RwLock<()> = RwLock::new(());
+// Both are shorter than the timeouts in .config/nextest.toml, which kill a test without printing logs.
+const TIMEOUT: Duration = Duration::from_secs(4 * 60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// Runs one test. Its clusters' folders are deleted when it passes; when it fails the ends of their
 /// logs are printed and the folders stay.
 pub fn run(test: impl Future<Output = Result<()>>) {
-    let _beside_others = TESTS.read();
-    judge(test);
-}
-
-/// Runs one test while no other one of the same program runs: for those in which moments count.
-pub fn run_alone(test: impl Future<Output = Result<()>>) {
-    let _alone = TESTS.write();
-    judge(test);
-}
-
-fn judge(test: impl Future<Output = Result<()>>) {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.expect("cannot start a runtime");
     let mut verdict = Verdict { passed: false };
-    match RUNTIME.block_on(within_limit(test)) {
+    match runtime.block_on(with_timeout(test)) {
         Ok(()) => verdict.passed = true,
         Err(error) => {
             drop(verdict);
@@ -49,17 +32,9 @@ fn judge(test: impl Future<Output = Result<()>>) {
     }
 }
 
-async fn within_limit(test: impl Future<Output = Result<()>>) -> Result<()> {
-    // The long forms, which are asked for by the environment, take as long as they take.
-    if std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with("HEADWATER_")) {
-        return test.await;
-    }
-    tokio::time::timeout(LIMIT, test).await.with_context(|| format!("the test goes on after {LIMIT:?}"))?
-}
-
-/// The runtime that all tests share; what a cluster that several tests use must live on.
-pub(crate) fn runtime() -> &'static Runtime {
-    &RUNTIME
+async fn with_timeout(test: impl Future<Output = Result<()>>) -> Result<()> {
+    let timeout = if crate::is_long() { LONG_TIMEOUT } else { TIMEOUT };
+    tokio::time::timeout(timeout, test).await.with_context(|| format!("test timed out after {timeout:?}"))?
 }
 
 /// Told by a cluster that ends: its folder waits for the verdict.
@@ -84,7 +59,7 @@ impl Drop for Verdict {
 }
 
 /// Prints the end of every log in a cluster's folder.
-pub(crate) fn print_logs(folder: &Path) {
+fn print_logs(folder: &Path) {
     println!("--- what the cluster left is in {}", folder.display());
     let Ok(entries) = fs::read_dir(folder) else { return };
     let mut logs: Vec<PathBuf> =

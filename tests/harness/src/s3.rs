@@ -1,9 +1,9 @@
 //! An S3 that can misbehave: moto's server from PyPI, behind a proxy that loses answers, answers errors
 //! before or after the request took effect, waits, or refuses everything.
 
-use crate::proxy::Sources;
-use crate::{ports, wait_until};
-use anyhow::{Context, Result, bail, ensure};
+use crate::watchdog::Watchdog;
+use crate::{ports, tools, wait_until};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
@@ -12,43 +12,39 @@ use hyper::service::service_fn;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-const VERSION: &str = "5.2.5";
+/// A node's access key is this prefix and its id, which tells the proxy who sent a request.
+const ACCESS_KEY_PREFIX: &str = "node-";
 const BUCKET: &str = "headwater";
 
 /// A running moto.
 pub struct Moto {
     child: Child,
-    watchdog: Child,
+    _watchdog: Watchdog,
     port: u16,
 }
 
 impl Moto {
-    /// Starts it, installed beside the build when it is not there yet.
-    pub async fn start(binary: &Path, folder: &Path) -> Result<Moto> {
-        let server = installed(binary)?;
-        let port = ports::free();
+    /// Starts it, with its log in `folder`.
+    pub async fn start(folder: &Path) -> Result<Moto> {
+        let port = ports::reserve();
         let log = File::create(folder.join("moto.log"))?;
-        let child = Command::new(&server)
-            .args(["-H", "127.0.0.1", "-p", &port.to_string()])
+        let child = Command::new(tools::python()?)
+            .args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()])
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log))
             .spawn()
-            .with_context(|| format!("start {}", server.display()))?;
-        let watchdog = Command::new("sh")
-            .args(["-c", "read -r _; kill -KILL \"$0\"", &child.id().to_string()])
-            .stdin(Stdio::piped())
-            .spawn()?;
-        let moto = Moto { child, watchdog, port };
+            .context("cannot start moto")?;
+        let moto = Moto { _watchdog: Watchdog::start(&child)?, child, port };
         let client = crate::Client::new();
         wait_until("moto", Duration::from_secs(60), || async {
             let bucket = format!("http://127.0.0.1:{port}/{BUCKET}");
@@ -66,47 +62,9 @@ impl Moto {
 
 impl Drop for Moto {
     fn drop(&mut self) {
-        for child in [&mut self.child, &mut self.watchdog] {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
-}
-
-/// `moto_server` in a virtual environment under the target directory.
-fn installed(binary: &Path) -> Result<PathBuf> {
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _one_at_a_time = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    let target = binary.parent().and_then(Path::parent).context("the binary is in no target directory")?;
-    let folder = target.join(format!("moto-{VERSION}"));
-    let server = folder.join("bin/moto_server");
-    if server.exists() {
-        return Ok(server);
-    }
-    step(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
-    let installed = step(
-        Command::new(folder.join("bin/pip"))
-            .args(["install", "--quiet", "--disable-pip-version-check"])
-            .arg(format!("moto[server]=={VERSION}")),
-    );
-    if let Err(error) = installed {
-        let _ = fs::remove_dir_all(&folder);
-        return Err(error);
-    }
-    ensure!(server.exists(), "{} is not there after its installation", server.display());
-    Ok(server)
-}
-
-fn step(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("run {command:?}"))?;
-    if !output.status.success() {
-        bail!(
-            "{command:?} failed ({}): the tests against s3:// need python3 with venv and pip\n{}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
-    Ok(())
 }
 
 /// What happens to a request that a [`Rule`] picks.
@@ -203,7 +161,7 @@ pub struct StoreProxy {
 
 impl StoreProxy {
     /// Listens on a port of its own and relays to the store.
-    pub async fn start(target: SocketAddr, sources: Sources) -> Result<StoreProxy> {
+    pub async fn start(target: SocketAddr) -> Result<StoreProxy> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let inner = Arc::new(Mutex::new(Inner::default()));
@@ -216,13 +174,12 @@ impl StoreProxy {
             one_put_at_a_time: Arc::new(tokio::sync::Mutex::new(())),
         };
         let task = tokio::spawn(async move {
-            while let Ok((stream, peer)) = listener.accept().await {
-                let (exchange, sources) = (exchange.clone(), sources.clone());
+            while let Ok((stream, _)) = listener.accept().await {
+                let exchange = exchange.clone();
                 tokio::spawn(async move {
-                    let source = sources.of_connection(peer.port(), address.port());
                     let service = service_fn(move |request| {
                         let exchange = exchange.clone();
-                        async move { exchange.answer(source, request).await }
+                        async move { exchange.answer(request).await }
                     });
                     let _ = stream.set_nodelay(true);
                     // An error here is a lost answer, planted or not.
@@ -235,13 +192,14 @@ impl StoreProxy {
     }
 
     /// The environment that leads a node here.
-    pub fn environment(&self) -> BTreeMap<String, String> {
+    pub fn environment(&self, node: u64) -> BTreeMap<String, String> {
+        let access_key = format!("{ACCESS_KEY_PREFIX}{node}");
         let endpoint = format!("http://{}", self.address);
         [
             ("AWS_ENDPOINT", endpoint.as_str()),
             ("AWS_ENDPOINT_URL", endpoint.as_str()),
             ("AWS_ALLOW_HTTP", "true"),
-            ("AWS_ACCESS_KEY_ID", "test"),
+            ("AWS_ACCESS_KEY_ID", access_key.as_str()),
             ("AWS_SECRET_ACCESS_KEY", "test"),
             ("AWS_REGION", "us-east-1"),
             ("AWS_DEFAULT_REGION", "us-east-1"),
@@ -304,18 +262,14 @@ impl std::fmt::Display for Lost {
 impl std::error::Error for Lost {}
 
 impl Exchange {
-    async fn answer(
-        &self,
-        source: Option<u64>,
-        request: Request<Incoming>,
-    ) -> Result<Response<Full<Bytes>>, Lost> {
+    async fn answer(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Lost> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await.map_err(|_| Lost)?.to_bytes();
         let path = parts.uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
         let changed = self.changed.notified();
         let effect = {
             let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-            inner.decide(source, &parts.method, &path)
+            inner.decide(sender(&parts.headers), &parts.method, &path)
         };
         match effect {
             Some(Effect::AnswerInstead(status)) => return Ok(refusal(status)),
@@ -358,6 +312,12 @@ impl Exchange {
         answer.headers_mut().remove("connection");
         Ok(answer)
     }
+}
+
+/// The node whose access key signed a request.
+fn sender(headers: &HeaderMap) -> Option<u64> {
+    let (_, credential) = headers.get("authorization")?.to_str().ok()?.split_once("Credential=")?;
+    credential.strip_prefix(ACCESS_KEY_PREFIX)?.split('/').next()?.parse().ok()
 }
 
 fn refusal(status: u16) -> Response<Full<Bytes>> {

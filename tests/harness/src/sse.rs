@@ -4,6 +4,8 @@
 use crate::raw::{Head, Raw, request};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +17,8 @@ pub struct Event {
 }
 
 /// An answer of events, read as it comes.
-pub struct Events {
-    raw: Raw,
+pub struct Events<S = TcpStream> {
+    raw: Raw<S>,
     /// The head of the answer.
     pub head: Head,
     text: Vec<u8>,
@@ -37,17 +39,24 @@ impl Events {
     pub async fn open(base: &str, path: &str) -> Result<Events> {
         let mut base = base.to_owned();
         for _ in 0..3 {
-            let mut raw = Raw::connect(&base).await?;
-            raw.send(request("GET", path, &[("accept", "text/event-stream")], b"")).await?;
-            let head = raw.head().await?;
-            if head.status != 307 {
-                return Ok(Events { raw, head, text: Vec::new(), ended: false });
+            let events = Events::over(Raw::connect(&base).await?, path).await?;
+            if events.head.status != 307 {
+                return Ok(events);
             }
-            let location = head.header("location").context("a 307 without Location")?;
+            let location = events.head.header("location").context("a 307 without Location")?;
             let target = location.strip_suffix(path).context("a redirect to another path")?;
             base = target.to_owned();
         }
         bail!("{path} is redirected again and again")
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
+    /// Requests `path` on an established connection, without following redirects.
+    pub async fn over(mut raw: Raw<S>, path: &str) -> Result<Self> {
+        raw.send(request("GET", path, &[("accept", "text/event-stream")], b"")).await?;
+        let head = raw.head().await?;
+        Ok(Events { raw, head, text: Vec::new(), ended: false })
     }
 
     /// The next event; `None` when the answer has ended cleanly.

@@ -23,7 +23,7 @@ where
             Err(error) => error,
         };
         if start.elapsed() > limit {
-            return Err(anyhow!("waited {limit:?} in vain for {what}; last: {error:#}"));
+            return Err(anyhow!("timed out after {limit:?} waiting for {what}; last error: {error:#}"));
         }
         tokio::time::sleep(PAUSE).await;
     }

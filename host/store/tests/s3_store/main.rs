@@ -231,7 +231,7 @@ async fn obj_09_the_right_that_is_missing_is_named() {
         let (store, server) = setup().await;
         script(&server, (0..10).map(|_| Scripted::Refuse(kind, "403 Forbidden", "")));
         let error = store.probe().await.expect_err("no right").to_string();
-        assert!(error.contains(&format!("refuses to {right}")) && error.contains("403"), "{error}");
+        assert!(error.contains(&format!("probe failed to {right}")) && error.contains("403"), "{error}");
     }
     let (store, _) = setup().await;
     store.probe().await.expect("every right");

@@ -1,0 +1,73 @@
+# shellcheck shell=bash
+# Installs the tools that tests/run and .ci/run need. Source it from the repository root.
+
+TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+TOOLS=$TARGET/tools
+PATH=$TOOLS/bin:$PATH
+
+has() {
+    command -v "$1" >/dev/null
+}
+
+install_package() {
+    if ! has apt-get || ((EUID != 0)); then
+        echo "cannot install the system package '$1' without root and apt-get: install it and run again" >&2
+        return 1
+    fi
+    echo "installing $1"
+    local apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=300)
+    "${apt[@]}" update
+    DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "$1" >/dev/null
+}
+
+# Arguments: crate, version. An unoptimised build is much quicker and is fast enough for these tools.
+install_cargo_tool() {
+    has "$1" || cargo install --locked --debug --root "$TOOLS" "$1@$2"
+}
+
+# Arguments: directory, requirements file.
+install_venv() {
+    cmp -s "$2" "$1/installed" && return
+    echo "installing $2"
+    rm -rf "$1"
+    python3 -m venv "$1"
+    "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$2"
+    cp "$2" "$1/installed"
+}
+
+install_node_modules() {
+    cmp -s tests/package-lock.json tests/node_modules/installed && return
+    if ! printf '%s\n' v20.19 "$(node --version)" | sort --version-sort --check=quiet; then
+        echo "Node $(node --version) is too old: the tests need 20.19 or later" >&2
+        return 1
+    fi
+    echo "installing tests/package-lock.json"
+    npm ci --prefix tests --no-audit --no-fund --loglevel=error --fetch-retries=5
+    cp tests/package-lock.json tests/node_modules/installed
+}
+
+# What the build needs.
+install_build_tools() {
+    has cc || install_package build-essential
+    install_cargo_tool cargo-nextest 0.9.143
+    # Includes the crates of other platforms, whose licences a test checks.
+    cargo --config net.retry=10 fetch --locked --quiet
+}
+
+# What only running tests need, so it can be installed during the build.
+install_test_tools() {
+    local program
+    for program in chromium curl npm openssl; do
+        has "$program" || install_package "$program"
+    done
+    python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
+    install_venv "$TOOLS/python" tests/requirements.txt
+    install_node_modules
+}
+
+# Runs before every test command, so it must stay cheap.
+test_tools_installed() {
+    has cargo-nextest && has chromium &&
+        cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
+        cmp -s tests/package-lock.json tests/node_modules/installed
+}
