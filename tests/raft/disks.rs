@@ -6,41 +6,43 @@ use headwater_env::sim::World;
 use headwater_raft::{Fatal, Options};
 use std::time::Duration;
 
-#[tokio::test(start_paused = true)]
-async fn rft_04_a_full_disk_takes_a_member_out_and_not_the_cluster() {
-    let world = World::new(503);
-    let (mut nodes, mut setup) = three(&world, small).await;
-    // The leader, a follower, and the leader in the middle of a snapshot.
-    for case in 0..3 {
-        let lead = leader(&nodes);
-        let at = if case == 1 { (lead + 1) % 3 } else { lead };
-        if case == 2 {
-            world.disk(&nodes[at].name).fail_sync("building.tmp", 0);
-        } else {
-            world.disk(&nodes[at].name).set_full(true);
-        }
-        for i in 0..60 {
-            let _ = nodes[lead].metadata.propose(create(&format!("/no-room/{case}/{i}"))).await;
-            if nodes[at].metadata.fatal().borrow().is_some() {
-                break;
+#[test]
+fn rft_04_a_full_disk_takes_a_member_out_and_not_the_cluster() {
+    run(async {
+        let world = World::new(503);
+        let (mut nodes, mut setup) = three(&world, small).await;
+        // The leader, a follower, and the leader in the middle of a snapshot.
+        for case in 0..3 {
+            let lead = leader(&nodes);
+            let at = if case == 1 { (lead + 1) % 3 } else { lead };
+            if case == 2 {
+                world.disk(&nodes[at].name).fail_sync("building.tmp", 0);
+            } else {
+                world.disk(&nodes[at].name).set_full(true);
             }
+            for i in 0..60 {
+                let _ = nodes[lead].metadata.propose(create(&format!("/no-room/{case}/{i}"))).await;
+                if nodes[at].metadata.fatal().borrow().is_some() {
+                    break;
+                }
+            }
+            until(|| nodes[at].metadata.fatal().borrow().is_some()).await;
+            let fatal = nodes[at].metadata.fatal().borrow().clone();
+            assert!(matches!(fatal, Some(Fatal::Disk(_) | Fatal::Raft(_))), "{fatal:?}");
+            let out = nodes.remove(at);
+            out.metadata.shutdown().await;
+            world.kill(&out.name);
+            let begun = tokio::time::Instant::now();
+            for node in &nodes {
+                node.creates(&format!("/room/{case}/{}", node.name)).await;
+            }
+            assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+            world.disk(&out.name).set_full(false);
+            setup.join = nodes.iter().map(|node| format!("{}:4637", node.name)).collect();
+            nodes.insert(at, start(&world, &out.name, &setup).await);
+            agree(&nodes.iter().collect::<Vec<_>>()).await;
         }
-        until(|| nodes[at].metadata.fatal().borrow().is_some()).await;
-        let fatal = nodes[at].metadata.fatal().borrow().clone();
-        assert!(matches!(fatal, Some(Fatal::Disk(_) | Fatal::Raft(_))), "{fatal:?}");
-        let out = nodes.remove(at);
-        out.metadata.shutdown().await;
-        world.kill(&out.name);
-        let begun = tokio::time::Instant::now();
-        for node in &nodes {
-            node.creates(&format!("/room/{case}/{}", node.name)).await;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
-        world.disk(&out.name).set_full(false);
-        setup.join = nodes.iter().map(|node| format!("{}:4637", node.name)).collect();
-        nodes.insert(at, start(&world, &out.name, &setup).await);
-        agree(&nodes.iter().collect::<Vec<_>>()).await;
-    }
+    });
 }
 
 fn small(options: &mut Options) {
@@ -62,7 +64,7 @@ struct While {
 }
 
 fn seconds() -> u64 {
-    std::env::var("HEADWATER_SLOW_SECONDS").ok().and_then(|s| s.parse().ok()).unwrap_or(40)
+    headwater_harness::scale("HEADWATER_SLOW_SECONDS", 20, 120)
 }
 
 /// A while of creates through every member while the disks of some are slow.
@@ -110,27 +112,31 @@ async fn a_while(seed: u64, flush: Duration, all: bool) -> While {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_05_a_slow_disk_of_the_leader_costs_no_election_and_slows_nobody() {
-    for (seed, flush) in [(521, 200), (522, 1_000), (523, 4_000)] {
-        let flush = Duration::from_millis(flush);
-        let seen = a_while(seed, flush, false).await;
-        assert!(seen.slow_batches > 0, "{flush:?}: nothing was slow");
-        assert_eq!((seen.elections, seen.evictions), (0, 0), "{flush:?}");
-        // Two others have it on disk: nobody waits for the third.
-        assert!(seen.slowest < Duration::from_secs(1), "{flush:?}: {:?}", seen.slowest);
-        assert!(seen.answered as u64 > 3 * seconds(), "{flush:?}: {}", seen.answered);
-    }
+#[test]
+fn rft_05_a_slow_disk_of_the_leader_costs_no_election_and_slows_nobody() {
+    run(async {
+        for (seed, flush) in [(521, 200), (522, 1_000), (523, 4_000)] {
+            let flush = Duration::from_millis(flush);
+            let seen = a_while(seed, flush, false).await;
+            assert!(seen.slow_batches > 0, "{flush:?}: nothing was slow");
+            assert_eq!((seen.elections, seen.evictions), (0, 0), "{flush:?}");
+            // Two others have it on disk: nobody waits for the third.
+            assert!(seen.slowest < Duration::from_secs(1), "{flush:?}: {:?}", seen.slowest);
+            assert!(seen.answered as u64 > 3 * seconds(), "{flush:?}: {}", seen.answered);
+        }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_05_slow_disks_everywhere_slow_the_log_and_move_nothing() {
-    for (seed, flush) in [(524, 200), (525, 1_000), (526, 4_000)] {
-        let flush = Duration::from_millis(flush);
-        let seen = a_while(seed, flush, true).await;
-        assert!(seen.slow_batches > 0, "{flush:?}: nothing was slow");
-        assert_eq!((seen.elections, seen.evictions), (0, 0), "{flush:?}");
-        assert!(seen.slowest <= flush * 6 + Duration::from_secs(1), "{flush:?}: {:?}", seen.slowest);
-        assert!(seen.answered as u64 >= seconds() / 10, "{flush:?}: {}", seen.answered);
-    }
+#[test]
+fn rft_05_slow_disks_everywhere_slow_the_log_and_move_nothing() {
+    run(async {
+        for (seed, flush) in [(524, 200), (525, 1_000), (526, 4_000)] {
+            let flush = Duration::from_millis(flush);
+            let seen = a_while(seed, flush, true).await;
+            assert!(seen.slow_batches > 0, "{flush:?}: nothing was slow");
+            assert_eq!((seen.elections, seen.evictions), (0, 0), "{flush:?}");
+            assert!(seen.slowest <= flush * 6 + Duration::from_secs(1), "{flush:?}: {:?}", seen.slowest);
+            assert!(seen.answered as u64 >= seconds() / 10, "{flush:?}: {}", seen.answered);
+        }
+    });
 }

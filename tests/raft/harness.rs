@@ -1,4 +1,4 @@
-//! Members on fake machines. Each test runs on a paused clock, so minutes pass in milliseconds.
+//! Raft members on simulated machines.
 
 use headwater_env::BoxFuture;
 use headwater_env::sim::World;
@@ -10,6 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
+use tokio::runtime::{Builder, RngSeed};
+
+/// Runs `test` on a paused clock. The runtime is seeded, because `select!` and `watch` are randomized.
+pub fn run<T>(test: impl Future<Output = T>) -> T {
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(b"raft"));
+    builder.build().unwrap().block_on(test)
+}
 
 /// Leaves every choice to the built-in rule.
 pub struct Rule;
@@ -178,7 +186,7 @@ pub async fn until(mut holds: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("it did not come about within a minute");
+    panic!("timed out waiting for a condition");
 }
 
 pub fn create(name: &str) -> Command {

@@ -10,75 +10,83 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[tokio::test(start_paused = true)]
-async fn rft_06_a_member_that_was_cut_off_does_not_disturb_the_others_when_it_comes_back() {
-    let world = World::new(501);
-    let (nodes, _) = three(&world, |_| {}).await;
-    let at = (0..3).find(|i| !nodes[*i].leads()).unwrap();
-    let lead = leader(&nodes);
-    let name = nodes[at].name.clone();
-    let others: Vec<String> = nodes.iter().map(|n| n.name.clone()).filter(|n| *n != name).collect();
-    let term = nodes[lead].metadata.status().term;
-    others.iter().for_each(|other| world.cut(&name, other));
-    nodes[lead].creates("/meanwhile").await;
-    tokio::time::sleep(Duration::from_secs(120)).await;
-    others.iter().for_each(|other| world.heal(&name, other));
-    nodes[at].metadata.barrier().await.unwrap();
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    assert_eq!(nodes[lead].metadata.status().term, term);
-    assert!(nodes[lead].leads());
-    nodes[at].creates("/back").await;
+#[test]
+fn rft_06_a_member_that_was_cut_off_does_not_disturb_the_others_when_it_comes_back() {
+    run(async {
+        let world = World::new(501);
+        let (nodes, _) = three(&world, |_| {}).await;
+        let at = (0..3).find(|i| !nodes[*i].leads()).unwrap();
+        let lead = leader(&nodes);
+        let name = nodes[at].name.clone();
+        let others: Vec<String> = nodes.iter().map(|n| n.name.clone()).filter(|n| *n != name).collect();
+        let term = nodes[lead].metadata.status().term;
+        others.iter().for_each(|other| world.cut(&name, other));
+        nodes[lead].creates("/meanwhile").await;
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        others.iter().for_each(|other| world.heal(&name, other));
+        nodes[at].metadata.barrier().await.unwrap();
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+        assert_eq!(nodes[lead].metadata.status().term, term);
+        assert!(nodes[lead].leads());
+        nodes[at].creates("/back").await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_06_one_way_and_flapping_partitions_end_with_one_leader_and_one_state() {
-    let world = World::new(502);
-    let (nodes, _) = three(&world, |_| {}).await;
-    let lead = leader(&nodes);
-    let other = nodes[(lead + 1) % 3].name.clone();
-    let mut answered = 0;
-    for round in 0..10 {
-        match round % 2 {
-            // The leader is heard and does not hear, then the other way round.
-            0 if round % 4 == 0 => world.cut_one_way(&other, &nodes[lead].name),
-            0 => world.cut_one_way(&nodes[lead].name, &other),
-            _ => world.heal(&other, &nodes[lead].name),
+#[test]
+fn rft_06_one_way_and_flapping_partitions_end_with_one_leader_and_one_state() {
+    run(async {
+        let world = World::new(502);
+        let (nodes, _) = three(&world, |_| {}).await;
+        let lead = leader(&nodes);
+        let other = nodes[(lead + 1) % 3].name.clone();
+        let mut answered = 0;
+        for round in 0..10 {
+            match round % 2 {
+                // The leader is heard and does not hear, then the other way round.
+                0 if round % 4 == 0 => world.cut_one_way(&other, &nodes[lead].name),
+                0 => world.cut_one_way(&nodes[lead].name, &other),
+                _ => world.heal(&other, &nodes[lead].name),
+            }
+            for node in &nodes {
+                answered += usize::from(
+                    node.metadata.propose(create(&format!("/{round}/{}", node.name))).await.is_ok(),
+                );
+            }
+            tokio::time::sleep(Duration::from_secs(5)).await;
         }
+        assert!(answered >= 20, "{answered}");
+        until(|| nodes.iter().filter(|node| node.leads()).count() == 1).await;
         for node in &nodes {
-            answered +=
-                usize::from(node.metadata.propose(create(&format!("/{round}/{}", node.name))).await.is_ok());
+            node.metadata.barrier().await.unwrap();
         }
-        tokio::time::sleep(Duration::from_secs(5)).await;
-    }
-    assert!(answered >= 20, "{answered}");
-    until(|| nodes.iter().filter(|node| node.leads()).count() == 1).await;
-    for node in &nodes {
-        node.metadata.barrier().await.unwrap();
-    }
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_member_with_a_wrong_address_is_a_learner_and_hurts_nobody() {
-    let world = World::new(504);
-    let (nodes, setup) = three(&world, |_| {}).await;
-    let wrong = |options: &mut Options| {
-        options.advertise = Some("nowhere:1".to_owned());
-        options.join_deadline = Duration::from_secs(15);
-    };
-    let joined = start_bare(&world, "n4", &crate::harness::Setup { change: wrong, ..setup.clone() }).await;
-    let why = joined.err().expect("nothing can reach it").to_string();
-    assert!(why.contains("nowhere:1"), "{why}");
-    let status = nodes[0].metadata.status();
-    assert_eq!(status.voters.len(), 3);
-    assert!(status.learners.iter().any(|member| member.node == NodeId(4)));
-    for node in &nodes {
-        node.creates(&format!("/fine/{}", node.name)).await;
-    }
-    // The same directory with the right address.
-    world.kill("n4");
-    let fourth = start(&world, "n4", &setup).await;
-    agree(&[&nodes[0], &nodes[1], &nodes[2], &fourth]).await;
+#[test]
+fn rft_07_a_member_with_a_wrong_address_is_a_learner_and_hurts_nobody() {
+    run(async {
+        let world = World::new(504);
+        let (nodes, setup) = three(&world, |_| {}).await;
+        let wrong = |options: &mut Options| {
+            options.advertise = Some("nowhere:1".to_owned());
+            options.join_deadline = Duration::from_secs(15);
+        };
+        let joined =
+            start_bare(&world, "n4", &crate::harness::Setup { change: wrong, ..setup.clone() }).await;
+        let why = joined.err().expect("nothing can reach it").to_string();
+        assert!(why.contains("nowhere:1"), "{why}");
+        let status = nodes[0].metadata.status();
+        assert_eq!(status.voters.len(), 3);
+        assert!(status.learners.iter().any(|member| member.node == NodeId(4)));
+        for node in &nodes {
+            node.creates(&format!("/fine/{}", node.name)).await;
+        }
+        // The same directory with the right address.
+        world.kill("n4");
+        let fourth = start(&world, "n4", &setup).await;
+        agree(&[&nodes[0], &nodes[1], &nodes[2], &fourth]).await;
+    });
 }
 
 fn evicting(options: &mut Options) {
@@ -103,113 +111,122 @@ async fn creating(node: &Node, stop: &Cell<bool>) -> Duration {
     longest
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_dead_member_is_replaced_whether_its_successor_comes_before_or_after() {
-    for before in [false, true] {
-        let world = World::new(530 + u64::from(before));
-        let (nodes, setup) = three(&world, evicting).await;
-        let lead = leader(&nodes);
-        // A follower, then the leader.
-        let dead = &nodes[if before { lead } else { (lead + 1) % 3 }];
-        let alive = &nodes[(lead + 2) % 3];
-        let stop = Cell::new(false);
-        let changing = async {
-            let mut joined = Vec::new();
-            if before {
-                joined.push(start(&world, "n4", &setup).await);
-            }
-            world.kill(&dead.name);
-            if !before {
-                joined.push(start(&world, "n4", &setup).await);
-            }
-            let status = || alive.metadata.status();
-            until(|| status().voters.iter().any(|member| member.node == NodeId(4))).await;
-            // Two at the same time.
-            let (fifth, sixth) = tokio::join!(start(&world, "n5", &setup), start(&world, "n6", &setup));
-            joined.extend([fifth, sixth]);
-            // The dead one is forgotten in the end.
-            let gone = dead.metadata.me();
-            until(|| !status().voters.contains(&gone) && !status().learners.contains(&gone)).await;
-            assert_eq!((status().voters.len(), status().learners.len()), (3, 2));
-            stop.set(true);
-            joined
-        };
-        let (longest, joined) = tokio::join!(creating(alive, &stop), changing);
-        assert!(longest < Duration::from_secs(5), "{longest:?}");
-        let others = nodes.iter().filter(|node| node.name != dead.name);
-        agree(&others.chain(&joined).collect::<Vec<_>>()).await;
-        // It comes back with its old directory, and learns again.
-        let back = start(&world, &dead.name, &setup).await;
-        assert_eq!(back.metadata.me(), dead.metadata.me());
-        agree(&[alive, &back, &joined[0]]).await;
-    }
+#[test]
+fn rft_07_a_dead_member_is_replaced_whether_its_successor_comes_before_or_after() {
+    run(async {
+        for before in [false, true] {
+            let world = World::new(530 + u64::from(before));
+            let (nodes, setup) = three(&world, evicting).await;
+            let lead = leader(&nodes);
+            // A follower, then the leader.
+            let dead = &nodes[if before { lead } else { (lead + 1) % 3 }];
+            let alive = &nodes[(lead + 2) % 3];
+            let stop = Cell::new(false);
+            let changing = async {
+                let mut joined = Vec::new();
+                if before {
+                    joined.push(start(&world, "n4", &setup).await);
+                }
+                world.kill(&dead.name);
+                if !before {
+                    joined.push(start(&world, "n4", &setup).await);
+                }
+                let status = || alive.metadata.status();
+                until(|| status().voters.iter().any(|member| member.node == NodeId(4))).await;
+                // Two at the same time.
+                let (fifth, sixth) = tokio::join!(start(&world, "n5", &setup), start(&world, "n6", &setup));
+                joined.extend([fifth, sixth]);
+                // The dead one is forgotten in the end.
+                let gone = dead.metadata.me();
+                until(|| !status().voters.contains(&gone) && !status().learners.contains(&gone)).await;
+                assert_eq!((status().voters.len(), status().learners.len()), (3, 2));
+                stop.set(true);
+                joined
+            };
+            let (longest, joined) = tokio::join!(creating(alive, &stop), changing);
+            assert!(longest < Duration::from_secs(5), "{longest:?}");
+            let others = nodes.iter().filter(|node| node.name != dead.name);
+            agree(&others.chain(&joined).collect::<Vec<_>>()).await;
+            // It comes back with its old directory, and learns again.
+            let back = start(&world, &dead.name, &setup).await;
+            assert_eq!(back.metadata.me(), dead.metadata.me());
+            agree(&[alive, &back, &joined[0]]).await;
+        }
+    });
 }
 
 /// Its first answer takes longer than the leader's next look at the membership.
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_member_that_has_just_joined_is_not_taken_for_one_that_is_long_gone() {
-    let world = World::new(535);
-    let (nodes, setup) = three(&world, evicting).await;
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    for node in ["n1", "n2", "n3"] {
-        world.delay(node, "n4", Duration::from_millis(100));
-        world.delay("n4", node, Duration::from_millis(100));
-    }
-    let changes = || nodes.iter().map(|node| node.metadata.status().counters.membership_changes).sum::<u64>();
-    let before = changes();
-    let fourth = start(&world, "n4", &setup).await;
-    assert_eq!(changes() - before, 1, "it was added, and no more");
-    agree(&[&nodes[0], &fourth]).await;
+#[test]
+fn rft_07_a_member_that_has_just_joined_is_not_taken_for_one_that_is_long_gone() {
+    run(async {
+        let world = World::new(535);
+        let (nodes, setup) = three(&world, evicting).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        for node in ["n1", "n2", "n3"] {
+            world.delay(node, "n4", Duration::from_millis(100));
+            world.delay("n4", node, Duration::from_millis(100));
+        }
+        let changes =
+            || nodes.iter().map(|node| node.metadata.status().counters.membership_changes).sum::<u64>();
+        let before = changes();
+        let fourth = start(&world, "n4", &setup).await;
+        assert_eq!(changes() - before, 1, "it was added, and no more");
+        agree(&[&nodes[0], &fourth]).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_member_that_joins_while_the_quorum_is_lost_joins_when_it_is_back() {
-    let world = World::new(533);
-    let (nodes, setup) = three(&world, evicting).await;
-    let lead = leader(&nodes);
-    let (dead, restarts) = (&nodes[(lead + 1) % 3], &nodes[(lead + 2) % 3]);
-    world.kill(&dead.name);
-    let joining = start(&world, "n4", &setup);
-    let losing = async {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-        world.kill(&restarts.name);
-        let begun = tokio::time::Instant::now();
-        assert!(nodes[lead].metadata.propose(create("/meanwhile")).await.is_err());
-        assert!(begun.elapsed() < Duration::from_secs(12), "a call hangs: {:?}", begun.elapsed());
-        start(&world, &restarts.name, &setup).await
-    };
-    let (fourth, back) = tokio::join!(joining, losing);
-    until(|| fourth.metadata.status().voters.contains(&fourth.metadata.me())).await;
-    agree(&[&nodes[lead], &fourth, &back]).await;
+#[test]
+fn rft_07_a_member_that_joins_while_the_quorum_is_lost_joins_when_it_is_back() {
+    run(async {
+        let world = World::new(533);
+        let (nodes, setup) = three(&world, evicting).await;
+        let lead = leader(&nodes);
+        let (dead, restarts) = (&nodes[(lead + 1) % 3], &nodes[(lead + 2) % 3]);
+        world.kill(&dead.name);
+        let joining = start(&world, "n4", &setup);
+        let losing = async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            world.kill(&restarts.name);
+            let begun = tokio::time::Instant::now();
+            assert!(nodes[lead].metadata.propose(create("/meanwhile")).await.is_err());
+            assert!(begun.elapsed() < Duration::from_secs(12), "a call hangs: {:?}", begun.elapsed());
+            start(&world, &restarts.name, &setup).await
+        };
+        let (fourth, back) = tokio::join!(joining, losing);
+        until(|| fourth.metadata.status().voters.contains(&fourth.metadata.me())).await;
+        agree(&[&nodes[lead], &fourth, &back]).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_promotion_whose_leader_died_halfway_is_finished() {
-    let world = World::new(534);
-    let founding = Setup { join: Vec::new(), ..Setup::default() };
-    let first = start(&world, "n1", &founding).await;
-    let cluster = Some(first.metadata.status().cluster);
-    let joining = Setup { cluster, ..Setup::default() };
-    let second = start(&world, "n2", &joining).await;
-    until(|| second.metadata.status().voters.len() == 2).await;
-    for (a, b) in [("n1", "n2"), ("n1", "n3"), ("n2", "n3")] {
-        world.delay(a, b, Duration::from_millis(20));
-        world.delay(b, a, Duration::from_millis(20));
-    }
-    // Of the two entries that make it a voter the first is on its way.
-    let dying = async {
-        until(|| second.metadata.status().voters.len() == 3).await;
-        world.kill("n1");
-    };
-    let (third, ()) = tokio::join!(start_bare(&world, "n3", &joining), dying);
-    let (third, ..) = third.unwrap();
-    let join = vec!["n2:4637".to_owned()];
-    let first = start(&world, "n1", &Setup { join, ..joining }).await;
-    let members = [&first.metadata, &second.metadata, &third];
-    until(|| members.iter().any(|member| member.status().counters.membership_changes > 0)).await;
-    // Two of three are a quorum, whichever they are.
-    world.kill("n2");
-    first.creates("/goes-on").await;
+#[test]
+fn rft_07_a_promotion_whose_leader_died_halfway_is_finished() {
+    run(async {
+        let world = World::new(534);
+        let founding = Setup { join: Vec::new(), ..Setup::default() };
+        let first = start(&world, "n1", &founding).await;
+        let cluster = Some(first.metadata.status().cluster);
+        let joining = Setup { cluster, ..Setup::default() };
+        let second = start(&world, "n2", &joining).await;
+        until(|| second.metadata.status().voters.len() == 2).await;
+        for (a, b) in [("n1", "n2"), ("n1", "n3"), ("n2", "n3")] {
+            world.delay(a, b, Duration::from_millis(20));
+            world.delay(b, a, Duration::from_millis(20));
+        }
+        // Of the two entries that make it a voter the first is on its way.
+        let dying = async {
+            until(|| second.metadata.status().voters.len() == 3).await;
+            world.kill("n1");
+        };
+        let (third, ()) = tokio::join!(start_bare(&world, "n3", &joining), dying);
+        let (third, ..) = third.unwrap();
+        let join = vec!["n2:4637".to_owned()];
+        let first = start(&world, "n1", &Setup { join, ..joining }).await;
+        let members = [&first.metadata, &second.metadata, &third];
+        until(|| members.iter().any(|member| member.status().counters.membership_changes > 0)).await;
+        // Two of three are a quorum, whichever they are.
+        world.kill("n2");
+        first.creates("/goes-on").await;
+    });
 }
 
 /// Megabytes of the snapshot; 200 is what a large cluster has.
@@ -217,45 +234,48 @@ fn megabytes() -> u64 {
     std::env::var("HEADWATER_SNAPSHOT_MB").ok().and_then(|megabytes| megabytes.parse().ok()).unwrap_or(7)
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_11_a_large_snapshot_over_a_link_that_breaks_goes_on_where_it_was() {
-    let world = World::new(505);
-    let small = |options: &mut Options| {
-        options.snapshot_every = 10;
-        options.keep_entries = 2;
-    };
-    let (mut nodes, setup) = three(&world, small).await;
-    let needed = nodes[2].metadata.status().last_log;
-    world.kill("n3");
-    nodes.pop();
-    for batch in 0..megabytes() * 6 {
-        let names: Vec<String> = (0..200).map(|i| format!("/{batch}/{i}/{}", "x".repeat(900))).collect();
-        let load = names.iter().map(|name| nodes[usize::from(batch % 2 == 0)].metadata.propose(create(name)));
-        assert!(futures_util::future::join_all(load).await.iter().all(Result::is_ok));
-    }
-    until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(needed))).await;
-    let last = nodes[0].metadata.status().applied;
-    // About five megabytes a second.
-    for other in ["n1", "n2"] {
-        world.delay(other, "n3", Duration::from_millis(13));
-    }
-    let bare = start_bare(&world, "n3", &setup).await.unwrap().0;
-    let breaking = async {
-        for _ in 0..6 {
-            tokio::time::sleep(Duration::from_millis(megabytes() * 40)).await;
-            world.reset("n1", "n3");
-            world.reset("n2", "n3");
+#[test]
+fn rft_11_a_large_snapshot_over_a_link_that_breaks_goes_on_where_it_was() {
+    run(async {
+        let world = World::new(505);
+        let small = |options: &mut Options| {
+            options.snapshot_every = 10;
+            options.keep_entries = 2;
+        };
+        let (mut nodes, setup) = three(&world, small).await;
+        let needed = nodes[2].metadata.status().last_log;
+        world.kill("n3");
+        nodes.pop();
+        for batch in 0..megabytes() * 6 {
+            let names: Vec<String> = (0..200).map(|i| format!("/{batch}/{i}/{}", "x".repeat(900))).collect();
+            let load =
+                names.iter().map(|name| nodes[usize::from(batch % 2 == 0)].metadata.propose(create(name)));
+            assert!(futures_util::future::join_all(load).await.iter().all(Result::is_ok));
         }
-    };
-    let arriving = until(|| bare.status().applied >= last);
-    tokio::join!(breaking, arriving);
-    let counters = bare.status().counters;
-    let sent = nodes.iter().map(|node| node.metadata.status().counters.snapshot_chunks_sent).sum::<u64>();
-    assert!(counters.snapshot_chunks_received >= megabytes(), "{counters:?}");
-    // Beside the names there is a tenth more at most; each break costs a part.
-    let most = megabytes() * 11 / 10 + 8;
-    assert!(counters.snapshot_chunks_received <= most, "it began anew: {counters:?} of {sent}");
-    assert_eq!(counters.snapshots_installed, 1);
+        until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(needed))).await;
+        let last = nodes[0].metadata.status().applied;
+        // About five megabytes a second.
+        for other in ["n1", "n2"] {
+            world.delay(other, "n3", Duration::from_millis(13));
+        }
+        let bare = start_bare(&world, "n3", &setup).await.unwrap().0;
+        let breaking = async {
+            for _ in 0..6 {
+                tokio::time::sleep(Duration::from_millis(megabytes() * 40)).await;
+                world.reset("n1", "n3");
+                world.reset("n2", "n3");
+            }
+        };
+        let arriving = until(|| bare.status().applied >= last);
+        tokio::join!(breaking, arriving);
+        let counters = bare.status().counters;
+        let sent = nodes.iter().map(|node| node.metadata.status().counters.snapshot_chunks_sent).sum::<u64>();
+        assert!(counters.snapshot_chunks_received >= megabytes(), "{counters:?}");
+        // Beside the names there is a tenth more at most; each break costs a part.
+        let most = megabytes() * 11 / 10 + 8;
+        assert!(counters.snapshot_chunks_received <= most, "it began anew: {counters:?} of {sent}");
+        assert_eq!(counters.snapshots_installed, 1);
+    });
 }
 
 /// Fails as a bug would.
@@ -271,136 +291,150 @@ impl Placement for Panicking {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_12_an_apply_that_fails_stops_its_member_and_hangs_nobody() {
-    let world = World::new(506);
-    let (mut nodes, setup) = three(&world, |_| {}).await;
-    world.kill("n2");
-    nodes.remove(1);
-    let broken = Setup { placement: || Arc::new(Panicking), ..setup };
-    let second = start(&world, "n2", &broken).await;
-    let component = bytes::Bytes::from_static(b"\0asm");
-    let put = Command::PutPolicy {
-        name: "p".into(),
-        version: "1".into(),
-        needs: Needs::default(),
-        component: component.clone(),
-    };
-    nodes[0].metadata.propose(put).await.unwrap();
-    nodes[0]
-        .metadata
-        .propose(Command::ActivatePolicy { policy: sha256(&component), after: None })
-        .await
-        .unwrap();
-    let stream = nodes[0].creates("/placed").await;
-    let waiting = (0..20).map(|i| second.metadata.propose(create(&format!("/w/{i}"))));
-    let waiting: Vec<_> = waiting.collect();
-    let placed = nodes[0].metadata.propose(Command::Place { stream });
-    let begun = tokio::time::Instant::now();
-    let (placed, answers) = tokio::join!(placed, futures_util::future::join_all(waiting));
-    placed.unwrap();
-    assert!(begun.elapsed() <= Duration::from_secs(10));
-    assert_eq!(answers.len(), 20);
-    until(|| second.metadata.fatal().borrow().is_some()).await;
-    nodes[1].creates("/others-go-on").await;
+#[test]
+fn rft_12_an_apply_that_fails_stops_its_member_and_hangs_nobody() {
+    run(async {
+        let world = World::new(506);
+        let (mut nodes, setup) = three(&world, |_| {}).await;
+        world.kill("n2");
+        nodes.remove(1);
+        let broken = Setup { placement: || Arc::new(Panicking), ..setup };
+        let second = start(&world, "n2", &broken).await;
+        let component = bytes::Bytes::from_static(b"\0asm");
+        let put = Command::PutPolicy {
+            name: "p".into(),
+            version: "1".into(),
+            needs: Needs::default(),
+            component: component.clone(),
+        };
+        nodes[0].metadata.propose(put).await.unwrap();
+        nodes[0]
+            .metadata
+            .propose(Command::ActivatePolicy { policy: sha256(&component), after: None })
+            .await
+            .unwrap();
+        let stream = nodes[0].creates("/placed").await;
+        let waiting = (0..20).map(|i| second.metadata.propose(create(&format!("/w/{i}"))));
+        let waiting: Vec<_> = waiting.collect();
+        let placed = nodes[0].metadata.propose(Command::Place { stream });
+        let begun = tokio::time::Instant::now();
+        let (placed, answers) = tokio::join!(placed, futures_util::future::join_all(waiting));
+        placed.unwrap();
+        assert!(begun.elapsed() <= Duration::from_secs(10));
+        assert_eq!(answers.len(), 20);
+        until(|| second.metadata.fatal().borrow().is_some()).await;
+        nodes[1].creates("/others-go-on").await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_in_order_hands_over_first() {
-    let world = World::new(507);
-    let (mut nodes, _) = three(&world, |_| {}).await;
-    let old = nodes.remove(leader(&nodes));
-    old.metadata.shutdown().await;
-    let begun = tokio::time::Instant::now();
-    nodes[0].creates("/soon").await;
-    assert!(begun.elapsed() < Duration::from_millis(400), "{:?}", begun.elapsed());
+#[test]
+fn a_leader_that_stops_in_order_hands_over_first() {
+    run(async {
+        let world = World::new(507);
+        let (mut nodes, _) = three(&world, |_| {}).await;
+        let old = nodes.remove(leader(&nodes));
+        old.metadata.shutdown().await;
+        let begun = tokio::time::Instant::now();
+        nodes[0].creates("/soon").await;
+        assert!(begun.elapsed() < Duration::from_millis(400), "{:?}", begun.elapsed());
+    });
 }
 
 /// A later process of the node registers with an empty directory, and the first one ends: before the other
 /// votes, or after.
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_node_that_moves_does_not_take_the_quorum_along() {
-    for (count, moves, voters) in [(1, 0, 3), (1, 0, 1), (2, 0, 3), (2, 1, 3)] {
-        for later in [0, 1] {
-            let world = World::new(511);
-            let change: fn(&mut Options) = match voters {
-                1 => |options: &mut Options| options.voters = 1,
-                _ => |_: &mut Options| {},
-            };
-            let (nodes, setup) = found(&world, count, change).await;
-            let old = &nodes[moves];
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            let new = start(&world, &format!("{}.new", old.name), &setup).await;
-            tokio::time::sleep(Duration::from_secs(later)).await;
-            let ended = old.metadata.session_end();
-            until(|| ended.borrow().is_some()).await;
-            old.metadata.shutdown().await;
-            world.kill(&old.name);
-            new.creates("/goes-on").await;
+#[test]
+fn rft_07_a_node_that_moves_does_not_take_the_quorum_along() {
+    run(async {
+        for (count, moves, voters) in [(1, 0, 3), (1, 0, 1), (2, 0, 3), (2, 1, 3)] {
+            for later in [0, 1] {
+                let world = World::new(511);
+                let change: fn(&mut Options) = match voters {
+                    1 => |options: &mut Options| options.voters = 1,
+                    _ => |_: &mut Options| {},
+                };
+                let (nodes, setup) = found(&world, count, change).await;
+                let old = &nodes[moves];
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let new = start(&world, &format!("{}.new", old.name), &setup).await;
+                tokio::time::sleep(Duration::from_secs(later)).await;
+                let ended = old.metadata.session_end();
+                until(|| ended.borrow().is_some()).await;
+                old.metadata.shutdown().await;
+                world.kill(&old.name);
+                new.creates("/goes-on").await;
+            }
         }
-    }
+    });
 }
 
 /// It is stopped while it starts, or may not register.
-#[tokio::test(start_paused = true)]
-async fn rft_07_a_second_node_that_never_registers_does_not_take_the_quorum_along() {
-    let world = World::new(512);
-    let (nodes, setup) = found(&world, 1, |_| {}).await;
-    let (second, ..) = start_bare(&world, "n2", &setup).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    second.shutdown().await;
-    world.kill("n2");
-    nodes[0].creates("/goes-on").await;
+#[test]
+fn rft_07_a_second_node_that_never_registers_does_not_take_the_quorum_along() {
+    run(async {
+        let world = World::new(512);
+        let (nodes, setup) = found(&world, 1, |_| {}).await;
+        let (second, ..) = start_bare(&world, "n2", &setup).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        second.shutdown().await;
+        world.kill("n2");
+        nodes[0].creates("/goes-on").await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_leader_hands_over_to_a_member_that_lives() {
-    for dead in [1, 2] {
-        let world = World::new(509);
-        let (nodes, _) = three(&world, |_| {}).await;
-        let lead = leader(&nodes);
-        world.kill(&nodes[(lead + dead) % 3].name);
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        assert!(nodes[lead].metadata.hand_over().await);
-        until(|| nodes[(lead + 3 - dead) % 3].leads()).await;
-    }
+#[test]
+fn a_leader_hands_over_to_a_member_that_lives() {
+    run(async {
+        for dead in [1, 2] {
+            let world = World::new(509);
+            let (nodes, _) = three(&world, |_| {}).await;
+            let lead = leader(&nodes);
+            world.kill(&nodes[(lead + dead) % 3].name);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert!(nodes[lead].metadata.hand_over().await);
+            until(|| nodes[(lead + 3 - dead) % 3].leads()).await;
+        }
+    });
 }
 
 /// What it has waits for the flush, and the process for nobody.
-#[tokio::test(start_paused = true)]
-async fn a_member_whose_disk_hangs_stops_all_the_same() {
-    let world = World::new(510);
-    let (nodes, _) = three(&world, |_| {}).await;
-    for node in [(leader(&nodes) + 1) % 3, leader(&nodes)] {
-        world.disk(&nodes[node].name).set_slow(Duration::from_secs(3_600));
-        for other in &nodes {
-            let _ = other.metadata.propose(create(&format!("/hangs/{node}/{}", other.name))).await;
+#[test]
+fn a_member_whose_disk_hangs_stops_all_the_same() {
+    run(async {
+        let world = World::new(510);
+        let (nodes, _) = three(&world, |_| {}).await;
+        for node in [(leader(&nodes) + 1) % 3, leader(&nodes)] {
+            world.disk(&nodes[node].name).set_slow(Duration::from_secs(3_600));
+            for other in &nodes {
+                let _ = other.metadata.propose(create(&format!("/hangs/{node}/{}", other.name))).await;
+            }
+            let begun = tokio::time::Instant::now();
+            nodes[node].metadata.shutdown().await;
+            assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
         }
-        let begun = tokio::time::Instant::now();
-        nodes[node].metadata.shutdown().await;
-        assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
-    }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_relayed_request_does_not_hang_on_a_peer_that_vanished() {
-    let world = World::new(508);
-    let (nodes, _) = three(&world, |_| {}).await;
-    let request = || {
-        let body = Full::new(bytes::Bytes::new()).map_err(|never| match never {}).boxed_unsync();
-        http::Request::new(body)
-    };
-    world.cut("n1", "n2");
-    let begun = tokio::time::Instant::now();
-    let relayed = nodes[0].metadata.forward(NodeId(2), request()).await;
-    assert!(matches!(relayed, Err(PeerError::NotSent { .. } | PeerError::Broken { .. })));
-    assert!(begun.elapsed() < Duration::from_secs(12), "{:?}", begun.elapsed());
-    world.heal("n1", "n2");
-    // An open connection that falls silent before the answer.
-    nodes[0].metadata.forward(NodeId(2), request()).await.unwrap();
-    world.cut_one_way("n2", "n1");
-    let begun = tokio::time::Instant::now();
-    let relayed = nodes[0].metadata.forward(NodeId(2), request()).await;
-    assert!(matches!(relayed, Err(PeerError::Broken { .. })));
-    assert!(begun.elapsed() < Duration::from_secs(12), "{:?}", begun.elapsed());
+#[test]
+fn a_relayed_request_does_not_hang_on_a_peer_that_vanished() {
+    run(async {
+        let world = World::new(508);
+        let (nodes, _) = three(&world, |_| {}).await;
+        let request = || {
+            let body = Full::new(bytes::Bytes::new()).map_err(|never| match never {}).boxed_unsync();
+            http::Request::new(body)
+        };
+        world.cut("n1", "n2");
+        let begun = tokio::time::Instant::now();
+        let relayed = nodes[0].metadata.forward(NodeId(2), request()).await;
+        assert!(matches!(relayed, Err(PeerError::NotSent { .. } | PeerError::Broken { .. })));
+        assert!(begun.elapsed() < Duration::from_secs(12), "{:?}", begun.elapsed());
+        world.heal("n1", "n2");
+        // An open connection that falls silent before the answer.
+        nodes[0].metadata.forward(NodeId(2), request()).await.unwrap();
+        world.cut_one_way("n2", "n1");
+        let begun = tokio::time::Instant::now();
+        let relayed = nodes[0].metadata.forward(NodeId(2), request()).await;
+        assert!(matches!(relayed, Err(PeerError::Broken { .. })));
+        assert!(begun.elapsed() < Duration::from_secs(12), "{:?}", begun.elapsed());
+    });
 }

@@ -135,7 +135,7 @@ async fn members_live_on_real_disks_and_sockets() {
 /// the other, or the whole process stands still. Threads find that out, so this is tried many times.
 #[test]
 fn own_03_a_member_that_registers_anew_again_and_again_goes_on() {
-    const TIMES: u64 = 300;
+    let rounds = headwater_harness::scale("HEADWATER_REGISTRATIONS", 50, 300);
     let (done, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -146,7 +146,7 @@ fn own_03_a_member_that_registers_anew_again_and_again_goes_on() {
             let second = member(root.path(), 2, Some(first.status().cluster), join).await;
             let session =
                 |view: &View| view.sessions().map(|live| live.session).find(|it| it.node == NodeId(2));
-            for time in 0..TIMES {
+            for time in 0..rounds {
                 first.wait_for(|view| session(view).is_some()).await;
                 let old = session(&first.view()).unwrap();
                 first.propose(Command::Evict { session: old, silent: false }).await.unwrap();
@@ -163,7 +163,7 @@ fn own_03_a_member_that_registers_anew_again_and_again_goes_on() {
         done.send(()).unwrap();
     });
     // Each time, and the end of the members.
-    for time in 0..=TIMES {
+    for time in 0..=rounds {
         let goes_on = ended.recv_timeout(Duration::from_secs(120));
         assert!(goes_on.is_ok(), "a member stands still, or has failed, after {time} times");
     }

@@ -17,174 +17,188 @@ async fn fill(node: &Node, prefix: &str, count: usize) {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_01_members_restart_after_their_log_was_compacted() {
-    let world = World::new(101);
-    let (mut nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 400).await;
-    until(|| nodes.iter().all(|node| node.metadata.status().purged.is_some())).await;
-    assert!(nodes[0].metadata.status().counters.snapshots_built > 0);
-    // Each alone.
-    for name in ["n1", "n2", "n3"] {
-        let applied = nodes[0].metadata.status().applied;
-        world.crash(name);
-        let node = nodes.remove(0);
-        assert_eq!(node.name, name);
-        drop(node);
-        let back = start(&world, name, &setup).await;
-        assert!(back.metadata.status().applied >= applied);
-        fill(&back, name, 20).await;
-        nodes.push(back);
-    }
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    // All at once, twice.
-    for round in 0..2 {
-        let (total, applied) = (nodes[0].metadata.view().totals(), nodes[0].metadata.status().applied);
+#[test]
+fn rft_01_members_restart_after_their_log_was_compacted() {
+    run(async {
+        let world = World::new(101);
+        let (mut nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 400).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged.is_some())).await;
+        assert!(nodes[0].metadata.status().counters.snapshots_built > 0);
+        // Each alone.
         for name in ["n1", "n2", "n3"] {
+            let applied = nodes[0].metadata.status().applied;
             world.crash(name);
+            let node = nodes.remove(0);
+            assert_eq!(node.name, name);
+            drop(node);
+            let back = start(&world, name, &setup).await;
+            assert!(back.metadata.status().applied >= applied);
+            fill(&back, name, 20).await;
+            nodes.push(back);
         }
-        nodes.clear();
-        let (a, b, c) = tokio::join!(
-            start(&world, "n1", &setup),
-            start(&world, "n2", &setup),
-            start(&world, "n3", &setup)
-        );
-        nodes = vec![a, b, c];
-        assert_eq!(nodes[0].metadata.view().totals(), total);
-        assert!(nodes[0].metadata.status().applied >= applied);
-        fill(&nodes[round], &format!("r{round}"), 150).await;
         agree(&nodes.iter().collect::<Vec<_>>()).await;
-    }
+        // All at once, twice.
+        for round in 0..2 {
+            let (total, applied) = (nodes[0].metadata.view().totals(), nodes[0].metadata.status().applied);
+            for name in ["n1", "n2", "n3"] {
+                world.crash(name);
+            }
+            nodes.clear();
+            let (a, b, c) = tokio::join!(
+                start(&world, "n1", &setup),
+                start(&world, "n2", &setup),
+                start(&world, "n3", &setup)
+            );
+            nodes = vec![a, b, c];
+            assert_eq!(nodes[0].metadata.view().totals(), total);
+            assert!(nodes[0].metadata.status().applied >= applied);
+            fill(&nodes[round], &format!("r{round}"), 150).await;
+            agree(&nodes.iter().collect::<Vec<_>>()).await;
+        }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_01_a_log_of_few_long_entries_is_shortened_too() {
-    let world = World::new(112);
-    let (nodes, setup) = three(&world, |options| options.snapshot_bytes = 100_000).await;
-    let long = "x".repeat(4_000);
-    fill(&nodes[0], &long, 100).await;
-    until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(50))).await;
-    let built = nodes[0].metadata.status().counters.snapshots_built;
-    assert!((2..=10).contains(&built), "{built} snapshots of 400 KB");
-    world.crash("n3");
-    let back = start(&world, "n3", &setup).await;
-    agree(&[&nodes[0], &nodes[1], &back]).await;
+#[test]
+fn rft_01_a_log_of_few_long_entries_is_shortened_too() {
+    run(async {
+        let world = World::new(112);
+        let (nodes, setup) = three(&world, |options| options.snapshot_bytes = 100_000).await;
+        let long = "x".repeat(4_000);
+        fill(&nodes[0], &long, 100).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(50))).await;
+        let built = nodes[0].metadata.status().counters.snapshots_built;
+        assert!((2..=10).contains(&built), "{built} snapshots of 400 KB");
+        world.crash("n3");
+        let back = start(&world, "n3", &setup).await;
+        agree(&[&nodes[0], &nodes[1], &back]).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_01_a_member_restored_from_a_backup_before_the_purge_catches_up() {
-    let world = World::new(102);
-    let (mut nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 30).await;
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    let image = world.disk("n3").image();
-    fill(&nodes[0], "b", 300).await;
-    world.kill("n3");
-    nodes.pop();
-    world.disk("n3").restore(image);
-    let back = start(&world, "n3", &setup).await;
-    agree(&[&nodes[0], &nodes[1], &back]).await;
-    fill(&back, "c", 5).await;
+#[test]
+fn rft_01_a_member_restored_from_a_backup_before_the_purge_catches_up() {
+    run(async {
+        let world = World::new(102);
+        let (mut nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 30).await;
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+        let image = world.disk("n3").image();
+        fill(&nodes[0], "b", 300).await;
+        world.kill("n3");
+        nodes.pop();
+        world.disk("n3").restore(image);
+        let back = start(&world, "n3", &setup).await;
+        agree(&[&nodes[0], &nodes[1], &back]).await;
+        fill(&back, "c", 5).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_11_a_lagging_member_catches_up_by_a_snapshot_in_an_idle_cluster() {
-    let world = World::new(103);
-    let (mut nodes, setup) = three(&world, small).await;
-    world.kill("n3");
-    nodes.pop();
-    fill(&nodes[0], "a", 400).await;
-    until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(300))).await;
-    let last = nodes[0].metadata.status().applied;
-    // Idle from here on; a link that breaks in the middle does not start the snapshot over.
-    let bare = start_bare(&world, "n3", &setup).await.unwrap().0;
-    until(|| bare.status().applied >= last).await;
-    let counters = bare.status().counters;
-    assert_eq!(counters.snapshots_installed, 1);
-    assert!(counters.snapshot_chunks_received > 0);
-    // A new member, too.
-    let fresh = start_bare(&world, "n4", &setup).await.unwrap().0;
-    until(|| fresh.status().applied >= last).await;
-    assert_eq!(fresh.view().digests(), bare.view().digests());
-    assert!(world.disk("n3").files().iter().all(|path| path.extension().is_none_or(|e| e != "tmp")));
+#[test]
+fn rft_11_a_lagging_member_catches_up_by_a_snapshot_in_an_idle_cluster() {
+    run(async {
+        let world = World::new(103);
+        let (mut nodes, setup) = three(&world, small).await;
+        world.kill("n3");
+        nodes.pop();
+        fill(&nodes[0], "a", 400).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(300))).await;
+        let last = nodes[0].metadata.status().applied;
+        // Idle from here on; a link that breaks in the middle does not start the snapshot over.
+        let bare = start_bare(&world, "n3", &setup).await.unwrap().0;
+        until(|| bare.status().applied >= last).await;
+        let counters = bare.status().counters;
+        assert_eq!(counters.snapshots_installed, 1);
+        assert!(counters.snapshot_chunks_received > 0);
+        // A new member, too.
+        let fresh = start_bare(&world, "n4", &setup).await.unwrap().0;
+        until(|| fresh.status().applied >= last).await;
+        assert_eq!(fresh.view().digests(), bare.view().digests());
+        assert!(world.disk("n3").files().iter().all(|path| path.extension().is_none_or(|e| e != "tmp")));
+    });
 }
 
 /// Fail points are the process's, so the node has an id of its own.
 #[cfg(feature = "faults")]
-#[tokio::test(start_paused = true)]
-async fn rft_11_a_link_that_breaks_while_a_snapshot_is_installed_leaves_it_whole() {
-    let world = World::new(109);
-    let (nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 400).await;
-    let last = nodes[0].metadata.status().applied;
-    let point = "raft.snapshot.install.61";
-    assert!(headwater_env::faults::set(point, "sleep:2000*1"));
-    // Time enough for the leader to begin again, and not to send the whole file.
-    for node in &nodes {
-        world.delay(&node.name, "n61", Duration::from_millis(100));
-        world.delay("n61", &node.name, Duration::from_millis(100));
-    }
-    let breaking = async {
-        until(|| headwater_env::faults::hits().contains_key(point)).await;
-        for _ in 0..5 {
-            nodes.iter().for_each(|node| world.reset(&node.name, "n61"));
-            tokio::time::sleep(Duration::from_millis(500)).await;
+#[test]
+fn rft_11_a_link_that_breaks_while_a_snapshot_is_installed_leaves_it_whole() {
+    run(async {
+        let world = World::new(109);
+        let (nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 400).await;
+        let last = nodes[0].metadata.status().applied;
+        let point = "raft.snapshot.install.61";
+        assert!(headwater_env::faults::set(point, "sleep:2000*1"));
+        // Time enough for the leader to begin again, and not to send the whole file.
+        for node in &nodes {
+            world.delay(&node.name, "n61", Duration::from_millis(100));
+            world.delay("n61", &node.name, Duration::from_millis(100));
         }
-    };
-    let (started, ()) = tokio::join!(start_bare(&world, "n61", &setup), breaking);
-    let (fresh, ..) = started.unwrap();
-    until(|| fresh.status().applied >= last).await;
-    assert_eq!(fresh.status().counters.snapshots_installed, 1);
-    // What it has on disk is whole.
-    world.kill("n61");
-    let (back, ..) = start_bare(&world, "n61", &setup).await.unwrap();
-    until(|| back.status().applied >= last).await;
-    assert_eq!(back.view().totals(), nodes[0].metadata.view().totals());
+        let breaking = async {
+            until(|| headwater_env::faults::hits().contains_key(point)).await;
+            for _ in 0..5 {
+                nodes.iter().for_each(|node| world.reset(&node.name, "n61"));
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+        };
+        let (started, ()) = tokio::join!(start_bare(&world, "n61", &setup), breaking);
+        let (fresh, ..) = started.unwrap();
+        until(|| fresh.status().applied >= last).await;
+        assert_eq!(fresh.status().counters.snapshots_installed, 1);
+        // What it has on disk is whole.
+        world.kill("n61");
+        let (back, ..) = start_bare(&world, "n61", &setup).await.unwrap();
+        until(|| back.status().applied >= last).await;
+        assert_eq!(back.view().totals(), nodes[0].metadata.view().totals());
+    });
 }
 
 /// The fail point is the process's, so the member has a node id of its own.
 #[cfg(feature = "faults")]
-#[tokio::test(start_paused = true)]
-async fn rft_11_a_member_that_needs_a_snapshot_catches_up_however_busy_the_cluster_is() {
-    let world = World::new(110);
-    let (nodes, setup) = three(&world, |options| {
-        options.snapshot_every = 10;
-        options.keep_entries = 2;
-    })
-    .await;
-    fill(&nodes[0], "a", 50).await;
-    // Many snapshots are made in the time that it takes to install one, and raft hears nothing meanwhile.
-    assert!(headwater_env::faults::set("raft.snapshot.install.44", "sleep:6000"));
-    let joined = start_bare(&world, "n44", &setup);
-    let (bare, ()) = tokio::join!(joined, async {
-        for i in 0..400 {
-            nodes[0].creates(&format!("/busy/{i}")).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+#[test]
+fn rft_11_a_member_that_needs_a_snapshot_catches_up_however_busy_the_cluster_is() {
+    run(async {
+        let world = World::new(110);
+        let (nodes, setup) = three(&world, |options| {
+            options.snapshot_every = 10;
+            options.keep_entries = 2;
+        })
+        .await;
+        fill(&nodes[0], "a", 50).await;
+        // Many snapshots are made in the time that it takes to install one, and raft hears nothing meanwhile.
+        assert!(headwater_env::faults::set("raft.snapshot.install.44", "sleep:6000"));
+        let joined = start_bare(&world, "n44", &setup);
+        let (bare, ()) = tokio::join!(joined, async {
+            for i in 0..400 {
+                nodes[0].creates(&format!("/busy/{i}")).await;
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        });
+        let (bare, ..) = bare.unwrap();
+        until(|| bare.status().applied == nodes[0].metadata.status().applied).await;
+        // The leader may hear of it after the first one.
+        let installed = bare.status().counters.snapshots_installed;
+        assert!((1..=2).contains(&installed), "{installed} snapshots");
+        assert!(nodes[0].metadata.status().purged > Some(400), "the log is shortened again");
+        assert!(headwater_env::faults::set("raft.snapshot.install.44", "off"));
     });
-    let (bare, ..) = bare.unwrap();
-    until(|| bare.status().applied == nodes[0].metadata.status().applied).await;
-    // The leader may hear of it after the first one.
-    let installed = bare.status().counters.snapshots_installed;
-    assert!((1..=2).contains(&installed), "{installed} snapshots");
-    assert!(nodes[0].metadata.status().purged > Some(400), "the log is shortened again");
-    assert!(headwater_env::faults::set("raft.snapshot.install.44", "off"));
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_11_a_new_member_starts_however_long_its_first_snapshot_takes() {
-    let world = World::new(111);
-    let (nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 300).await;
-    until(|| nodes.iter().all(|node| node.metadata.status().purged.is_some())).await;
-    let change = |options: &mut Options| {
-        small(options);
-        options.join_deadline = Duration::from_secs(5);
-    };
-    world.disk("n4").set_slow(Duration::from_secs(4));
-    let fourth = start(&world, "n4", &Setup { change, ..setup }).await;
-    assert_eq!(fourth.metadata.status().counters.snapshots_installed, 1);
-    agree(&[&nodes[0], &fourth]).await;
+#[test]
+fn rft_11_a_new_member_starts_however_long_its_first_snapshot_takes() {
+    run(async {
+        let world = World::new(111);
+        let (nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 300).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged.is_some())).await;
+        let change = |options: &mut Options| {
+            small(options);
+            options.join_deadline = Duration::from_secs(5);
+        };
+        world.disk("n4").set_slow(Duration::from_secs(4));
+        let fourth = start(&world, "n4", &Setup { change, ..setup }).await;
+        assert_eq!(fourth.metadata.status().counters.snapshots_installed, 1);
+        agree(&[&nodes[0], &fourth]).await;
+    });
 }
 
 fn snapshot_file(world: &World, name: &str) -> PathBuf {
@@ -192,68 +206,73 @@ fn snapshot_file(world: &World, name: &str) -> PathBuf {
     files.into_iter().find(|path| path.extension().is_some_and(|e| e == "snap")).expect("a snapshot")
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_03_damaged_files_are_refused_by_name_and_the_remedy_works() {
-    let world = World::new(104);
-    let (mut nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 300).await;
-    until(|| nodes[1].metadata.status().purged.is_some()).await;
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    let second = nodes.remove(1);
-    second.metadata.shutdown().await;
-    drop(second);
-    let good = world.disk("n2").image();
-    let other = world.disk(&nodes[0].name).image();
-    let snapshot = snapshot_file(&world, "n2");
-    let (log, identity) = (file("raft.redb"), file("identity"));
-    type Damage = Box<dyn Fn(&mut Vec<u8>)>;
-    let middle = |bytes: &mut Vec<u8>| {
-        let at = bytes.len() / 2;
-        bytes[at] ^= 1;
-    };
-    let mut cases: Vec<(&str, PathBuf, Damage)> = Vec::new();
-    for path in [&log, &snapshot, &identity] {
-        for cut in [1, 7, 100] {
-            let damage = move |bytes: &mut Vec<u8>| bytes.truncate(bytes.len().saturating_sub(cut));
-            cases.push(("cut", path.clone(), Box::new(damage)));
+#[test]
+fn rft_03_damaged_files_are_refused_by_name_and_the_remedy_works() {
+    run(async {
+        let world = World::new(104);
+        let (mut nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 300).await;
+        until(|| nodes[1].metadata.status().purged.is_some()).await;
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+        let second = nodes.remove(1);
+        second.metadata.shutdown().await;
+        drop(second);
+        let good = world.disk("n2").image();
+        let other = world.disk(&nodes[0].name).image();
+        let snapshot = snapshot_file(&world, "n2");
+        let (log, identity) = (file("raft.redb"), file("identity"));
+        type Damage = Box<dyn Fn(&mut Vec<u8>)>;
+        let middle = |bytes: &mut Vec<u8>| {
+            let at = bytes.len() / 2;
+            bytes[at] ^= 1;
+        };
+        let mut cases: Vec<(&str, PathBuf, Damage)> = Vec::new();
+        for path in [&log, &snapshot, &identity] {
+            for cut in [1, 7, 100] {
+                let damage = move |bytes: &mut Vec<u8>| bytes.truncate(bytes.len().saturating_sub(cut));
+                cases.push(("cut", path.clone(), Box::new(damage)));
+            }
+            cases.push(("empty", path.clone(), Box::new(|bytes: &mut Vec<u8>| bytes.clear())));
         }
-        cases.push(("empty", path.clone(), Box::new(|bytes: &mut Vec<u8>| bytes.clear())));
-    }
-    for path in [&snapshot, &identity] {
-        cases.push(("flip", path.clone(), Box::new(middle)));
-    }
-    let zero = |bytes: &mut Vec<u8>| {
-        let from = bytes.len().saturating_sub(4096);
-        bytes[from..].fill(0);
-    };
-    cases.push(("zero", snapshot.clone(), Box::new(zero)));
-    let theirs = other[&log].clone();
-    cases.push(("foreign", log.clone(), Box::new(move |bytes| *bytes = theirs.clone())));
-    let theirs = other[&identity].clone();
-    cases.push(("foreign", identity.clone(), Box::new(move |bytes| *bytes = theirs.clone())));
-    for (what, path, damage) in cases {
-        world.disk("n2").restore(good.clone());
-        world.disk("n2").damage(&path, damage);
-        let error = start_bare(&world, "n2", &setup).await.err();
-        let error = error.unwrap_or_else(|| panic!("{what} {}: it started", path.display())).to_string();
-        assert!(error.contains(path.file_name().unwrap().to_str().unwrap()) || what == "foreign", "{error}");
-    }
-    // Gone, and a directory in its place.
-    for path in [&log, &snapshot, &identity] {
-        world.disk("n2").restore(good.clone());
-        world.disk("n2").delete(path);
-        let error = start_bare(&world, "n2", &setup).await.err().expect("it started").to_string();
-        assert!(error.contains("/data"), "{error}");
-        world.disk("n2").restore(good.clone());
-        world.disk("n2").make_dir(path);
-        let started = start_bare(&world, "n2", &setup).await;
-        assert!(started.is_err(), "{} is a directory", path.display());
-        world.disk("n2").remove_dir(path);
-    }
-    // The remedy: an empty directory, a new member.
-    world.disk("n2").wipe();
-    let back = start(&world, "n2", &setup).await;
-    agree(&[&nodes[0], &nodes[1], &back]).await;
+        for path in [&snapshot, &identity] {
+            cases.push(("flip", path.clone(), Box::new(middle)));
+        }
+        let zero = |bytes: &mut Vec<u8>| {
+            let from = bytes.len().saturating_sub(4096);
+            bytes[from..].fill(0);
+        };
+        cases.push(("zero", snapshot.clone(), Box::new(zero)));
+        let theirs = other[&log].clone();
+        cases.push(("foreign", log.clone(), Box::new(move |bytes| *bytes = theirs.clone())));
+        let theirs = other[&identity].clone();
+        cases.push(("foreign", identity.clone(), Box::new(move |bytes| *bytes = theirs.clone())));
+        for (what, path, damage) in cases {
+            world.disk("n2").restore(good.clone());
+            world.disk("n2").damage(&path, damage);
+            let error = start_bare(&world, "n2", &setup).await.err();
+            let error = error.unwrap_or_else(|| panic!("{what} {}: it started", path.display())).to_string();
+            assert!(
+                error.contains(path.file_name().unwrap().to_str().unwrap()) || what == "foreign",
+                "{error}"
+            );
+        }
+        // Gone, and a directory in its place.
+        for path in [&log, &snapshot, &identity] {
+            world.disk("n2").restore(good.clone());
+            world.disk("n2").delete(path);
+            let error = start_bare(&world, "n2", &setup).await.err().expect("it started").to_string();
+            assert!(error.contains("/data"), "{error}");
+            world.disk("n2").restore(good.clone());
+            world.disk("n2").make_dir(path);
+            let started = start_bare(&world, "n2", &setup).await;
+            assert!(started.is_err(), "{} is a directory", path.display());
+            world.disk("n2").remove_dir(path);
+        }
+        // The remedy: an empty directory, a new member.
+        world.disk("n2").wipe();
+        let back = start(&world, "n2", &setup).await;
+        agree(&[&nodes[0], &nodes[1], &back]).await;
+    });
 }
 
 /// Makes a snapshot one of another version: whole, but not for this program.
@@ -288,45 +307,50 @@ fn of_another_version(bytes: &mut Vec<u8>) {
 }
 
 /// After an upgrade, or back from one: the directory may be the only one that knows what is in the store.
-#[tokio::test(start_paused = true)]
-async fn rft_03_what_another_version_wrote_is_kept_and_not_called_damaged() {
-    let world = World::new(110);
-    let (mut nodes, setup) = three(&world, small).await;
-    fill(&nodes[0], "a", 150).await;
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    until(|| world.disk("n2").files().iter().any(|path| path.extension().is_some_and(|e| e == "snap"))).await;
-    let second = nodes.remove(1);
-    second.metadata.shutdown().await;
-    let last = second.metadata.status().last_log;
-    drop(second);
-    let good = world.disk("n2").image();
-    let snapshot = snapshot_file(&world, "n2");
-    let older = |bytes: &mut Vec<u8>| bytes[7] = b'0';
-    for (path, change) in [(&snapshot, of_another_version as fn(&mut Vec<u8>)), (&file("identity"), older)] {
-        world.disk("n2").damage(path, change);
-        let error = start_bare(&world, "n2", &setup).await.err().expect("it started").to_string();
-        for words in ["this program reads version", "start the version of headwater that wrote it"] {
-            assert!(error.contains(words), "{error}");
+#[test]
+fn rft_03_what_another_version_wrote_is_kept_and_not_called_damaged() {
+    run(async {
+        let world = World::new(110);
+        let (mut nodes, setup) = three(&world, small).await;
+        fill(&nodes[0], "a", 150).await;
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+        until(|| world.disk("n2").files().iter().any(|path| path.extension().is_some_and(|e| e == "snap")))
+            .await;
+        let second = nodes.remove(1);
+        second.metadata.shutdown().await;
+        let last = second.metadata.status().last_log;
+        drop(second);
+        let good = world.disk("n2").image();
+        let snapshot = snapshot_file(&world, "n2");
+        let older = |bytes: &mut Vec<u8>| bytes[7] = b'0';
+        for (path, change) in
+            [(&snapshot, of_another_version as fn(&mut Vec<u8>)), (&file("identity"), older)]
+        {
+            world.disk("n2").damage(path, change);
+            let error = start_bare(&world, "n2", &setup).await.err().expect("it started").to_string();
+            for words in ["this program reads version", "start the version of headwater that wrote it"] {
+                assert!(error.contains(words), "{error}");
+            }
+            assert!(!error.contains("empty the data directory"), "{error}");
+            world.disk("n2").restore(good.clone());
         }
-        assert!(!error.contains("empty the data directory"), "{error}");
-        world.disk("n2").restore(good.clone());
-    }
-    // The others go on until their logs are shorter than what it lacks, and have another version's snapshots.
-    fill(&nodes[0], "b", 300).await;
-    until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(last))).await;
-    agree(&nodes.iter().collect::<Vec<_>>()).await;
-    for name in ["n1", "n3"] {
-        world.disk(name).damage(&snapshot_file(&world, name), of_another_version);
-    }
-    let bare = start_bare(&world, "n2", &setup).await.unwrap().0;
-    let version =
-        |fatal: &Option<Fatal>| matches!(fatal, Some(Fatal::Version(why)) if why.contains("version"));
-    until(|| version(&bare.fatal().borrow())).await;
-    bare.shutdown().await;
-    assert!(world.disk("n2").image()[&snapshot] == good[&snapshot], "its own state is another one");
-    // So does a new one say it.
-    let joins = start_bare(&world, "n4", &setup).await.unwrap().0;
-    until(|| version(&joins.fatal().borrow())).await;
+        // The others go on until their logs are shorter than what it lacks, and have another version's snapshots.
+        fill(&nodes[0], "b", 300).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(last))).await;
+        agree(&nodes.iter().collect::<Vec<_>>()).await;
+        for name in ["n1", "n3"] {
+            world.disk(name).damage(&snapshot_file(&world, name), of_another_version);
+        }
+        let bare = start_bare(&world, "n2", &setup).await.unwrap().0;
+        let version =
+            |fatal: &Option<Fatal>| matches!(fatal, Some(Fatal::Version(why)) if why.contains("version"));
+        until(|| version(&bare.fatal().borrow())).await;
+        bare.shutdown().await;
+        assert!(world.disk("n2").image()[&snapshot] == good[&snapshot], "its own state is another one");
+        // So does a new one say it.
+        let joins = start_bare(&world, "n4", &setup).await.unwrap().0;
+        until(|| version(&joins.fatal().borrow())).await;
+    });
 }
 
 /// Flips bytes all over the log of a stopped member: it is refused by name, or comes up with the same
@@ -365,123 +389,142 @@ async fn flips(seed: u64, crashed: bool) {
     assert!(refused > 0);
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_03_a_flipped_byte_anywhere_in_a_closed_log_is_never_believed() {
-    flips(105, false).await;
+#[test]
+fn rft_03_a_flipped_byte_anywhere_in_a_closed_log_is_never_believed() {
+    run(async {
+        flips(105, false).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_03_a_flipped_byte_anywhere_in_the_log_of_a_crashed_member_is_never_believed() {
-    flips(107, true).await;
+#[test]
+fn rft_03_a_flipped_byte_anywhere_in_the_log_of_a_crashed_member_is_never_believed() {
+    run(async {
+        flips(107, true).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn rft_14_a_failed_flush_stops_the_member_and_nothing_that_rests_on_it_was_said() {
-    let world = World::new(106);
-    let (mut nodes, setup) = three(&world, |_| {}).await;
-    let at = leader(&nodes);
-    let name = nodes[at].name.clone();
-    fill(&nodes[at], "a", 5).await;
-    world.disk(&name).fail_sync("raft.redb", 2);
-    let mut created = Vec::new();
-    for i in 0..10 {
-        let stream = format!("/x/{i}");
-        if nodes[at].metadata.propose(create(&stream)).await.is_ok() {
-            created.push(stream);
-        }
-    }
-    assert!(created.len() < 10);
-    let fatal = nodes[at].metadata.fatal().borrow().clone();
-    assert!(matches!(fatal, Some(Fatal::Disk(_))), "{fatal:?}");
-    world.crash(&name);
-    let dead = nodes.remove(at);
-    drop(dead);
-    until(|| nodes.iter().any(Node::leads)).await;
-    let back = start(&world, &name, &setup).await;
-    for stream in created {
-        assert!(nodes[0].metadata.view().stream_by_name(&stream).is_some(), "{stream} is lost");
-    }
-    agree(&[&nodes[0], &nodes[1], &back]).await;
-}
-
-/// Of a snapshot, the file's flush or that of its folder after the renaming.
-#[tokio::test(start_paused = true)]
-async fn rft_14_a_snapshot_whose_flush_failed_is_not_relied_upon() {
-    for flush in [0, 1] {
-        let world = World::new(108 + flush);
-        let (mut nodes, setup) = three(&world, small).await;
+#[test]
+fn rft_14_a_failed_flush_stops_the_member_and_nothing_that_rests_on_it_was_said() {
+    run(async {
+        let world = World::new(106);
+        let (mut nodes, setup) = three(&world, |_| {}).await;
         let at = leader(&nodes);
         let name = nodes[at].name.clone();
-        world.disk(&name).fail_sync("snapshot", flush);
+        fill(&nodes[at], "a", 5).await;
+        world.disk(&name).fail_sync("raft.redb", 2);
         let mut created = Vec::new();
-        for i in 0..250 {
+        for i in 0..10 {
             let stream = format!("/x/{i}");
             if nodes[at].metadata.propose(create(&stream)).await.is_ok() {
                 created.push(stream);
             }
         }
+        assert!(created.len() < 10);
         let fatal = nodes[at].metadata.fatal().borrow().clone();
-        let said = fatal.as_ref().map(ToString::to_string).unwrap_or_default();
-        assert!(said.contains("the flush failed"), "flush {flush}: {fatal:?}");
+        assert!(matches!(fatal, Some(Fatal::Disk(_))), "{fatal:?}");
         world.crash(&name);
-        drop(nodes.remove(at));
+        let dead = nodes.remove(at);
+        drop(dead);
         until(|| nodes.iter().any(Node::leads)).await;
         let back = start(&world, &name, &setup).await;
-        agree(&[&nodes[0], &nodes[1], &back]).await;
         for stream in created {
-            assert!(back.metadata.view().stream_by_name(&stream).is_some(), "{stream} is lost");
+            assert!(nodes[0].metadata.view().stream_by_name(&stream).is_some(), "{stream} is lost");
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn crashes_under_load_lose_nothing_that_was_answered() {
-    for seed in 0..4 {
-        let world = World::new(200 + seed);
-        let (mut nodes, setup) = three(&world, small).await;
-        let mut answered = Vec::new();
-        for round in 0..6 {
-            let names: Vec<String> = (0..40).map(|i| format!("/{round}/{i}")).collect();
-            let proposer = &nodes[round % 3];
-            let load = futures_util::future::join_all(
-                names.iter().map(|name| proposer.metadata.propose(create(name))),
-            );
-            let victim = ["n1", "n2", "n3"][(round + usize::try_from(seed).unwrap()) % 3];
-            let cut = async {
-                tokio::time::sleep(std::time::Duration::from_micros(300 * (round as u64 + 1))).await;
-                world.crash(victim);
-            };
-            let (outcomes, ()) = tokio::join!(load, cut);
-            answered.extend(
-                names.into_iter().zip(outcomes).filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| name),
-            );
-            let at = nodes.iter().position(|node| node.name == victim).unwrap();
-            nodes[at] = start(&world, victim, &setup).await;
-        }
-        agree(&nodes.iter().collect::<Vec<_>>()).await;
-        for name in &answered {
-            assert!(nodes[0].metadata.view().stream_by_name(name).is_some(), "seed {seed}: {name} is lost");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn rft_01_a_power_cut_at_any_flush_leaves_a_member_that_starts_again() {
-    fn tiny(options: &mut Options) {
-        options.snapshot_every = 12;
-        options.keep_entries = 3;
-    }
-    for at in (0..30).step_by(2) {
-        let world = World::new(300 + at);
-        let (mut nodes, setup) = three(&world, tiny).await;
-        let part = if at % 3 == 0 { "building.tmp" } else { "raft.redb" };
-        world.disk("n2").fail_sync(part, at / if at % 3 == 0 { 9 } else { 1 });
-        fill(&nodes[0], "a", 50).await;
-        until(|| nodes[1].metadata.fatal().borrow().is_some()).await;
-        world.crash("n2");
-        nodes.remove(1);
-        let back = start(&world, "n2", &setup).await;
-        fill(&back, "b", 20).await;
         agree(&[&nodes[0], &nodes[1], &back]).await;
-    }
+    });
+}
+
+/// Of a snapshot, the file's flush or that of its folder after the renaming.
+#[test]
+fn rft_14_a_snapshot_whose_flush_failed_is_not_relied_upon() {
+    run(async {
+        for flush in [0, 1] {
+            let world = World::new(108 + flush);
+            let (mut nodes, setup) = three(&world, small).await;
+            let at = leader(&nodes);
+            let name = nodes[at].name.clone();
+            world.disk(&name).fail_sync("snapshot", flush);
+            let mut created = Vec::new();
+            for i in 0..250 {
+                let stream = format!("/x/{i}");
+                if nodes[at].metadata.propose(create(&stream)).await.is_ok() {
+                    created.push(stream);
+                }
+            }
+            let fatal = nodes[at].metadata.fatal().borrow().clone();
+            let said = fatal.as_ref().map(ToString::to_string).unwrap_or_default();
+            assert!(said.contains("the flush failed"), "flush {flush}: {fatal:?}");
+            world.crash(&name);
+            drop(nodes.remove(at));
+            until(|| nodes.iter().any(Node::leads)).await;
+            let back = start(&world, &name, &setup).await;
+            agree(&[&nodes[0], &nodes[1], &back]).await;
+            for stream in created {
+                assert!(back.metadata.view().stream_by_name(&stream).is_some(), "{stream} is lost");
+            }
+        }
+    });
+}
+
+#[test]
+fn crashes_under_load_lose_nothing_that_was_answered() {
+    run(async {
+        for seed in 0..headwater_harness::scale("HEADWATER_SEEDS", 1, 4) {
+            let world = World::new(200 + seed);
+            let (mut nodes, setup) = three(&world, small).await;
+            let mut answered = Vec::new();
+            for round in 0..6 {
+                let names: Vec<String> = (0..40).map(|i| format!("/{round}/{i}")).collect();
+                let proposer = &nodes[round % 3];
+                let load = futures_util::future::join_all(
+                    names.iter().map(|name| proposer.metadata.propose(create(name))),
+                );
+                let victim = ["n1", "n2", "n3"][(round + usize::try_from(seed).unwrap()) % 3];
+                let cut = async {
+                    tokio::time::sleep(std::time::Duration::from_micros(300 * (round as u64 + 1))).await;
+                    world.crash(victim);
+                };
+                let (outcomes, ()) = tokio::join!(load, cut);
+                answered.extend(
+                    names
+                        .into_iter()
+                        .zip(outcomes)
+                        .filter(|(_, outcome)| outcome.is_ok())
+                        .map(|(name, _)| name),
+                );
+                let at = nodes.iter().position(|node| node.name == victim).unwrap();
+                nodes[at] = start(&world, victim, &setup).await;
+            }
+            agree(&nodes.iter().collect::<Vec<_>>()).await;
+            for name in &answered {
+                assert!(
+                    nodes[0].metadata.view().stream_by_name(name).is_some(),
+                    "seed {seed}: {name} is lost"
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn rft_01_a_power_cut_at_any_flush_leaves_a_member_that_starts_again() {
+    run(async {
+        fn tiny(options: &mut Options) {
+            options.snapshot_every = 12;
+            options.keep_entries = 3;
+        }
+        for at in (0..30).step_by(2) {
+            let world = World::new(300 + at);
+            let (mut nodes, setup) = three(&world, tiny).await;
+            let part = if at % 3 == 0 { "building.tmp" } else { "raft.redb" };
+            world.disk("n2").fail_sync(part, at / if at % 3 == 0 { 9 } else { 1 });
+            fill(&nodes[0], "a", 50).await;
+            until(|| nodes[1].metadata.fatal().borrow().is_some()).await;
+            world.crash("n2");
+            nodes.remove(1);
+            let back = start(&world, "n2", &setup).await;
+            fill(&back, "b", 20).await;
+            agree(&[&nodes[0], &nodes[1], &back]).await;
+        }
+    });
 }
