@@ -1,6 +1,6 @@
 //! Three nodes: who serves, who redirects, and what a killed and restarted node still has.
 
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, run, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Command, Digest, NodeId, Outcome};
 use headwater_node::Exit;
@@ -9,296 +9,327 @@ use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
 
-#[tokio::test(start_paused = true)]
-async fn one_node_serves_and_the_others_redirect() {
-    let cluster = Cluster::three(1).await;
-    let path = "/a%20b?x=1";
-    cluster.create(1, path).await;
-    cluster.append(2, path, "one,").await;
-    cluster.append(3, path, "two").await;
-    let mut here = 0;
-    for node in 1..=3 {
-        assert_eq!(cluster.read(node, "/a%20b").await, "one,two");
-        match cluster.ask(node, Method::HEAD, "/a%20b", "").await.status {
-            StatusCode::OK => here += 1,
-            status => assert_eq!(status, StatusCode::TEMPORARY_REDIRECT),
-        }
-    }
-    assert_eq!(here, 1, "exactly one node serves it");
-    let served: Vec<u64> = (1..=3).map(|node| cluster.parts(node).frontend.counters().redirects).collect();
-    assert!(served.iter().sum::<u64>() > 0, "redirects are counted: {served:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_killed_owner_comes_back_with_everything_that_was_acknowledged() {
-    let mut cluster = Cluster::three(2).await;
-    for i in 0..6 {
-        let path = format!("/s{i}");
-        cluster.create(1, &path).await;
-        cluster.append(1 + i % 3, &path, "before ").await;
-    }
-    let owner = cluster.owner(1, "/s0").unwrap();
-    cluster.kill(owner);
-    cluster.start(owner).await;
-    for i in 0..6 {
-        let path = format!("/s{i}");
-        cluster.append(1 + (i + 1) % 3, &path, "after").await;
+#[test]
+fn one_node_serves_and_the_others_redirect() {
+    run(async {
+        let cluster = Cluster::three(1).await;
+        let path = "/a%20b?x=1";
+        cluster.create(1, path).await;
+        cluster.append(2, path, "one,").await;
+        cluster.append(3, path, "two").await;
+        let mut here = 0;
         for node in 1..=3 {
-            assert_eq!(cluster.read(node, &path).await, "before after", "{path} through node {node}");
+            assert_eq!(cluster.read(node, "/a%20b").await, "one,two");
+            match cluster.ask(node, Method::HEAD, "/a%20b", "").await.status {
+                StatusCode::OK => here += 1,
+                status => assert_eq!(status, StatusCode::TEMPORARY_REDIRECT),
+            }
         }
-    }
-    let streams = cluster.parts(owner).streams.load_full().unwrap();
-    assert!(streams.counters().recoveries >= 1, "the earlier session was recovered");
-    assert!(streams.counters().recovered_bytes > 0);
-    cluster.same_state().await;
+        assert_eq!(here, 1, "exactly one node serves it");
+        let served: Vec<u64> =
+            (1..=3).map(|node| cluster.parts(node).frontend.counters().redirects).collect();
+        assert!(served.iter().sum::<u64>() > 0, "redirects are counted: {served:?}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn all_nodes_killed_at_once_come_back() {
-    let mut cluster = Cluster::three(3).await;
-    cluster.create(1, "/a").await;
-    cluster.append(2, "/a", "kept").await;
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
-    for node in 1..=3 {
-        let config = cluster.config(node);
-        cluster.try_start(config).await.unwrap();
-    }
-    for node in 1..=3 {
-        cluster.serves(node).await;
-        assert_eq!(cluster.read(node, "/a").await, "kept");
-    }
-    cluster.same_state().await;
+#[test]
+fn a_killed_owner_comes_back_with_everything_that_was_acknowledged() {
+    run(async {
+        let mut cluster = Cluster::three(2).await;
+        for i in 0..6 {
+            let path = format!("/s{i}");
+            cluster.create(1, &path).await;
+            cluster.append(1 + i % 3, &path, "before ").await;
+        }
+        let owner = cluster.owner(1, "/s0").unwrap();
+        cluster.kill(owner);
+        cluster.start(owner).await;
+        for i in 0..6 {
+            let path = format!("/s{i}");
+            cluster.append(1 + (i + 1) % 3, &path, "after").await;
+            for node in 1..=3 {
+                assert_eq!(cluster.read(node, &path).await, "before after", "{path} through node {node}");
+            }
+        }
+        let streams = cluster.parts(owner).streams.load_full().unwrap();
+        assert!(streams.counters().recoveries >= 1, "the earlier session was recovered");
+        assert!(streams.counters().recovered_bytes > 0);
+        cluster.same_state().await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_that_stops_in_order_leaves_its_streams_to_the_others() {
-    let mut cluster = Cluster::three(4).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    let owner = cluster.owner(1, "/a").unwrap();
-    assert_eq!(cluster.stop(owner).await, Exit::Done);
-    let other = 1 + owner % 3;
-    let answer = cluster.ask(other, Method::POST, "/a", "y").await;
-    assert_eq!(answer.status, StatusCode::NO_CONTENT, "no redirect to the stopped node: {answer:?}");
-    assert_eq!(cluster.read(other, "/a").await, "xy");
-    cluster.same_state().await;
+#[test]
+fn all_nodes_killed_at_once_come_back() {
+    run(async {
+        let mut cluster = Cluster::three(3).await;
+        cluster.create(1, "/a").await;
+        cluster.append(2, "/a", "kept").await;
+        for node in 1..=3 {
+            cluster.kill(node);
+        }
+        for node in 1..=3 {
+            let config = cluster.config(node);
+            cluster.try_start(config).await.unwrap();
+        }
+        for node in 1..=3 {
+            cluster.serves(node).await;
+            assert_eq!(cluster.read(node, "/a").await, "kept");
+        }
+        cluster.same_state().await;
+    });
+}
+
+#[test]
+fn a_node_that_stops_in_order_leaves_its_streams_to_the_others() {
+    run(async {
+        let mut cluster = Cluster::three(4).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        let owner = cluster.owner(1, "/a").unwrap();
+        assert_eq!(cluster.stop(owner).await, Exit::Done);
+        let other = 1 + owner % 3;
+        let answer = cluster.ask(other, Method::POST, "/a", "y").await;
+        assert_eq!(answer.status, StatusCode::NO_CONTENT, "no redirect to the stopped node: {answer:?}");
+        assert_eq!(cluster.read(other, "/a").await, "xy");
+        cluster.same_state().await;
+    });
 }
 
 /// As `docs/operating.md` says under "Remove a node".
-#[tokio::test(start_paused = true)]
-async fn three_nodes_become_one_once_a_single_one_is_to_vote() {
-    let mut cluster = Cluster::three(27).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    for node in 1..=3 {
-        cluster.stop(node).await;
-        cluster.world.kill(&format!("n{node}"));
-        let config = ServeConfig { voters: 1, ..cluster.config(node) };
-        cluster.try_start(config).await.unwrap();
-        cluster.serves(node).await;
-    }
-    let voters = || cluster.parts(1).metadata.status().voters;
-    until(|| voters().len() == 1).await;
-    // The one that votes goes first.
-    let votes = voters()[0].node.0;
-    let (next, last) = (1 + votes % 3, 1 + (votes + 1) % 3);
-    for node in [votes, next] {
-        assert_eq!(cluster.stop(node).await, Exit::Done);
-    }
-    cluster.create(last, "/b").await;
-    assert_eq!(cluster.read(last, "/a").await, "x");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_evicted_node_registers_anew_and_serves_again() {
-    let cluster = Cluster::three(5).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    let owner = cluster.owner(1, "/a").unwrap();
-    let old = cluster.parts(1).metadata.view().session_of(NodeId(owner)).unwrap();
-    let other = 1 + owner % 3;
-    let evicted = cluster.parts(other).metadata.propose(Command::Evict { session: old, silent: false }).await;
-    assert!(matches!(evicted, Ok(Outcome::Applied(_))), "{evicted:?}");
-    let view = || cluster.parts(other).metadata.view();
-    until(|| view().session_of(old.node).is_some_and(|session| session.epoch > old.epoch)).await;
-    until(|| view().retired(old).is_some_and(|ended| ended.recovered)).await;
-    cluster.append(other, "/a", "y").await;
-    for node in 1..=3 {
-        assert_eq!(cluster.read(node, "/a").await, "xy");
-    }
-    cluster.same_state().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_policy_decides_and_survives_a_restart_of_all_nodes() {
-    let mut cluster = Cluster::three(6).await;
-    let component = include_bytes!("../../guest/prebuilt/highest-id.wasm");
-    let highest = cluster.activate(2, "highest-id", component).await;
-    for i in 0..4 {
-        let path = format!("/s{i}");
-        cluster.create(1, &path).await;
-        cluster.append(1, &path, "x").await;
-        assert_eq!(cluster.owner(1, &path), Some(3), "the highest id takes everything");
-    }
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
-    for node in 1..=3 {
-        let config = cluster.config(node);
-        cluster.try_start(config).await.unwrap();
-    }
-    for node in 1..=3 {
-        cluster.serves(node).await;
-        let policies = &cluster.parts(node).policies;
-        until(|| policies.active() == Some(highest)).await;
-    }
-    until(|| {
-        let digests: Vec<_> = (1..=3).map(|node| cluster.parts(node).metadata.view().digests()).collect();
-        digests.iter().all(|digest| *digest == digests[0])
-    })
-    .await;
-    assert_eq!(cluster.parts(1).metadata.view().active_policy().policy, highest);
-    assert_ne!(highest, Digest::BUILTIN);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_streams_of_a_killed_node_are_taken_over_without_anybody() {
-    let mut cluster = Cluster::three(7).await;
-    for i in 0..6 {
-        let path = format!("/s{i}");
-        cluster.create(1, &path).await;
-        cluster.append(1, &path, "before ").await;
-    }
-    let owner = cluster.owner(1, "/s0").unwrap();
-    let other = 1 + owner % 3;
-    let dead = cluster.parts(other).metadata.view().session_of(NodeId(owner)).unwrap();
-    cluster.kill(owner);
-    let started = tokio::time::Instant::now();
-    for i in 0..6 {
-        let path = format!("/s{i}");
-        cluster.append(other, &path, "after").await;
-        assert_eq!(cluster.read(other, &path).await, "before after");
-    }
-    let took = started.elapsed();
-    // Five seconds of silence, two leases, and a little.
-    assert!(took.as_secs() < 15, "it took {took:?}");
-    let view = cluster.parts(other).metadata.view();
-    assert!(view.retired(dead).is_some_and(|ended| ended.recovered), "evicted and recovered");
-    cluster.start(owner).await;
-    assert_eq!(cluster.read(owner, "/s0").await, "before after");
-    cluster.same_state().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_partitioned_owner_acknowledges_nothing_after_its_streams_are_taken_over() {
-    let cluster = Cluster::three(8).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    let owner = cluster.owner(1, "/a").unwrap();
-    let others = [1 + owner % 3, 1 + (owner + 1) % 3];
-    for other in others {
-        cluster.world.cut(&format!("n{owner}"), &format!("n{other}"));
-    }
-    // Not sealed yet: what the store has is acknowledged, and will be recovered.
-    let alone = cluster.ask(owner, Method::POST, "/a", "y").await.status;
-    let view = || cluster.parts(others[0]).metadata.view();
-    let old = cluster.parts(owner).streams.load_full().unwrap().session();
-    until(|| view().retired(old).is_some_and(|ended| ended.recovered)).await;
-    cluster.append(others[0], "/a", "z").await;
-    let late = cluster.ask(owner, Method::POST, "/a", "lost").await;
-    assert_ne!(late.status, StatusCode::NO_CONTENT, "{late:?}");
-    let expected = if alone == StatusCode::NO_CONTENT { "xyz" } else { "xz" };
-    for other in others {
-        assert_eq!(cluster.read(other, "/a").await, expected);
-    }
-    for other in others {
-        cluster.world.heal(&format!("n{owner}"), &format!("n{other}"));
-    }
-    cluster.serves(owner).await;
-    assert_eq!(cluster.read(owner, "/a").await, expected);
-    cluster.same_state().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn what_an_ended_session_left_in_the_store_is_deleted_and_nothing_else() {
-    use object_store::ObjectStoreExt;
-    let mut cluster = Cluster::three(9).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "kept").await;
-    let owner = cluster.owner(1, "/a").unwrap();
-    let old = cluster.parts(owner).streams.load_full().unwrap().session();
-    cluster.kill(owner);
-    cluster.start(owner).await;
-    until(|| cluster.parts(owner).metadata.view().retired(old).is_some_and(|ended| ended.recovered)).await;
-    // An upload that ended after the recovery had looked.
-    let number = u64::MAX;
-    let left = headwater_store::layout::data(headwater_metadata::ObjectKey { session: old, number });
-    cluster.objects.put(&left, "late".into()).await.unwrap();
-    for _ in 0..600 {
-        if cluster.objects.head(&left).await.is_err() {
-            break;
+#[test]
+fn three_nodes_become_one_once_a_single_one_is_to_vote() {
+    run(async {
+        let mut cluster = Cluster::three(27).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        for node in 1..=3 {
+            cluster.stop(node).await;
+            cluster.world.kill(&format!("n{node}"));
+            let config = ServeConfig { voters: 1, ..cluster.config(node) };
+            cluster.try_start(config).await.unwrap();
+            cluster.serves(node).await;
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(cluster.objects.head(&left).await.is_err(), "it is still there");
-    assert_eq!(cluster.read(owner, "/a").await, "kept");
-    cluster.same_state().await;
+        let voters = || cluster.parts(1).metadata.status().voters;
+        until(|| voters().len() == 1).await;
+        // The one that votes goes first.
+        let votes = voters()[0].node.0;
+        let (next, last) = (1 + votes % 3, 1 + (votes + 1) % 3);
+        for node in [votes, next] {
+            assert_eq!(cluster.stop(node).await, Exit::Done);
+        }
+        cluster.create(last, "/b").await;
+        assert_eq!(cluster.read(last, "/a").await, "x");
+    });
+}
+
+#[test]
+fn an_evicted_node_registers_anew_and_serves_again() {
+    run(async {
+        let cluster = Cluster::three(5).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        let owner = cluster.owner(1, "/a").unwrap();
+        let old = cluster.parts(1).metadata.view().session_of(NodeId(owner)).unwrap();
+        let other = 1 + owner % 3;
+        let evicted =
+            cluster.parts(other).metadata.propose(Command::Evict { session: old, silent: false }).await;
+        assert!(matches!(evicted, Ok(Outcome::Applied(_))), "{evicted:?}");
+        let view = || cluster.parts(other).metadata.view();
+        until(|| view().session_of(old.node).is_some_and(|session| session.epoch > old.epoch)).await;
+        until(|| view().retired(old).is_some_and(|ended| ended.recovered)).await;
+        cluster.append(other, "/a", "y").await;
+        for node in 1..=3 {
+            assert_eq!(cluster.read(node, "/a").await, "xy");
+        }
+        cluster.same_state().await;
+    });
+}
+
+#[test]
+fn a_policy_decides_and_survives_a_restart_of_all_nodes() {
+    run(async {
+        let mut cluster = Cluster::three(6).await;
+        let component = include_bytes!("../../guest/prebuilt/highest-id.wasm");
+        let highest = cluster.activate(2, "highest-id", component).await;
+        for i in 0..4 {
+            let path = format!("/s{i}");
+            cluster.create(1, &path).await;
+            cluster.append(1, &path, "x").await;
+            assert_eq!(cluster.owner(1, &path), Some(3), "the highest id takes everything");
+        }
+        for node in 1..=3 {
+            cluster.kill(node);
+        }
+        for node in 1..=3 {
+            let config = cluster.config(node);
+            cluster.try_start(config).await.unwrap();
+        }
+        for node in 1..=3 {
+            cluster.serves(node).await;
+            let policies = &cluster.parts(node).policies;
+            until(|| policies.active() == Some(highest)).await;
+        }
+        until(|| {
+            let digests: Vec<_> = (1..=3).map(|node| cluster.parts(node).metadata.view().digests()).collect();
+            digests.iter().all(|digest| *digest == digests[0])
+        })
+        .await;
+        assert_eq!(cluster.parts(1).metadata.view().active_policy().policy, highest);
+        assert_ne!(highest, Digest::BUILTIN);
+    });
+}
+
+#[test]
+fn the_streams_of_a_killed_node_are_taken_over_without_anybody() {
+    run(async {
+        let mut cluster = Cluster::three(7).await;
+        for i in 0..6 {
+            let path = format!("/s{i}");
+            cluster.create(1, &path).await;
+            cluster.append(1, &path, "before ").await;
+        }
+        let owner = cluster.owner(1, "/s0").unwrap();
+        let other = 1 + owner % 3;
+        let dead = cluster.parts(other).metadata.view().session_of(NodeId(owner)).unwrap();
+        cluster.kill(owner);
+        let started = tokio::time::Instant::now();
+        for i in 0..6 {
+            let path = format!("/s{i}");
+            cluster.append(other, &path, "after").await;
+            assert_eq!(cluster.read(other, &path).await, "before after");
+        }
+        let took = started.elapsed();
+        // Five seconds of silence, two leases, and a little.
+        assert!(took.as_secs() < 15, "it took {took:?}");
+        let view = cluster.parts(other).metadata.view();
+        assert!(view.retired(dead).is_some_and(|ended| ended.recovered), "evicted and recovered");
+        cluster.start(owner).await;
+        assert_eq!(cluster.read(owner, "/s0").await, "before after");
+        cluster.same_state().await;
+    });
+}
+
+#[test]
+fn a_partitioned_owner_acknowledges_nothing_after_its_streams_are_taken_over() {
+    run(async {
+        let cluster = Cluster::three(8).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        let owner = cluster.owner(1, "/a").unwrap();
+        let others = [1 + owner % 3, 1 + (owner + 1) % 3];
+        for other in others {
+            cluster.world.cut(&format!("n{owner}"), &format!("n{other}"));
+        }
+        // Not sealed yet: what the store has is acknowledged, and will be recovered.
+        let alone = cluster.ask(owner, Method::POST, "/a", "y").await.status;
+        let view = || cluster.parts(others[0]).metadata.view();
+        let old = cluster.parts(owner).streams.load_full().unwrap().session();
+        until(|| view().retired(old).is_some_and(|ended| ended.recovered)).await;
+        cluster.append(others[0], "/a", "z").await;
+        let late = cluster.ask(owner, Method::POST, "/a", "lost").await;
+        assert_ne!(late.status, StatusCode::NO_CONTENT, "{late:?}");
+        let expected = if alone == StatusCode::NO_CONTENT { "xyz" } else { "xz" };
+        for other in others {
+            assert_eq!(cluster.read(other, "/a").await, expected);
+        }
+        for other in others {
+            cluster.world.heal(&format!("n{owner}"), &format!("n{other}"));
+        }
+        cluster.serves(owner).await;
+        assert_eq!(cluster.read(owner, "/a").await, expected);
+        cluster.same_state().await;
+    });
+}
+
+#[test]
+fn what_an_ended_session_left_in_the_store_is_deleted_and_nothing_else() {
+    run(async {
+        use object_store::ObjectStoreExt;
+        let mut cluster = Cluster::three(9).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "kept").await;
+        let owner = cluster.owner(1, "/a").unwrap();
+        let old = cluster.parts(owner).streams.load_full().unwrap().session();
+        cluster.kill(owner);
+        cluster.start(owner).await;
+        until(|| cluster.parts(owner).metadata.view().retired(old).is_some_and(|ended| ended.recovered))
+            .await;
+        // An upload that ended after the recovery had looked.
+        let number = u64::MAX;
+        let left = headwater_store::layout::data(headwater_metadata::ObjectKey { session: old, number });
+        cluster.objects.put(&left, "late".into()).await.unwrap();
+        for _ in 0..600 {
+            if cluster.objects.head(&left).await.is_err() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(cluster.objects.head(&left).await.is_err(), "it is still there");
+        assert_eq!(cluster.read(owner, "/a").await, "kept");
+        cluster.same_state().await;
+    });
 }
 
 /// Another node believes that this one has the stream, and relays a request that its client cannot repeat.
-#[tokio::test(start_paused = true)]
-async fn att_11_a_relayed_request_is_served_or_refused_and_never_sent_on() {
-    let cluster = Cluster::three(10).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    let owner = cluster.owner(1, "/a").unwrap();
-    let (other, third) = (1 + owner % 3, 1 + (owner + 1) % 3);
-    let relay = |node: u64| {
-        let body = Full::new(bytes::Bytes::from("y")).map_err(|never| match never {}).boxed_unsync();
-        let request = http::Request::post("/a").header("content-type", "text/plain").body(body).unwrap();
-        cluster.parts(third).metadata.forward(NodeId(node), request)
-    };
-    let refused = relay(other).await.unwrap();
-    assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
-    assert!(refused.headers().contains_key("retry-after") && !refused.headers().contains_key("location"));
-    assert_eq!(cluster.parts(other).frontend.counters().relays_refused, 1);
-    assert_eq!(relay(owner).await.unwrap().status(), StatusCode::NO_CONTENT);
-    assert_eq!(cluster.read(third, "/a").await, "xy");
+#[test]
+fn att_11_a_relayed_request_is_served_or_refused_and_never_sent_on() {
+    run(async {
+        let cluster = Cluster::three(10).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        let owner = cluster.owner(1, "/a").unwrap();
+        let (other, third) = (1 + owner % 3, 1 + (owner + 1) % 3);
+        let relay = |node: u64| {
+            let body = Full::new(bytes::Bytes::from("y")).map_err(|never| match never {}).boxed_unsync();
+            let request = http::Request::post("/a").header("content-type", "text/plain").body(body).unwrap();
+            cluster.parts(third).metadata.forward(NodeId(node), request)
+        };
+        let refused = relay(other).await.unwrap();
+        assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert!(refused.headers().contains_key("retry-after") && !refused.headers().contains_key("location"));
+        assert_eq!(cluster.parts(other).frontend.counters().relays_refused, 1);
+        assert_eq!(relay(owner).await.unwrap().status(), StatusCode::NO_CONTENT);
+        assert_eq!(cluster.read(third, "/a").await, "xy");
+    });
 }
 
 /// Beside a clock that is wrong only one is left then, which cannot tell: what is used meanwhile is not over when
 /// the third node is back.
-#[tokio::test(start_paused = true)]
-async fn htp_13_a_wrong_clock_ends_no_stream_while_a_node_is_away_or_when_it_comes_back() {
-    const HOUR: i64 = 3_600_000;
-    for wall_ms in [HOUR, -HOUR] {
-        let mut cluster = Cluster::three(11).await;
-        cluster.world.set_offsets("n3", Offsets { wall_ms, ..Offsets::default() });
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let create = async |cluster: &Cluster, path: &str| {
-            let made = cluster.follow_with(2, Method::PUT, path, &[("stream-ttl", "600")], "x").await;
-            assert_eq!(made.status, StatusCode::CREATED, "{path}: {made:?}");
-            cluster.append(2, path, "y").await;
-        };
-        create(&cluster, "/before").await;
-        cluster.kill(1);
-        until(|| cluster.parts(2).metadata.view().session_of(NodeId(1)).is_none()).await;
-        create(&cluster, "/meanwhile").await;
-        // It knew the time from before.
-        cluster.kill(2);
-        cluster.start(2).await;
-        create(&cluster, "/after").await;
-        for back in [false, true] {
-            if back {
-                cluster.start(1).await;
-            }
-            tokio::time::sleep(Duration::from_secs(30)).await;
-            for path in ["/before", "/meanwhile", "/after"] {
-                let there = cluster.insist(2, Method::HEAD, path, "").await;
-                assert_eq!(there.status, StatusCode::OK, "{path}, off by {wall_ms}, all are there: {back}");
+#[test]
+fn htp_13_a_wrong_clock_ends_no_stream_while_a_node_is_away_or_when_it_comes_back() {
+    run(async {
+        const HOUR: i64 = 3_600_000;
+        for wall_ms in [HOUR, -HOUR] {
+            let mut cluster = Cluster::three(11).await;
+            cluster.world.set_offsets("n3", Offsets { wall_ms, ..Offsets::default() });
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let create = async |cluster: &Cluster, path: &str| {
+                let made = cluster.follow_with(2, Method::PUT, path, &[("stream-ttl", "600")], "x").await;
+                assert_eq!(made.status, StatusCode::CREATED, "{path}: {made:?}");
+                cluster.append(2, path, "y").await;
+            };
+            create(&cluster, "/before").await;
+            cluster.kill(1);
+            until(|| cluster.parts(2).metadata.view().session_of(NodeId(1)).is_none()).await;
+            create(&cluster, "/meanwhile").await;
+            // It knew the time from before.
+            cluster.kill(2);
+            cluster.start(2).await;
+            create(&cluster, "/after").await;
+            for back in [false, true] {
+                if back {
+                    cluster.start(1).await;
+                }
+                tokio::time::sleep(Duration::from_secs(30)).await;
+                for path in ["/before", "/meanwhile", "/after"] {
+                    let there = cluster.retry(2, Method::HEAD, path, "").await;
+                    assert_eq!(
+                        there.status,
+                        StatusCode::OK,
+                        "{path}, off by {wall_ms}, all are there: {back}"
+                    );
+                }
             }
         }
-    }
+    });
 }

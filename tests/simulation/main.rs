@@ -1,20 +1,23 @@
-//! Composed nodes in one process: three of them on a clock, a network and disks that the test owns, over
-//! one store in memory. Everything is real but the surroundings.
+//! Deterministic simulation: complete nodes in one process, with a simulated clock, network, disks and
+//! object store. `harness/executor.rs` explains the scheduling and `seeds.rs` how to replay a run.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "the test owns the clock: tokio's, paused"
+    reason = "tests use tokio's paused clock directly"
 )]
 
 mod admin;
-mod answers;
 mod backups;
 mod chaos;
 mod cluster;
 mod harness;
 mod partitions;
+mod planted;
 mod power_cut;
+mod responses;
+mod scenarios;
+mod seeds;
 mod starting;
 mod store;
 mod subscriptions;

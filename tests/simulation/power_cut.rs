@@ -1,85 +1,94 @@
 //! A power cut of all machines, right after somebody was told that a stream has moved. What no disk had
 //! flushed is lost; the fence was flushed before anybody heard of it.
 
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, run, until};
 use headwater_metadata::{
     Answer, Command, NodeId, ObjectKey, Outcome, Position, Rejection, Run, StreamRun, WalSeq,
 };
 
-#[tokio::test(start_paused = true)]
-async fn own_12_a_log_that_lost_what_it_had_acknowledged_is_told() {
-    let mut cluster = Cluster::three(37).await;
-    cluster.create(1, "/before").await;
-    cluster.append(1, "/before", "x").await;
-    let old: Vec<_> = (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect();
-    cluster.create(1, "/after").await;
-    cluster.append(1, "/after", "acknowledged").await;
-    let owner = cluster.owner(1, "/after").unwrap();
-    let session = cluster.parts(owner).streams.load_full().unwrap().session();
-    for node in 1..=3 {
-        cluster.power_cut(node);
-    }
-    // Disks that say that they have flushed, and have not: all of them forget the second stream.
-    for (node, image) in (1..=3).zip(old) {
-        cluster.world.disk(&format!("n{node}")).restore(image);
-        let config = cluster.config(node);
-        cluster.try_start(config).await.unwrap();
-    }
-    for node in 1..=3 {
-        cluster.serves(node).await;
-    }
-    until(|| cluster.parts(owner).metadata.view().retired(session).is_some_and(|ended| ended.recovered))
-        .await;
-    let noticed = |node| cluster.parts(node).streams.load_full().unwrap().counters().unknown_records;
-    assert!((1..=3).map(noticed).sum::<u64>() > 0, "nobody says that the log is behind");
-    assert_eq!(cluster.read(1, "/before").await, "x");
-    cluster.same_state().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn own_12_the_epoch_of_a_moved_stream_outlives_a_power_cut_and_fences_its_last_owner() {
-    for seed in 31..36 {
-        let mut cluster = Cluster::three(seed).await;
-        cluster.create(1, "/a").await;
-        cluster.append(1, "/a", "x").await;
-        let source = cluster.owner(1, "/a").unwrap();
-        let target = 1 + source % 3;
-        let before = cluster.parts(source).metadata.view().stream_by_name("/a").unwrap().clone();
-        let order = format!(r#"{{ "stream": "/a", "to": {target} }}"#);
-        cluster.admin(target, http::Method::POST, "/admin/transfer", &order).await;
-        until(|| cluster.owner(target, "/a") == Some(target)).await;
-        let moved = cluster.parts(target).metadata.view().stream_by_name("/a").unwrap().clone();
-        assert!(moved.epoch > before.epoch, "the move is no new epoch");
+#[test]
+fn own_12_a_log_that_lost_what_it_had_acknowledged_is_told() {
+    run(async {
+        let mut cluster = Cluster::three(37).await;
+        cluster.create(1, "/before").await;
+        cluster.append(1, "/before", "x").await;
+        let old: Vec<_> = (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect();
+        cluster.create(1, "/after").await;
+        cluster.append(1, "/after", "acknowledged").await;
+        let owner = cluster.owner(1, "/after").unwrap();
+        let session = cluster.parts(owner).streams.load_full().unwrap().session();
         for node in 1..=3 {
             cluster.power_cut(node);
         }
-        for node in 1..=3 {
+        // Disks that say that they have flushed, and have not: all of them forget the second stream.
+        for (node, image) in (1..=3).zip(old) {
+            cluster.world.disk(&format!("n{node}")).restore(image);
             let config = cluster.config(node);
             cluster.try_start(config).await.unwrap();
         }
         for node in 1..=3 {
             cluster.serves(node).await;
         }
-        let parts = cluster.parts(source);
-        parts.metadata.barrier().await.unwrap();
-        let now = parts.metadata.view().stream_by_name("/a").unwrap().clone();
-        assert!(now.epoch >= moved.epoch, "the epoch {} is lost, it is {}", moved.epoch, now.epoch);
-        // What the last owner had on its way when it let go, from whatever session of its node.
-        let session = parts.metadata.view().session_of(NodeId(source)).unwrap();
-        let (start, end) = (now.end, Position(now.end.0 + 4));
-        let run =
-            Run { start, end, object: ObjectKey { session, number: 999 }, offset: 0, crc: 0, written: 0 };
-        let late =
-            StreamRun { stream: now.id, epoch: before.epoch, run: Some(run), checkpoint: None, eof: false };
-        let outcome = parts.metadata.propose(Command::Commit { runs: vec![late], trim: WalSeq(0) }).await;
-        let refused = match &outcome {
-            Ok(Outcome::Applied(Answer::Refused(refused))) => refused.clone(),
-            _ => panic!("{outcome:?}"),
-        };
-        let why = |why: &Rejection| matches!(why, Rejection::StreamEpoch { .. } | Rejection::NotOpen(_));
-        assert!(refused.len() == 1 && refused.iter().all(|(_, it)| why(it)), "{refused:?}");
-        cluster.append(source, "/a", "y").await;
-        assert_eq!(cluster.read(source, "/a").await, "xy");
+        until(|| cluster.parts(owner).metadata.view().retired(session).is_some_and(|ended| ended.recovered))
+            .await;
+        let noticed = |node| cluster.parts(node).streams.load_full().unwrap().counters().unknown_records;
+        assert!((1..=3).map(noticed).sum::<u64>() > 0, "nobody says that the log is behind");
+        assert_eq!(cluster.read(1, "/before").await, "x");
         cluster.same_state().await;
-    }
+    });
+}
+
+#[test]
+fn own_12_the_epoch_of_a_moved_stream_outlives_a_power_cut_and_fences_its_last_owner() {
+    run(async {
+        for seed in 31..31 + headwater_harness::scale("HEADWATER_SEEDS", 1, 5) {
+            let mut cluster = Cluster::three(seed).await;
+            cluster.create(1, "/a").await;
+            cluster.append(1, "/a", "x").await;
+            let source = cluster.owner(1, "/a").unwrap();
+            let target = 1 + source % 3;
+            let before = cluster.parts(source).metadata.view().stream_by_name("/a").unwrap().clone();
+            let order = format!(r#"{{ "stream": "/a", "to": {target} }}"#);
+            cluster.admin(target, http::Method::POST, "/admin/transfer", &order).await;
+            until(|| cluster.owner(target, "/a") == Some(target)).await;
+            let moved = cluster.parts(target).metadata.view().stream_by_name("/a").unwrap().clone();
+            assert!(moved.epoch > before.epoch, "the move is no new epoch");
+            for node in 1..=3 {
+                cluster.power_cut(node);
+            }
+            for node in 1..=3 {
+                let config = cluster.config(node);
+                cluster.try_start(config).await.unwrap();
+            }
+            for node in 1..=3 {
+                cluster.serves(node).await;
+            }
+            let parts = cluster.parts(source);
+            parts.metadata.barrier().await.unwrap();
+            let now = parts.metadata.view().stream_by_name("/a").unwrap().clone();
+            assert!(now.epoch >= moved.epoch, "the epoch {} is lost, it is {}", moved.epoch, now.epoch);
+            // What the last owner had on its way when it let go, from whatever session of its node.
+            let session = parts.metadata.view().session_of(NodeId(source)).unwrap();
+            let (start, end) = (now.end, Position(now.end.0 + 4));
+            let run =
+                Run { start, end, object: ObjectKey { session, number: 999 }, offset: 0, crc: 0, written: 0 };
+            let late = StreamRun {
+                stream: now.id,
+                epoch: before.epoch,
+                run: Some(run),
+                checkpoint: None,
+                eof: false,
+            };
+            let outcome = parts.metadata.propose(Command::Commit { runs: vec![late], trim: WalSeq(0) }).await;
+            let refused = match &outcome {
+                Ok(Outcome::Applied(Answer::Refused(refused))) => refused.clone(),
+                _ => panic!("{outcome:?}"),
+            };
+            let why = |why: &Rejection| matches!(why, Rejection::StreamEpoch { .. } | Rejection::NotOpen(_));
+            assert!(refused.len() == 1 && refused.iter().all(|(_, it)| why(it)), "{refused:?}");
+            cluster.append(source, "/a", "y").await;
+            assert_eq!(cluster.read(source, "/a").await, "xy");
+            cluster.same_state().await;
+        }
+    });
 }

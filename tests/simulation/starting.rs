@@ -1,6 +1,6 @@
 //! What a node refuses at its start, and in which words; who is the node of an id.
 
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, run, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Needs, NodeId};
 use headwater_node::Exit;
@@ -17,321 +17,358 @@ async fn refused(cluster: &mut Cluster, node: u64) -> NodeError {
     cluster.try_start(config).await.unwrap_err()
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_directory_is_used_by_one_process() {
-    let mut cluster = Cluster::new(11);
-    cluster.start(1).await;
-    let why = refused(&mut cluster, 1).await;
-    assert!(matches!(why, NodeError::Dir(DirError::InUse(_))), "{why}");
-    assert!(why.to_string().contains("in use by another process"), "{why}");
+#[test]
+fn a_directory_is_used_by_one_process() {
+    run(async {
+        let mut cluster = Cluster::new(11);
+        cluster.start(1).await;
+        let why = refused(&mut cluster, 1).await;
+        assert!(matches!(why, NodeError::Dir(DirError::InUse(_))), "{why}");
+        assert!(why.to_string().contains("in use by another process"), "{why}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_directory_of_another_node_is_refused() {
-    let mut cluster = Cluster::new(12);
-    cluster.start(1).await;
-    cluster.kill(1);
-    let mut config = cluster.config(1);
-    config.node = NodeId(7);
-    // On the machine of node 1, where its directory is.
-    let env = cluster.world.env("n1");
-    let store = cluster.store(&env);
-    let Err(why) = headwater_node::node::Node::start(config, env, Some(store)).await else {
-        panic!("it started");
-    };
-    assert!(why.to_string().contains("belongs to node 1, this is node 7"), "{why}");
+#[test]
+fn a_directory_of_another_node_is_refused() {
+    run(async {
+        let mut cluster = Cluster::new(12);
+        cluster.start(1).await;
+        cluster.kill(1);
+        let mut config = cluster.config(1);
+        config.node = NodeId(7);
+        // On the machine of node 1, where its directory is.
+        let env = cluster.world.env("n1");
+        let store = cluster.store(&env);
+        let Err(why) = headwater_node::node::Node::start(config, env, Some(store)).await else {
+            panic!("it started");
+        };
+        assert!(why.to_string().contains("belongs to node 1, this is node 7"), "{why}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_store_of_another_cluster_is_refused_and_both_are_named() {
-    let mut cluster = Cluster::new(13);
-    cluster.start(1).await;
-    let own = cluster.parts(1).metadata.status().cluster;
-    cluster.kill(1);
-    let mut other = Cluster::new(14);
-    other.start(1).await;
-    let theirs = other.parts(1).metadata.status().cluster;
-    cluster.objects = other.objects.clone();
-    let why = refused(&mut cluster, 1).await;
-    assert!(matches!(why, NodeError::Belong(BelongError::TwoClusters { .. })), "{why}");
-    for id in [own, theirs] {
-        assert!(why.to_string().contains(&id.to_string()), "{id} is missing: {why}");
-    }
+#[test]
+fn a_store_of_another_cluster_is_refused_and_both_are_named() {
+    run(async {
+        let mut cluster = Cluster::new(13);
+        cluster.start(1).await;
+        let own = cluster.parts(1).metadata.status().cluster;
+        cluster.kill(1);
+        let mut other = Cluster::new(14);
+        other.start(1).await;
+        let theirs = other.parts(1).metadata.status().cluster;
+        cluster.objects = other.objects.clone();
+        let why = refused(&mut cluster, 1).await;
+        assert!(matches!(why, NodeError::Belong(BelongError::TwoClusters { .. })), "{why}");
+        for id in [own, theirs] {
+            assert!(why.to_string().contains(&id.to_string()), "{id} is missing: {why}");
+        }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_emptied_store_is_refused() {
-    let mut cluster = Cluster::new(15);
-    cluster.start(1).await;
-    cluster.kill(1);
-    cluster.objects = Default::default();
-    let why = refused(&mut cluster, 1).await;
-    assert!(matches!(why, NodeError::Belong(BelongError::StoreWithoutCluster(_))), "{why}");
+#[test]
+fn an_emptied_store_is_refused() {
+    run(async {
+        let mut cluster = Cluster::new(15);
+        cluster.start(1).await;
+        cluster.kill(1);
+        cluster.objects = Default::default();
+        let why = refused(&mut cluster, 1).await;
+        assert!(matches!(why, NodeError::Belong(BelongError::StoreWithoutCluster(_))), "{why}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn att_02_c_joining_needs_the_store_of_the_cluster() {
-    let mut cluster = Cluster::new(16);
-    let why = refused(&mut cluster, 2).await;
-    assert!(matches!(why, NodeError::Belong(BelongError::NobodyFounded)), "{why}");
+#[test]
+fn att_02_c_joining_needs_the_store_of_the_cluster() {
+    run(async {
+        let mut cluster = Cluster::new(16);
+        let why = refused(&mut cluster, 2).await;
+        assert!(matches!(why, NodeError::Belong(BelongError::NobodyFounded)), "{why}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn att_24_d_a_founder_that_died_before_the_store_knew_goes_on() {
-    let mut cluster = Cluster::new(17);
-    // The directory knows the cluster, the store does not yet.
-    let env = cluster.world.env("n1");
-    let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(1)).unwrap();
-    let id = dir.found().unwrap();
-    drop(dir);
-    cluster.start(1).await;
-    assert_eq!(cluster.parts(1).metadata.status().cluster, id);
-    let stored = cluster.objects.get(&"cluster".into()).await.unwrap().bytes().await.unwrap();
-    assert!(!stored.is_empty());
+#[test]
+fn att_24_d_a_founder_that_died_before_the_store_knew_goes_on() {
+    run(async {
+        let mut cluster = Cluster::new(17);
+        // The directory knows the cluster, the store does not yet.
+        let env = cluster.world.env("n1");
+        let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(1)).unwrap();
+        let id = dir.found().unwrap();
+        drop(dir);
+        cluster.start(1).await;
+        assert_eq!(cluster.parts(1).metadata.status().cluster, id);
+        let stored = cluster.objects.get(&"cluster".into()).await.unwrap().bytes().await.unwrap();
+        assert!(!stored.is_empty());
+    });
 }
 
 /// It died before it could give up the cluster that it wanted to found.
-#[tokio::test(start_paused = true)]
-async fn att_24_d_a_founder_that_came_second_joins_the_first() {
-    let mut cluster = Cluster::new(25);
-    let env = cluster.world.env("n2");
-    let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(2)).unwrap();
-    dir.found().unwrap();
-    drop(dir);
-    for node in [1, 2] {
-        let mut config = cluster.config(node);
-        config.join.clear();
-        cluster.try_start(config).await.unwrap();
-        cluster.serves(node).await;
-    }
-    let founded = |node: u64| cluster.parts(node).metadata.status().cluster;
-    assert_eq!(founded(1), founded(2));
+#[test]
+fn att_24_d_a_founder_that_came_second_joins_the_first() {
+    run(async {
+        let mut cluster = Cluster::new(25);
+        let env = cluster.world.env("n2");
+        let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(2)).unwrap();
+        dir.found().unwrap();
+        drop(dir);
+        for node in [1, 2] {
+            let mut config = cluster.config(node);
+            config.join.clear();
+            cluster.try_start(config).await.unwrap();
+            cluster.serves(node).await;
+        }
+        let founded = |node: u64| cluster.parts(node).metadata.status().cluster;
+        assert_eq!(founded(1), founded(2));
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_empty_directory_joins_through_the_addresses_in_the_store() {
-    let mut cluster = Cluster::three(18).await;
-    let before = cluster.parts(1).metadata.status();
-    cluster.kill(2);
-    cluster.world.disk("n2").wipe();
-    let mut config = cluster.config(2);
-    config.join.clear();
-    cluster.try_start(config).await.unwrap();
-    cluster.serves(2).await;
-    let me = cluster.parts(2).metadata.me();
-    assert!(before.voters.iter().all(|voter| voter.member != me.member), "a new member under the old id");
+#[test]
+fn an_empty_directory_joins_through_the_addresses_in_the_store() {
+    run(async {
+        let mut cluster = Cluster::three(18).await;
+        let before = cluster.parts(1).metadata.status();
+        cluster.kill(2);
+        cluster.world.disk("n2").wipe();
+        let mut config = cluster.config(2);
+        config.join.clear();
+        cluster.try_start(config).await.unwrap();
+        cluster.serves(2).await;
+        let me = cluster.parts(2).metadata.me();
+        assert!(before.voters.iter().all(|voter| voter.member != me.member), "a new member under the old id");
+    });
 }
 
 /// The first node was started without `--join`, and is so again, with an empty disk.
-#[tokio::test(start_paused = true)]
-async fn att_02_b_a_first_node_that_lost_its_disk_founds_no_second_cluster() {
-    let mut cluster = Cluster::three(22).await;
-    cluster.create(1, "/a").await;
-    cluster.append(2, "/a", "kept").await;
-    let founded = cluster.parts(1).metadata.status();
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
-    cluster.world.disk("n1").wipe();
-    // Nobody answers: it waits, and gives up, and founds nothing.
-    let why = refused(&mut cluster, 1).await;
-    assert!(matches!(why, NodeError::Start(_) | NodeError::Belong(_)), "{why}");
-    for node in [2, 3, 1] {
-        if node == 1 {
-            cluster.world.kill("n1");
+#[test]
+fn att_02_b_a_first_node_that_lost_its_disk_founds_no_second_cluster() {
+    run(async {
+        let mut cluster = Cluster::three(22).await;
+        cluster.create(1, "/a").await;
+        cluster.append(2, "/a", "kept").await;
+        let founded = cluster.parts(1).metadata.status();
+        for node in 1..=3 {
+            cluster.kill(node);
         }
-        let config = cluster.config(node);
+        cluster.world.disk("n1").wipe();
+        // Nobody answers: it waits, and gives up, and founds nothing.
+        let why = refused(&mut cluster, 1).await;
+        assert!(matches!(why, NodeError::Start(_) | NodeError::Belong(_)), "{why}");
+        for node in [2, 3, 1] {
+            if node == 1 {
+                cluster.world.kill("n1");
+            }
+            let config = cluster.config(node);
+            cluster.try_start(config).await.unwrap();
+        }
+        for node in 1..=3 {
+            cluster.serves(node).await;
+            let status = cluster.parts(node).metadata.status();
+            assert_eq!(status.cluster, founded.cluster);
+            assert_eq!(cluster.read(node, "/a").await, "kept");
+        }
+        assert_ne!(cluster.parts(1).metadata.me(), founded.me, "a new member");
+        cluster.same_state().await;
+    });
+}
+
+#[test]
+fn a_node_that_joins_is_given_streams_when_it_serves() {
+    run(async {
+        let mut cluster = Cluster::three(26).await;
+        cluster.create(1, "/a").await;
+        for node in 1..=3 {
+            cluster.world.delay(&format!("n{node}"), "n4", Duration::from_millis(200));
+        }
+        let before = cluster.parts(1).metadata.status().applied;
+        let config = cluster.config(4);
         cluster.try_start(config).await.unwrap();
-    }
-    for node in 1..=3 {
-        cluster.serves(node).await;
-        let status = cluster.parts(node).metadata.status();
-        assert_eq!(status.cluster, founded.cluster);
-        assert_eq!(cluster.read(node, "/a").await, "kept");
-    }
-    assert_ne!(cluster.parts(1).metadata.me(), founded.me, "a new member");
-    cluster.same_state().await;
+        until(|| {
+            let view = cluster.parts(1).metadata.view();
+            let registered = view.session_of(NodeId(4)).is_some();
+            assert!(
+                !registered || cluster.parts(4).metadata.status().applied >= before,
+                "it knows nothing yet"
+            );
+            let given = view.candidates(Needs::default()).iter().any(|candidate| candidate.id == NodeId(4));
+            assert!(!given || cluster.parts(4).streams.load().is_some(), "it does not serve yet");
+            given
+        })
+        .await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_that_joins_is_given_streams_when_it_serves() {
-    let mut cluster = Cluster::three(26).await;
-    cluster.create(1, "/a").await;
-    for node in 1..=3 {
-        cluster.world.delay(&format!("n{node}"), "n4", Duration::from_millis(200));
-    }
-    let before = cluster.parts(1).metadata.status().applied;
-    let config = cluster.config(4);
-    cluster.try_start(config).await.unwrap();
-    until(|| {
-        let view = cluster.parts(1).metadata.view();
-        let registered = view.session_of(NodeId(4)).is_some();
-        assert!(!registered || cluster.parts(4).metadata.status().applied >= before, "it knows nothing yet");
-        let given = view.candidates(Needs::default()).iter().any(|candidate| candidate.id == NodeId(4));
-        assert!(!given || cluster.parts(4).streams.load().is_some(), "it does not serve yet");
-        given
-    })
-    .await;
+#[test]
+fn a_clock_that_went_backwards_is_refused_and_both_epochs_are_named() {
+    run(async {
+        let mut cluster = Cluster::three(19).await;
+        let had = cluster.parts(1).metadata.view().session_of(NodeId(2)).unwrap().epoch;
+        cluster.kill(2);
+        let wall_ms = -3_600_000;
+        cluster.world.set_offsets("n2", Offsets { wall_ms, ..Offsets::default() });
+        let config = cluster.config(2);
+        cluster.try_start(config).await.unwrap();
+        let Err(why) = cluster.ends(2).await else { panic!("it served") };
+        assert!(matches!(why, NodeError::Session(SessionError::ClockWentBackwards { .. })), "{why}");
+        assert!(why.to_string().contains(&had.to_string()), "{why}");
+        assert!(why.to_string().contains("Correct the clock"), "{why}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_clock_that_went_backwards_is_refused_and_both_epochs_are_named() {
-    let mut cluster = Cluster::three(19).await;
-    let had = cluster.parts(1).metadata.view().session_of(NodeId(2)).unwrap().epoch;
-    cluster.kill(2);
-    let wall_ms = -3_600_000;
-    cluster.world.set_offsets("n2", Offsets { wall_ms, ..Offsets::default() });
-    let config = cluster.config(2);
-    cluster.try_start(config).await.unwrap();
-    let Err(why) = cluster.ends(2).await else { panic!("it served") };
-    assert!(matches!(why, NodeError::Session(SessionError::ClockWentBackwards { .. })), "{why}");
-    assert!(why.to_string().contains(&had.to_string()), "{why}");
-    assert!(why.to_string().contains("mend the clock"), "{why}");
+#[test]
+fn own_01_a_second_process_with_the_id_takes_over_and_the_first_ends() {
+    run(async {
+        let mut cluster = Cluster::three(20).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "x").await;
+        let first = cluster.parts(2).clone();
+        // Another machine, another directory, the same id.
+        let mut config = cluster.config(2);
+        config.join = vec!["n1:4637".to_owned()];
+        cluster.try_start_on("elsewhere", config).await.unwrap();
+        assert!(matches!(cluster.first_ends().await, Ok(Exit::Replaced)));
+        until(|| matches!(*first.phase.borrow(), Phase::Ended(Exit::Replaced))).await;
+        cluster.serves(2).await;
+        cluster.append(1, "/a", "y").await;
+        assert_eq!(cluster.read(3, "/a").await, "xy");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn own_01_a_second_process_with_the_id_takes_over_and_the_first_ends() {
-    let mut cluster = Cluster::three(20).await;
-    cluster.create(1, "/a").await;
-    cluster.append(1, "/a", "x").await;
-    let first = cluster.parts(2).clone();
-    // Another machine, another directory, the same id.
-    let mut config = cluster.config(2);
-    config.join = vec!["n1:4637".to_owned()];
-    cluster.try_start_on("elsewhere", config).await.unwrap();
-    assert!(matches!(cluster.first_ends().await, Ok(Exit::Replaced)));
-    until(|| matches!(*first.phase.borrow(), Phase::Ended(Exit::Replaced))).await;
-    cluster.serves(2).await;
-    cluster.append(1, "/a", "y").await;
-    assert_eq!(cluster.read(3, "/a").await, "xy");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_evicted_node_that_may_not_come_back_ends_as_fenced() {
-    let mut cluster = Cluster::three(21).await;
-    cluster.kill(2);
-    let mut config = cluster.config(2);
-    config.no_rejoin = true;
-    cluster.try_start(config).await.unwrap();
-    cluster.serves(2).await;
-    let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/2", "").await;
-    assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
-    assert!(matches!(cluster.ends(2).await, Ok(Exit::Fenced)));
+#[test]
+fn an_evicted_node_that_may_not_come_back_ends_as_fenced() {
+    run(async {
+        let mut cluster = Cluster::three(21).await;
+        cluster.kill(2);
+        let mut config = cluster.config(2);
+        config.no_rejoin = true;
+        cluster.try_start(config).await.unwrap();
+        cluster.serves(2).await;
+        let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/2", "").await;
+        assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
+        assert!(matches!(cluster.ends(2).await, Ok(Exit::Fenced)));
+    });
 }
 
 /// Its registration applies, and it hears of that only when the cluster has given it up for silence.
-#[tokio::test(start_paused = true)]
-async fn an_evicted_node_that_is_slow_to_hear_of_its_return_is_no_stranger_to_itself() {
-    let cluster = Cluster::three(24).await;
-    cluster.create(1, "/a").await;
-    let leads = |cluster: &Cluster, node| cluster.parts(node).metadata.status().is_leader;
-    let node = (1..=3).find(|node| !leads(&cluster, *node)).unwrap();
-    let others = [1, 2, 3].into_iter().filter(|it| *it != node);
-    let asks = others.clone().find(|other| leads(&cluster, *other)).unwrap();
-    let session = |cluster: &Cluster| cluster.parts(asks).metadata.view().session_of(NodeId(node));
-    let (first, me) = (session(&cluster).unwrap(), format!("n{node}"));
-    let evicted = cluster.admin(asks, http::Method::DELETE, &format!("/admin/nodes/{node}"), "").await;
-    assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
-    // Answers to it are slow, and then lost.
-    for other in others.clone() {
-        cluster.world.delay(&format!("n{other}"), &me, Duration::from_millis(200));
-    }
-    until(|| session(&cluster).is_some_and(|second| second != first)).await;
-    let second = session(&cluster).unwrap();
-    for other in others.clone() {
-        cluster.world.cut_one_way(&format!("n{other}"), &me);
-    }
-    until(|| session(&cluster).is_none()).await;
-    for other in others {
-        cluster.world.heal(&format!("n{other}"), &me);
-        cluster.world.delay(&format!("n{other}"), &me, Duration::ZERO);
-    }
-    until(|| session(&cluster).is_some_and(|third| third.epoch > second.epoch)).await;
-    cluster.serves(node).await;
-    cluster.append(node, "/a", "back").await;
-    assert_eq!(cluster.read(asks, "/a").await, "back");
-    cluster.same_state().await;
+#[test]
+fn an_evicted_node_that_is_slow_to_hear_of_its_return_is_no_stranger_to_itself() {
+    run(async {
+        let cluster = Cluster::three(24).await;
+        cluster.create(1, "/a").await;
+        let leads = |cluster: &Cluster, node| cluster.parts(node).metadata.status().is_leader;
+        let node = (1..=3).find(|node| !leads(&cluster, *node)).unwrap();
+        let others = [1, 2, 3].into_iter().filter(|it| *it != node);
+        let asks = others.clone().find(|other| leads(&cluster, *other)).unwrap();
+        let session = |cluster: &Cluster| cluster.parts(asks).metadata.view().session_of(NodeId(node));
+        let (first, me) = (session(&cluster).unwrap(), format!("n{node}"));
+        let evicted = cluster.admin(asks, http::Method::DELETE, &format!("/admin/nodes/{node}"), "").await;
+        assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
+        // Answers to it are slow, and then lost.
+        for other in others.clone() {
+            cluster.world.delay(&format!("n{other}"), &me, Duration::from_millis(200));
+        }
+        until(|| session(&cluster).is_some_and(|second| second != first)).await;
+        let second = session(&cluster).unwrap();
+        for other in others.clone() {
+            cluster.world.cut_one_way(&format!("n{other}"), &me);
+        }
+        until(|| session(&cluster).is_none()).await;
+        for other in others {
+            cluster.world.heal(&format!("n{other}"), &me);
+            cluster.world.delay(&format!("n{other}"), &me, Duration::ZERO);
+        }
+        until(|| session(&cluster).is_some_and(|third| third.epoch > second.epoch)).await;
+        cluster.serves(node).await;
+        cluster.append(node, "/a", "back").await;
+        assert_eq!(cluster.read(asks, "/a").await, "back");
+        cluster.same_state().await;
+    });
 }
 
 /// Without a node that serves nobody could delete anything.
-#[tokio::test(start_paused = true)]
-async fn obj_04_a_node_that_served_before_serves_again_while_the_store_is_full() {
-    let mut cluster = Cluster::new(27);
-    cluster.start(1).await;
-    for path in ["/a", "/b"] {
-        cluster.create(1, path).await;
-        cluster.append(1, path, "kept").await;
-    }
-    assert_eq!(cluster.stop(1).await, Exit::Done);
-    cluster.world.kill("n1");
-    cluster.faults.one_in(1, Op::Put, "", Fault::Full);
-    cluster.start(1).await;
-    assert_eq!(cluster.read(1, "/a").await, "kept");
-    let deleted = cluster.insist(1, http::Method::DELETE, "/a", "").await;
-    assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
-    // The same for the next session of a process.
-    let session = || cluster.parts(1).metadata.view().session_of(NodeId(1));
-    let first = session().unwrap();
-    let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/1", "").await;
-    assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
-    until(|| session().is_some_and(|second| second != first)).await;
-    let deleted = cluster.insist(1, http::Method::DELETE, "/b", "").await;
-    assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
-    // Nobody has proven the store to a new node.
-    let why = refused(&mut cluster, 2).await;
-    assert!(matches!(why, NodeError::Store(StoreError::Full(_))), "{why}");
+#[test]
+fn obj_04_a_node_that_served_before_serves_again_while_the_store_is_full() {
+    run(async {
+        let mut cluster = Cluster::new(27);
+        cluster.start(1).await;
+        for path in ["/a", "/b"] {
+            cluster.create(1, path).await;
+            cluster.append(1, path, "kept").await;
+        }
+        assert_eq!(cluster.stop(1).await, Exit::Done);
+        cluster.world.kill("n1");
+        cluster.faults.one_in(1, Op::Put, "", Fault::Full);
+        cluster.start(1).await;
+        assert_eq!(cluster.read(1, "/a").await, "kept");
+        let deleted = cluster.retry(1, http::Method::DELETE, "/a", "").await;
+        assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
+        // The same for the next session of a process.
+        let session = || cluster.parts(1).metadata.view().session_of(NodeId(1));
+        let first = session().unwrap();
+        let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/1", "").await;
+        assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
+        until(|| session().is_some_and(|second| second != first)).await;
+        let deleted = cluster.retry(1, http::Method::DELETE, "/b", "").await;
+        assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
+        // Nobody has proven the store to a new node.
+        let why = refused(&mut cluster, 2).await;
+        assert!(matches!(why, NodeError::Store(StoreError::Full(_))), "{why}");
+    });
 }
 
 /// Who joins through the store would ask where it was before.
-#[tokio::test(start_paused = true)]
-async fn obj_04_a_node_that_moved_while_the_store_was_full_says_so_when_there_is_room() {
-    let mut cluster = Cluster::new(28);
-    cluster.start(1).await;
-    assert_eq!(cluster.stop(1).await, Exit::Done);
-    cluster.world.kill("n1");
-    cluster.faults.one_in(1, Op::Put, "", Fault::Full);
-    let mut config = cluster.config(1);
-    config.peer.set_port(5_001);
-    cluster.try_start(config).await.unwrap();
-    cluster.serves(1).await;
-    let published = async |port: &str| {
-        let stored = cluster.objects.get(&layout::peer(NodeId(1))).await.unwrap().bytes().await.unwrap();
-        stored.ends_with(port.as_bytes())
-    };
-    assert!(published(":4637").await);
-    cluster.faults.clear();
-    let later = async {
-        while !published(":5001").await {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(300), later).await.is_ok(), "the old address stays");
+#[test]
+fn obj_04_a_node_that_moved_while_the_store_was_full_says_so_when_there_is_room() {
+    run(async {
+        let mut cluster = Cluster::new(28);
+        cluster.start(1).await;
+        assert_eq!(cluster.stop(1).await, Exit::Done);
+        cluster.world.kill("n1");
+        cluster.faults.one_in(1, Op::Put, "", Fault::Full);
+        let mut config = cluster.config(1);
+        config.peer.set_port(5_001);
+        cluster.try_start(config).await.unwrap();
+        cluster.serves(1).await;
+        let published = async |port: &str| {
+            let stored = cluster.objects.get(&layout::peer(NodeId(1))).await.unwrap().bytes().await.unwrap();
+            stored.ends_with(port.as_bytes())
+        };
+        assert!(published(":4637").await);
+        cluster.faults.clear();
+        let later = async {
+            while !published(":5001").await {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        assert!(tokio::time::timeout(Duration::from_secs(300), later).await.is_ok(), "the old address stays");
+    });
 }
 
 /// All restart at once, each somewhere else, and nobody is told of any new address.
-#[tokio::test(start_paused = true)]
-async fn rft_09_nodes_that_all_moved_find_each_other_through_the_store() {
-    let mut cluster = Cluster::three(23).await;
-    cluster.create(1, "/a").await;
-    cluster.append(2, "/a", "kept").await;
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
-    for node in [2, 3] {
-        let mut config = cluster.config(node);
-        config.peer.set_port(5_000 + u16::try_from(node).unwrap());
-        config.join.clear();
-        cluster.try_start(config).await.unwrap();
-        // The next one reads the addresses a moment before this one's is there.
-        cluster.objects.delete(&layout::peer(NodeId(node))).await.unwrap();
-    }
-    for node in [2, 3] {
-        let address = format!("n{node}:{}", 5_000 + node);
-        cluster.objects.put(&layout::peer(NodeId(node)), address.into()).await.unwrap();
-    }
-    for node in [2, 3] {
-        cluster.serves(node).await;
-        assert_eq!(cluster.read(node, "/a").await, "kept");
-    }
-    cluster.same_state().await;
+#[test]
+fn rft_09_nodes_that_all_moved_find_each_other_through_the_store() {
+    run(async {
+        let mut cluster = Cluster::three(23).await;
+        cluster.create(1, "/a").await;
+        cluster.append(2, "/a", "kept").await;
+        for node in 1..=3 {
+            cluster.kill(node);
+        }
+        for node in [2, 3] {
+            let mut config = cluster.config(node);
+            config.peer.set_port(5_000 + u16::try_from(node).unwrap());
+            config.join.clear();
+            cluster.try_start(config).await.unwrap();
+            // The next one reads the addresses a moment before this one's is there.
+            cluster.objects.delete(&layout::peer(NodeId(node))).await.unwrap();
+        }
+        for node in [2, 3] {
+            let address = format!("n{node}:{}", 5_000 + node);
+            cluster.objects.put(&layout::peer(NodeId(node)), address.into()).await.unwrap();
+        }
+        for node in [2, 3] {
+            cluster.serves(node).await;
+            assert_eq!(cluster.read(node, "/a").await, "kept");
+        }
+        cluster.same_state().await;
+    });
 }

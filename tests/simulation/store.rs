@@ -1,6 +1,6 @@
 //! The shared store refuses, misleads, forgets rights; what is in it is what the metadata knows.
 
-use crate::harness::{CLIENT_PORT, Cluster, Writer, seconds, until};
+use crate::harness::{CLIENT_PORT, Cluster, Writer, run, seconds, until};
 use futures_util::StreamExt;
 use headwater_metadata::{
     Answer, Command, CreateStream, Expiry, NodeId, ObjectKey, Outcome, Position, Run, Session, SessionState,
@@ -62,57 +62,59 @@ async fn peak<T>(faults: &Faults, work: impl Future<Output = T>) -> (T, u64) {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn obj_01_a_store_that_refuses_is_waited_for_and_moves_nothing() {
-    let cluster = Cluster::three(31).await;
-    let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
-    let mut writers = Vec::new();
-    for path in &paths {
-        writers.push(Writer::new(&cluster, path).await);
-    }
-    let faults = cluster.faults.clone();
-    let (refused, usual) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
-    assert_eq!(refused, 0);
-    let before = epochs(&cluster, &paths);
-    // A third of everything, then of each kind alone all.
-    for op in [Op::Put, Op::Get, Op::List, Op::Delete] {
-        cluster.faults.one_in(3, op, "", Fault::Unavailable);
-    }
-    assert_eq!(write(&cluster, &mut writers, seconds(15)).await, 0, "they wait, and are taken");
-    for op in [Op::Get, Op::List, Op::Delete] {
+#[test]
+fn obj_01_a_store_that_refuses_is_waited_for_and_moves_nothing() {
+    run(async {
+        let cluster = Cluster::three(31).await;
+        let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
+        let mut writers = Vec::new();
+        for path in &paths {
+            writers.push(Writer::new(&cluster, path).await);
+        }
+        let faults = cluster.faults.clone();
+        let (refused, usual) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        assert_eq!(refused, 0);
+        let before = epochs(&cluster, &paths);
+        // A third of everything, then of each kind alone all.
+        for op in [Op::Put, Op::Get, Op::List, Op::Delete] {
+            cluster.faults.one_in(3, op, "", Fault::Unavailable);
+        }
+        assert_eq!(write(&cluster, &mut writers, seconds(15)).await, 0, "they wait, and are taken");
+        for op in [Op::Get, Op::List, Op::Delete] {
+            cluster.faults.clear();
+            cluster.faults.one_in(1, op, "", Fault::Unavailable);
+            assert_eq!(write(&cluster, &mut writers, seconds(6)).await, 0, "{op:?} is no part of an append");
+        }
         cluster.faults.clear();
-        cluster.faults.one_in(1, op, "", Fault::Unavailable);
-        assert_eq!(write(&cluster, &mut writers, seconds(6)).await, 0, "{op:?} is no part of an append");
-    }
-    cluster.faults.clear();
-    cluster.faults.one_in(1, Op::Put, "", Fault::Unavailable);
-    let deletes = cluster.faults.asked(Op::Delete);
-    let (refused, failing) = peak(&faults, write(&cluster, &mut writers, seconds(20))).await;
-    assert!(refused > 0, "nothing can be taken");
-    assert!(cluster.faults.asked(Op::Delete) - deletes < 10, "garbage is deleted while others wait");
-    cluster.faults.clear();
-    let begun = tokio::time::Instant::now();
-    // All at once, as clients do that wait for the same store.
-    let healing = writers.iter_mut().enumerate().map(|(at, writer)| {
-        let cluster = &cluster;
-        async move {
-            while writer.append(cluster, 1 + at as u64 % 3).await.status != StatusCode::NO_CONTENT {
-                tokio::time::sleep(Duration::from_millis(10)).await;
+        cluster.faults.one_in(1, Op::Put, "", Fault::Unavailable);
+        let deletes = cluster.faults.asked(Op::Delete);
+        let (refused, failing) = peak(&faults, write(&cluster, &mut writers, seconds(20))).await;
+        assert!(refused > 0, "nothing can be taken");
+        assert!(cluster.faults.asked(Op::Delete) - deletes < 10, "garbage is deleted while others wait");
+        cluster.faults.clear();
+        let begun = tokio::time::Instant::now();
+        // All at once, as clients do that wait for the same store.
+        let healing = writers.iter_mut().enumerate().map(|(at, writer)| {
+            let cluster = &cluster;
+            async move {
+                while writer.append(cluster, 1 + at as u64 % 3).await.status != StatusCode::NO_CONTENT {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
             }
+        });
+        let (_, healing) = peak(&faults, futures_util::future::join_all(healing)).await;
+        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+        let (_, after) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        let peaks = [failing, healing, after];
+        println!("requests in a second: {usual}; while all fail, at the end of it, afterwards: {peaks:?}");
+        assert!(peaks.iter().all(|peak| *peak <= 2 * usual), "{usual} requests in a second became {peaks:?}");
+        assert_eq!(epochs(&cluster, &paths), before, "a stream has moved");
+        assert_eq!(evictions(&cluster), 0);
+        for (at, writer) in writers.iter().enumerate() {
+            assert!(writer.acked() > 100, "{}", writer.acked());
+            writer.verify(&cluster, 1 + at as u64 % 3).await;
         }
     });
-    let (_, healing) = peak(&faults, futures_util::future::join_all(healing)).await;
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
-    let (_, after) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
-    let peaks = [failing, healing, after];
-    println!("requests in a second: {usual}; while all fail, at the end of it, afterwards: {peaks:?}");
-    assert!(peaks.iter().all(|peak| *peak <= 2 * usual), "{usual} requests in a second became {peaks:?}");
-    assert_eq!(epochs(&cluster, &paths), before, "a stream has moved");
-    assert_eq!(evictions(&cluster), 0);
-    for (at, writer) in writers.iter().enumerate() {
-        assert!(writer.acked() > 100, "{}", writer.acked());
-        writer.judge(&cluster, 1 + at as u64 % 3).await;
-    }
 }
 
 /// What is in the store for no reason, and what is missing in it.
@@ -160,44 +162,46 @@ async fn objects_with(cluster: &Cluster, words: &str) -> Vec<String> {
 }
 
 /// Source and fork are on different nodes, and nothing else happens in the cluster that would clean up.
-#[tokio::test(start_paused = true)]
-async fn htp_14_the_store_has_nothing_of_a_source_and_its_fork_when_both_are_deleted() {
-    let cluster = Cluster::three(36).await;
-    for (turn, order) in [["/source", "/fork"], ["/fork", "/source"]].iter().enumerate() {
-        let name = |path: &str| format!("{path}/{turn}");
-        let (source, fork) = (name("/source"), name("/fork"));
-        cluster.create(1, &source).await;
-        cluster.append(1, &source, "words of the source").await;
-        let from = [("stream-forked-from", source.as_str())];
-        let forked = cluster.follow_with(2, Method::PUT, &fork, &from, "words that it begins with").await;
-        assert_eq!(forked.status, StatusCode::CREATED, "{forked:?}");
-        cluster.append(3, &fork, "words of the fork").await;
-        let other = 1 + cluster.owner(1, &source).unwrap() % 3;
-        let transfer = format!("{{\"stream\": \"{fork}\", \"to\": {other}}}");
-        cluster.admin(1, Method::POST, "/admin/transfer", &transfer).await;
-        until(|| cluster.owner(1, &fork) == Some(other)).await;
-        // Both have something in the log that is in no other object yet.
-        cluster.append(2, &source, "last words of the source").await;
-        cluster.append(2, &fork, "last words of the fork").await;
-        assert!(!objects_with(&cluster, "words").await.is_empty());
-        for path in order {
-            let deleted = cluster.insist(1, Method::DELETE, &name(path), "").await;
-            assert_eq!(deleted.status, StatusCode::NO_CONTENT, "{deleted:?}");
-        }
-        let mut left = Vec::new();
-        for _ in 0..12 {
-            tokio::time::sleep(Duration::from_secs(10)).await;
-            left = objects_with(&cluster, "words").await;
-            if left.is_empty() {
-                break;
+#[test]
+fn htp_14_the_store_has_nothing_of_a_source_and_its_fork_when_both_are_deleted() {
+    run(async {
+        let cluster = Cluster::three(36).await;
+        for (turn, order) in [["/source", "/fork"], ["/fork", "/source"]].iter().enumerate() {
+            let name = |path: &str| format!("{path}/{turn}");
+            let (source, fork) = (name("/source"), name("/fork"));
+            cluster.create(1, &source).await;
+            cluster.append(1, &source, "words of the source").await;
+            let from = [("stream-forked-from", source.as_str())];
+            let forked = cluster.follow_with(2, Method::PUT, &fork, &from, "words that it begins with").await;
+            assert_eq!(forked.status, StatusCode::CREATED, "{forked:?}");
+            cluster.append(3, &fork, "words of the fork").await;
+            let other = 1 + cluster.owner(1, &source).unwrap() % 3;
+            let transfer = format!("{{\"stream\": \"{fork}\", \"to\": {other}}}");
+            cluster.admin(1, Method::POST, "/admin/transfer", &transfer).await;
+            until(|| cluster.owner(1, &fork) == Some(other)).await;
+            // Both have something in the log that is in no other object yet.
+            cluster.append(2, &source, "last words of the source").await;
+            cluster.append(2, &fork, "last words of the fork").await;
+            assert!(!objects_with(&cluster, "words").await.is_empty());
+            for path in order {
+                let deleted = cluster.retry(1, Method::DELETE, &name(path), "").await;
+                assert_eq!(deleted.status, StatusCode::NO_CONTENT, "{deleted:?}");
             }
+            let mut left = Vec::new();
+            for _ in 0..12 {
+                tokio::time::sleep(Duration::from_secs(10)).await;
+                left = objects_with(&cluster, "words").await;
+                if left.is_empty() {
+                    break;
+                }
+            }
+            assert!(left.is_empty(), "{order:?} are deleted, and this is left of them: {left:?}");
         }
-        assert!(left.is_empty(), "{order:?} are deleted, and this is left of them: {left:?}");
-    }
+    });
 }
 
 fn rounds() -> u64 {
-    std::env::var("HEADWATER_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(4)
+    headwater_harness::scale("HEADWATER_ROUNDS", 4, 12)
 }
 
 /// Creates, appends, deletes, with lost answers, and a process that is killed somewhere in it.
@@ -240,77 +244,82 @@ async fn round(cluster: &mut Cluster, round: u64) {
     cluster.start(victim).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn obj_05_after_a_while_the_store_holds_what_the_metadata_knows_and_no_more() {
-    let mut cluster = Cluster::three(32).await;
-    for number in 0..rounds() {
-        round(&mut cluster, number).await;
-    }
-    let mut seen = (Vec::new(), Vec::new());
-    for _ in 0..60 {
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        seen = differences(&cluster).await;
-        assert!(seen.1.is_empty(), "the metadata knows what is gone: {seen:?}");
-        if seen.0.is_empty() {
-            break;
+#[test]
+fn obj_05_after_a_while_the_store_holds_what_the_metadata_knows_and_no_more() {
+    run(async {
+        let mut cluster = Cluster::three(32).await;
+        for number in 0..rounds() {
+            round(&mut cluster, number).await;
         }
-    }
-    assert!(seen.0.is_empty(), "left in the store: {:?}", seen.0);
-    assert!(cluster.faults.failed() > 0);
-    let deleted = (1..=3).map(|n| cluster.parts(n).streams.load_full().unwrap().counters().leftovers_deleted);
-    assert!(deleted.sum::<u64>() > 0, "no live session had anything to clean up");
-    cluster.same_state().await;
+        let mut seen = (Vec::new(), Vec::new());
+        for _ in 0..60 {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            seen = differences(&cluster).await;
+            assert!(seen.1.is_empty(), "the metadata knows what is gone: {seen:?}");
+            if seen.0.is_empty() {
+                break;
+            }
+        }
+        assert!(seen.0.is_empty(), "left in the store: {:?}", seen.0);
+        assert!(cluster.faults.failed() > 0);
+        let deleted =
+            (1..=3).map(|n| cluster.parts(n).streams.load_full().unwrap().counters().leftovers_deleted);
+        assert!(deleted.sum::<u64>() > 0, "no live session had anything to clean up");
+        cluster.same_state().await;
+    });
 }
 
 /// Streams share objects: what a few still need must not keep the rest.
-#[tokio::test(start_paused = true)]
-async fn obj_05_what_is_deleted_is_freed_though_others_have_bytes_beside_it() {
-    let mut cluster = Cluster::three(37).await;
-    let bulk = "x".repeat(600_000);
-    let mut kept = Vec::new();
-    for number in 0..6 {
-        kept.push(Writer::new(&cluster, &format!("/kept/{number}")).await);
-        cluster.create(1, &format!("/bulk/{number}")).await;
-    }
-    for (number, writer) in kept.iter_mut().enumerate() {
-        cluster.append(1, &format!("/bulk/{number}"), &bulk).await;
-        assert_eq!(writer.append(&cluster, 1).await.status, StatusCode::NO_CONTENT);
-    }
-    let stored = || async {
-        let data = cluster.objects.list(Some(&"data".into())).map(|it| it.unwrap().size);
-        data.collect::<Vec<_>>().await.iter().sum::<u64>()
-    };
-    let all_committed = || {
-        let view = cluster.parts(1).metadata.view();
-        view.streams_by_name(None, "").all(|stream| !stream.runs.is_empty())
-    };
-    until(all_committed).await;
-    assert!(stored().await > 6 * 600_000);
-    for number in 0..6 {
-        cluster.insist(1, Method::DELETE, &format!("/bulk/{number}"), "").await;
-    }
-    let mut left = 0;
-    for _ in 0..30 {
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        left = stored().await;
-        if left < 100_000 {
-            break;
+#[test]
+fn obj_05_what_is_deleted_is_freed_though_others_have_bytes_beside_it() {
+    run(async {
+        let mut cluster = Cluster::three(37).await;
+        let bulk = "x".repeat(600_000);
+        let mut kept = Vec::new();
+        for number in 0..6 {
+            kept.push(Writer::new(&cluster, &format!("/kept/{number}")).await);
+            cluster.create(1, &format!("/bulk/{number}")).await;
         }
-    }
-    assert!(left < 100_000, "{left} bytes are left of what is deleted");
-    let relocated = (1..=3).map(|n| cluster.parts(n).streams.load_full().unwrap().counters().relocated);
-    assert!(relocated.sum::<u64>() >= 6);
-    // Their writers are known from what was copied.
-    cluster.kill(2);
-    for writer in &mut kept {
-        let mut answer = writer.append(&cluster, 1).await;
-        while answer.status == StatusCode::SERVICE_UNAVAILABLE {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            answer = writer.append(&cluster, 1).await;
+        for (number, writer) in kept.iter_mut().enumerate() {
+            cluster.append(1, &format!("/bulk/{number}"), &bulk).await;
+            assert_eq!(writer.append(&cluster, 1).await.status, StatusCode::NO_CONTENT);
         }
-        assert_eq!(answer.status, StatusCode::NO_CONTENT, "{answer:?}");
-        writer.judge(&cluster, 3).await;
-    }
+        let stored = || async {
+            let data = cluster.objects.list(Some(&"data".into())).map(|it| it.unwrap().size);
+            data.collect::<Vec<_>>().await.iter().sum::<u64>()
+        };
+        let all_committed = || {
+            let view = cluster.parts(1).metadata.view();
+            view.streams_by_name(None, "").all(|stream| !stream.runs.is_empty())
+        };
+        until(all_committed).await;
+        assert!(stored().await > 6 * 600_000);
+        for number in 0..6 {
+            cluster.retry(1, Method::DELETE, &format!("/bulk/{number}"), "").await;
+        }
+        let mut left = 0;
+        for _ in 0..30 {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            left = stored().await;
+            if left < 100_000 {
+                break;
+            }
+        }
+        assert!(left < 100_000, "{left} bytes are left of what is deleted");
+        let relocated = (1..=3).map(|n| cluster.parts(n).streams.load_full().unwrap().counters().relocated);
+        assert!(relocated.sum::<u64>() >= 6);
+        // Their writers are known from what was copied.
+        cluster.kill(2);
+        for writer in &mut kept {
+            let mut answer = writer.append(&cluster, 1).await;
+            while answer.status == StatusCode::SERVICE_UNAVAILABLE {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                answer = writer.append(&cluster, 1).await;
+            }
+            assert_eq!(answer.status, StatusCode::NO_CONTENT, "{answer:?}");
+            writer.verify(&cluster, 3).await;
+        }
+    });
 }
 
 /// What is left of `/a` after the death of its owner, in whose log an object is lost.
@@ -334,7 +343,7 @@ impl Spoiled {
         for _ in 0..3 {
             cluster.append(other, "/a", "a rare word").await;
         }
-        let read = cluster.insist(other, Method::GET, "/a?offset=-1", "").await;
+        let read = cluster.retry(other, Method::GET, "/a?offset=-1", "").await;
         let end = read.headers["stream-next-offset"].to_str().unwrap().to_owned();
         let text = String::from_utf8(read.body.to_vec()).unwrap();
         cluster.world.kill(&format!("n{owner}"));
@@ -361,198 +370,217 @@ impl Spoiled {
 }
 
 /// The body comes when the stream has lost the end that is expected, and has come to the same position again.
-#[tokio::test(start_paused = true)]
-async fn an_end_that_is_lost_before_the_body_comes_is_expected_in_vain() {
-    let cluster = Cluster::three(37).await;
-    let spoiled = Spoiled::new(&cluster).await;
-    let (other, end) = (spoiled.other, &spoiled.end);
-    let gate = Gate::default();
-    cluster.faults.one_in(1, Op::Get, "wal/", Fault::Late(gate.clone()));
-    let evicted = || cluster.parts(other).metadata.view().session_of(NodeId(spoiled.owner)).is_none();
-    until(evicted).await;
-    let client = cluster.world.env("client");
-    let mut append = client.net.connect(&format!("n{other}:{CLIENT_PORT}")).await.unwrap();
-    let headers = "host: n1\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: 1";
-    let head = format!("POST /a HTTP/1.1\r\n{headers}\r\nstream-expected-offset: {end}\r\n\r\n");
-    append.write_all(head.as_bytes()).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    gate.open();
-    let gap = spoiled.is_damaged(&cluster).await;
-    spoiled.accept(&cluster).await;
-    cluster.append(other, "/a", &spoiled.text[usize::try_from(gap.0).unwrap()..]).await;
-    append.write_all(b"x").await.unwrap();
-    let mut told = String::new();
-    append.read_to_string(&mut told).await.unwrap();
-    assert!(told.starts_with("HTTP/1.1 409"), "{told}");
-    assert_eq!(cluster.read(other, "/a").await, spoiled.text);
+#[test]
+fn an_end_that_is_lost_before_the_body_comes_is_expected_in_vain() {
+    run(async {
+        let cluster = Cluster::three(37).await;
+        let spoiled = Spoiled::new(&cluster).await;
+        let (other, end) = (spoiled.other, &spoiled.end);
+        let gate = Gate::default();
+        cluster.faults.one_in(1, Op::Get, "wal/", Fault::Late(gate.clone()));
+        let evicted = || cluster.parts(other).metadata.view().session_of(NodeId(spoiled.owner)).is_none();
+        until(evicted).await;
+        let client = cluster.world.env("client");
+        let mut append = client.net.connect(&format!("n{other}:{CLIENT_PORT}")).await.unwrap();
+        let headers = "host: n1\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: 1";
+        let head = format!("POST /a HTTP/1.1\r\n{headers}\r\nstream-expected-offset: {end}\r\n\r\n");
+        append.write_all(head.as_bytes()).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        gate.open();
+        let gap = spoiled.is_damaged(&cluster).await;
+        spoiled.accept(&cluster).await;
+        cluster.append(other, "/a", &spoiled.text[usize::try_from(gap.0).unwrap()..]).await;
+        append.write_all(b"x").await.unwrap();
+        let mut told = String::new();
+        append.read_to_string(&mut told).await.unwrap();
+        assert!(told.starts_with("HTTP/1.1 409"), "{told}");
+        assert_eq!(cluster.read(other, "/a").await, spoiled.text);
+    });
 }
 
 /// An object of the log of a dead node is lost: what lies behind it stays until a person has decided.
-#[tokio::test(start_paused = true)]
-async fn a_log_with_a_loss_stays_until_it_is_accepted() {
-    let cluster = Cluster::three(36).await;
-    let spoiled = Spoiled::new(&cluster).await;
-    let (other, end, held) = (spoiled.other, &spoiled.end, &spoiled.held);
-    spoiled.is_damaged(&cluster).await;
-    let logs = || async {
-        let listed: Vec<_> =
-            cluster.objects.list(None).map(|it| it.unwrap().location.to_string()).collect().await;
-        listed.iter().filter(|key| held.contains(key)).count()
-    };
-    tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(logs().await, held.len(), "the only copy is deleted");
-    let refused = cluster.follow(other, Method::POST, "/a", "more").await;
-    assert_eq!(
-        (refused.status, &refused.json()["code"]),
-        (StatusCode::SERVICE_UNAVAILABLE, &"damaged".into())
-    );
-    assert_eq!(refused.headers["retry-after"], "60", "{refused:?}");
-    spoiled.accept(&cluster).await;
+#[test]
+fn a_log_with_a_loss_stays_until_it_is_accepted() {
+    run(async {
+        let cluster = Cluster::three(36).await;
+        let spoiled = Spoiled::new(&cluster).await;
+        let (other, end, held) = (spoiled.other, &spoiled.end, &spoiled.held);
+        spoiled.is_damaged(&cluster).await;
+        let logs = || async {
+            let listed: Vec<_> =
+                cluster.objects.list(None).map(|it| it.unwrap().location.to_string()).collect().await;
+            listed.iter().filter(|key| held.contains(key)).count()
+        };
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(logs().await, held.len(), "the only copy is deleted");
+        let refused = cluster.follow(other, Method::POST, "/a", "more").await;
+        assert_eq!(
+            (refused.status, &refused.json()["code"]),
+            (StatusCode::SERVICE_UNAVAILABLE, &"damaged".into())
+        );
+        assert_eq!(refused.headers["retry-after"], "60", "{refused:?}");
+        spoiled.accept(&cluster).await;
 
-    // Whoever read what is lost is not taken to have read what comes in its place, however long that is.
-    let new = "other words, and more of them than there were ".repeat(2);
-    cluster.append(other, "/a", &new).await;
-    let lost = cluster.insist(other, Method::GET, &format!("/a?offset={end}"), "").await;
-    assert_eq!((lost.status, &lost.json()["code"]), (StatusCode::GONE, &"lost".into()), "{lost:?}");
-    let gap = lost.headers["headwater-earliest-offset"].to_str().unwrap();
-    let rest = cluster.insist(other, Method::GET, &format!("/a?offset={gap}"), "").await;
-    assert_eq!(rest.body, new);
-    tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(logs().await, 1, "what cannot be read may be a seal, and stays");
+        // Whoever read what is lost is not taken to have read what comes in its place, however long that is.
+        let new = "other words, and more of them than there were ".repeat(2);
+        cluster.append(other, "/a", &new).await;
+        let lost = cluster.retry(other, Method::GET, &format!("/a?offset={end}"), "").await;
+        assert_eq!((lost.status, &lost.json()["code"]), (StatusCode::GONE, &"lost".into()), "{lost:?}");
+        let gap = lost.headers["headwater-earliest-offset"].to_str().unwrap();
+        let rest = cluster.retry(other, Method::GET, &format!("/a?offset={gap}"), "").await;
+        assert_eq!(rest.body, new);
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(logs().await, 1, "what cannot be read may be a seal, and stays");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn obj_07_a_node_is_recovered_while_listings_hide_the_newest_objects_and_fail() {
-    let mut cluster = Cluster::three(33).await;
-    let mut writer = Writer::new(&cluster, "/s").await;
-    writer.append(&cluster, 1).await;
-    let owner = cluster.owner(1, "/s").unwrap();
-    let other = 1 + owner % 3;
-    for _ in 0..300 {
-        writer.append(&cluster, owner).await;
-    }
-    assert_eq!(writer.acked(), 301);
-    cluster.faults.hide(|path| path.as_ref().starts_with("wal/") || path.as_ref().starts_with("data/"));
-    cluster.faults.one_in(2, Op::List, "", Fault::Unavailable);
-    let dead = cluster.parts(other).metadata.view().session_of(NodeId(owner)).unwrap();
-    cluster.kill(owner);
-    until(|| cluster.parts(other).metadata.view().retired(dead).is_some_and(|ended| ended.recovered)).await;
-    while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    writer.judge(&cluster, other).await;
+#[test]
+fn obj_07_a_node_is_recovered_while_listings_hide_the_newest_objects_and_fail() {
+    run(async {
+        let mut cluster = Cluster::three(33).await;
+        let mut writer = Writer::new(&cluster, "/s").await;
+        writer.append(&cluster, 1).await;
+        let owner = cluster.owner(1, "/s").unwrap();
+        let other = 1 + owner % 3;
+        for _ in 0..300 {
+            writer.append(&cluster, owner).await;
+        }
+        assert_eq!(writer.acked(), 301);
+        cluster.faults.hide(|path| path.as_ref().starts_with("wal/") || path.as_ref().starts_with("data/"));
+        cluster.faults.one_in(2, Op::List, "", Fault::Unavailable);
+        let dead = cluster.parts(other).metadata.view().session_of(NodeId(owner)).unwrap();
+        cluster.kill(owner);
+        until(|| cluster.parts(other).metadata.view().retired(dead).is_some_and(|ended| ended.recovered))
+            .await;
+        while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        writer.verify(&cluster, other).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn obj_09_while_there_is_no_right_to_write_clients_come_again_and_then_it_heals() {
-    let cluster = Cluster::three(34).await;
-    let mut writers = vec![Writer::new(&cluster, "/s").await];
-    assert_eq!(write(&cluster, &mut writers, Duration::from_secs(2)).await, 0);
-    let before: Vec<Option<Session>> =
-        (1..=3).map(|node| cluster.parts(1).metadata.view().session_of(NodeId(node))).collect();
-    cluster.faults.one_in(1, Op::Put, "", Fault::Denied);
-    assert!(write(&cluster, &mut writers, seconds(30)).await > 0);
-    let denied = (1..=3).map(|node| cluster.parts(node).store.counters().snapshot().denied).sum::<u64>();
-    assert!(denied > 0, "no metric says so");
-    cluster.faults.clear();
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(write(&cluster, &mut writers, Duration::from_secs(5)).await, 0);
-    let after: Vec<Option<Session>> =
-        (1..=3).map(|node| cluster.parts(1).metadata.view().session_of(NodeId(node))).collect();
-    assert_eq!(after, before, "no session ended of it");
-    writers[0].judge(&cluster, 2).await;
+#[test]
+fn obj_09_while_there_is_no_right_to_write_clients_come_again_and_then_it_heals() {
+    run(async {
+        let cluster = Cluster::three(34).await;
+        let mut writers = vec![Writer::new(&cluster, "/s").await];
+        assert_eq!(write(&cluster, &mut writers, Duration::from_secs(2)).await, 0);
+        let before: Vec<Option<Session>> =
+            (1..=3).map(|node| cluster.parts(1).metadata.view().session_of(NodeId(node))).collect();
+        cluster.faults.one_in(1, Op::Put, "", Fault::Denied);
+        assert!(write(&cluster, &mut writers, seconds(30)).await > 0);
+        let denied = (1..=3).map(|node| cluster.parts(node).store.counters().snapshot().denied).sum::<u64>();
+        assert!(denied > 0, "no metric says so");
+        cluster.faults.clear();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(write(&cluster, &mut writers, Duration::from_secs(5)).await, 0);
+        let after: Vec<Option<Session>> =
+            (1..=3).map(|node| cluster.parts(1).metadata.view().session_of(NodeId(node))).collect();
+        assert_eq!(after, before, "no session ended of it");
+        writers[0].verify(&cluster, 2).await;
+    });
 }
 
 /// The others had nothing to put: they are asked to try.
-#[tokio::test(start_paused = true)]
-async fn att_14_d_a_node_that_the_store_refuses_alone_loses_its_streams_to_the_others() {
-    let cluster = Cluster::three(35).await;
-    let mut writer = Writer::new(&cluster, "/s").await;
-    writer.append(&cluster, 1).await;
-    let owner = cluster.owner(1, "/s").unwrap();
-    let other = 1 + owner % 3;
-    cluster.faults_of(owner).one_in(1, Op::Put, "", Fault::Unavailable);
-    let begun = tokio::time::Instant::now();
-    while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
-        assert!(begun.elapsed() < Duration::from_secs(60), "nobody takes it over");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    assert_ne!(cluster.owner(other, "/s"), Some(owner));
-    // For as long as that lasts it is given nothing more, and says why.
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(evictions(&cluster), 1);
-    assert_eq!(cluster.parts(other).metadata.view().session_of(NodeId(owner)), None);
-    let ready = cluster.admin(owner, Method::GET, "/ready", "").await;
-    assert!(ready.status == 503 && ready.json()["detail"].to_string().contains("shared store"), "{ready:?}");
-    cluster.faults_of(owner).clear();
-    cluster.serves(owner).await;
-    // What the store did before is not held against the new session.
-    let (lease, phase) = (cluster.parts(owner).metadata.lease(), cluster.parts(owner).phase.borrow().clone());
-    assert!(matches!(phase, Phase::Serving(session) if lease.holds(session)));
-    writer.judge(&cluster, owner).await;
+#[test]
+fn att_14_d_a_node_that_the_store_refuses_alone_loses_its_streams_to_the_others() {
+    run(async {
+        let cluster = Cluster::three(35).await;
+        let mut writer = Writer::new(&cluster, "/s").await;
+        writer.append(&cluster, 1).await;
+        let owner = cluster.owner(1, "/s").unwrap();
+        let other = 1 + owner % 3;
+        cluster.faults_of(owner).one_in(1, Op::Put, "", Fault::Unavailable);
+        let begun = tokio::time::Instant::now();
+        while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
+            assert!(begun.elapsed() < Duration::from_secs(60), "nobody takes it over");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        assert_ne!(cluster.owner(other, "/s"), Some(owner));
+        // For as long as that lasts it is given nothing more, and says why.
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(evictions(&cluster), 1);
+        assert_eq!(cluster.parts(other).metadata.view().session_of(NodeId(owner)), None);
+        let ready = cluster.admin(owner, Method::GET, "/ready", "").await;
+        assert!(
+            ready.status == 503 && ready.json()["detail"].to_string().contains("shared store"),
+            "{ready:?}"
+        );
+        cluster.faults_of(owner).clear();
+        cluster.serves(owner).await;
+        // What the store did before is not held against the new session.
+        let (lease, phase) =
+            (cluster.parts(owner).metadata.lease(), cluster.parts(owner).phase.borrow().clone());
+        assert!(matches!(phase, Phase::Serving(session) if lease.holds(session)));
+        writer.verify(&cluster, owner).await;
+    });
 }
 
 /// It repeats requests and has nothing to put; the store takes whatever it tries.
-#[tokio::test(start_paused = true)]
-async fn att_14_d_a_node_that_is_asked_for_an_object_that_does_not_read_keeps_its_streams() {
-    let cluster = Cluster::three(38).await;
-    cluster.create(1, "/s").await;
-    cluster.append(1, "/s", "x").await;
-    let owner = 1 + cluster.owner(1, "/s").unwrap() % 3;
-    cluster.transfer("/s", owner).await;
-    until(|| cluster.owner(owner, "/s") == Some(owner)).await;
-    cluster.append(owner, "/s", "y").await;
-    cluster.faults_of(owner).one_in(1, Op::Get, "data/", Fault::Unavailable);
-    let before = epochs(&cluster, &["/s".to_owned()]);
-    for _ in 0..60 {
-        let read = cluster.ask(owner, Method::GET, "/s?offset=-1", "").await;
-        assert_eq!(read.status, StatusCode::SERVICE_UNAVAILABLE, "{read:?}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    assert_eq!((evictions(&cluster), epochs(&cluster, &["/s".to_owned()])), (0, before));
-    cluster.faults_of(owner).clear();
-    assert_eq!(cluster.read(owner, "/s").await, "xy");
+#[test]
+fn att_14_d_a_node_that_is_asked_for_an_object_that_does_not_read_keeps_its_streams() {
+    run(async {
+        let cluster = Cluster::three(38).await;
+        cluster.create(1, "/s").await;
+        cluster.append(1, "/s", "x").await;
+        let owner = 1 + cluster.owner(1, "/s").unwrap() % 3;
+        cluster.transfer("/s", owner).await;
+        until(|| cluster.owner(owner, "/s") == Some(owner)).await;
+        cluster.append(owner, "/s", "y").await;
+        cluster.faults_of(owner).one_in(1, Op::Get, "data/", Fault::Unavailable);
+        let before = epochs(&cluster, &["/s".to_owned()]);
+        for _ in 0..60 {
+            let read = cluster.ask(owner, Method::GET, "/s?offset=-1", "").await;
+            assert_eq!(read.status, StatusCode::SERVICE_UNAVAILABLE, "{read:?}");
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        assert_eq!((evictions(&cluster), epochs(&cluster, &["/s".to_owned()])), (0, before));
+        cluster.faults_of(owner).clear();
+        assert_eq!(cluster.read(owner, "/s").await, "xy");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn objects_of_many_deleted_streams_are_collected_at_once() {
-    let mut cluster = Cluster::new(37);
-    cluster.start(1).await;
-    let metadata = &cluster.parts(1).metadata;
-    let session = metadata.view().node(NodeId(1)).and_then(|node| node.session()).unwrap();
-    let body = |number: u64| Run {
-        start: Position(0),
-        end: Position(1),
-        object: ObjectKey { session, number: 1_000_000 + number },
-        offset: 0,
-        crc: 0,
-        written: 0,
-    };
-    let stream = |number: u64| async move {
-        let create = CreateStream {
-            name: format!("/{number}").into(),
-            content_type: "text/plain".into(),
-            expiry: Expiry::Never,
-            now_ms: 0,
-            eof: false,
-            body: Some(body(number)),
-            fork: None,
-            retention: Default::default(),
+#[test]
+fn objects_of_many_deleted_streams_are_collected_at_once() {
+    run(async {
+        let mut cluster = Cluster::new(37);
+        cluster.start(1).await;
+        let metadata = &cluster.parts(1).metadata;
+        let session = metadata.view().node(NodeId(1)).and_then(|node| node.session()).unwrap();
+        let body = |number: u64| Run {
+            start: Position(0),
+            end: Position(1),
+            object: ObjectKey { session, number: 1_000_000 + number },
+            offset: 0,
+            crc: 0,
+            written: 0,
         };
-        let created = metadata.propose(Command::CreateStream(create)).await.unwrap();
-        let Outcome::Applied(Answer::Stream(stream)) = created else { panic!("{created:?}") };
-        let delete = Command::DeleteStream { stream, epoch: StreamEpoch(0) };
-        assert!(matches!(metadata.propose(delete).await, Ok(Outcome::Applied(_))));
-    };
-    // More than three commands can name.
-    futures_util::future::join_all((0..1_600).map(stream)).await;
-    let waiting = || metadata.view().unlinked().count();
-    assert_eq!(waiting(), 1_600);
-    // Not before reads of them must have ended.
-    tokio::time::sleep(Duration::from_secs(58)).await;
-    assert_eq!(waiting(), 1_600);
-    until(|| waiting() < 1_600).await;
-    let begun = tokio::time::Instant::now();
-    until(|| waiting() == 0).await;
-    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+        let stream = |number: u64| async move {
+            let create = CreateStream {
+                name: format!("/{number}").into(),
+                content_type: "text/plain".into(),
+                expiry: Expiry::Never,
+                now_ms: 0,
+                eof: false,
+                body: Some(body(number)),
+                fork: None,
+                retention: Default::default(),
+            };
+            let created = metadata.propose(Command::CreateStream(create)).await.unwrap();
+            let Outcome::Applied(Answer::Stream(stream)) = created else { panic!("{created:?}") };
+            let delete = Command::DeleteStream { stream, epoch: StreamEpoch(0) };
+            assert!(matches!(metadata.propose(delete).await, Ok(Outcome::Applied(_))));
+        };
+        // More than three commands can name.
+        futures_util::future::join_all((0..1_600).map(stream)).await;
+        let waiting = || metadata.view().unlinked().count();
+        assert_eq!(waiting(), 1_600);
+        // Not before reads of them must have ended.
+        tokio::time::sleep(Duration::from_secs(58)).await;
+        assert_eq!(waiting(), 1_600);
+        until(|| waiting() < 1_600).await;
+        let begun = tokio::time::Instant::now();
+        until(|| waiting() == 0).await;
+        assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    });
 }

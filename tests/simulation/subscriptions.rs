@@ -1,6 +1,6 @@
 //! What workers hear that pull their work.
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, run};
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ async fn subscribed(seed: u64) -> Cluster {
     cluster.start(1).await;
     cluster.create(1, "/wake").await;
     let wanted = r#"{ "type": "pull-wake", "pattern": "jobs/*", "wake_stream": "wake" }"#;
-    let created = cluster.insist(1, Method::PUT, "/__ds/subscriptions/s", wanted).await;
+    let created = cluster.retry(1, Method::PUT, "/__ds/subscriptions/s", wanted).await;
     assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
     cluster
 }
@@ -34,89 +34,98 @@ async fn generations_are(cluster: &Cluster, expected: &[u64]) {
     panic!("{:?}, not {expected:?}", generations(cluster).await);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_wake_stream_that_remembers_all_the_producers_it_can_takes_events() {
-    let cluster = subscribed(61).await;
-    let append = |number: usize| {
-        let cluster = &cluster;
-        async move {
-            // Long ids, so that few of them are too many.
-            let id = format!("{number:01024}");
-            let producer = [("producer-id", &*id), ("producer-epoch", "0"), ("producer-seq", "0")];
-            cluster.follow_with(1, Method::POST, "/wake", &producer, "\n").await.status
+#[test]
+fn a_wake_stream_that_remembers_all_the_producers_it_can_takes_events() {
+    run(async {
+        let cluster = subscribed(61).await;
+        let append = |number: usize| {
+            let cluster = &cluster;
+            async move {
+                // Long ids, so that few of them are too many.
+                let id = format!("{number:01024}");
+                let producer = [("producer-id", &*id), ("producer-epoch", "0"), ("producer-seq", "0")];
+                cluster.follow_with(1, Method::POST, "/wake", &producer, "\n").await.status
+            }
+        };
+        let mut full = false;
+        for begin in (0..2_048).step_by(128) {
+            full |= join_all((begin..begin + 128).map(append)).await.contains(&StatusCode::TOO_MANY_REQUESTS);
         }
-    };
-    let mut full = false;
-    for begin in (0..2_048).step_by(128) {
-        full |= join_all((begin..begin + 128).map(append)).await.contains(&StatusCode::TOO_MANY_REQUESTS);
-    }
-    assert!(full);
-    cluster.create(1, "/jobs/1").await;
-    cluster.append(1, "/jobs/1", "work").await;
-    generations_are(&cluster, &[1]).await;
+        assert!(full);
+        cluster.create(1, "/jobs/1").await;
+        cluster.append(1, "/jobs/1", "work").await;
+        generations_are(&cluster, &[1]).await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_wake_that_nobody_claims_is_announced_again() {
-    let cluster = subscribed(62).await;
-    cluster.create(1, "/jobs/1").await;
-    cluster.append(1, "/jobs/1", "work").await;
-    generations_are(&cluster, &[1]).await;
-    tokio::time::sleep(Duration::from_secs(50)).await;
-    generations_are(&cluster, &[1]).await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    generations_are(&cluster, &[1, 2]).await;
+#[test]
+fn a_wake_that_nobody_claims_is_announced_again() {
+    run(async {
+        let cluster = subscribed(62).await;
+        cluster.create(1, "/jobs/1").await;
+        cluster.append(1, "/jobs/1", "work").await;
+        generations_are(&cluster, &[1]).await;
+        tokio::time::sleep(Duration::from_secs(50)).await;
+        generations_are(&cluster, &[1]).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        generations_are(&cluster, &[1, 2]).await;
+    });
 }
 
 /// Whoever is done with the first append hears of the next one at once, however many others there are.
-#[tokio::test(start_paused = true)]
-async fn hundreds_of_subscriptions_are_woken_again_without_delay() {
-    const MANY: usize = 400;
-    let mut cluster = Cluster::new(63);
-    cluster.start(1).await;
-    cluster.create(1, "/wake").await;
-    cluster.create(1, "/job").await;
-    let cluster = &cluster;
-    let subscribed = (0..MANY).map(|number| async move {
-        let wanted = r#"{ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }"#;
-        let created = cluster.insist(1, Method::PUT, &format!("/__ds/subscriptions/{number}"), wanted).await;
-        assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
-    });
-    join_all(subscribed).await;
-    cluster.append(1, "/job", "first").await;
-    generations_are(cluster, &[1; MANY]).await;
-    let done = (0..MANY).map(|number| async move {
-        let url = |action| format!("/__ds/subscriptions/{number}/{action}");
-        let wake = cluster.ask(1, Method::POST, &url("claim"), r#"{ "worker": "w" }"#).await.json();
-        let said = json!({
-            "wake_id": wake["wake_id"],
-            "generation": wake["generation"],
-            "acks": [{ "stream": "job", "offset": wake["streams"][0]["tail_offset"] }],
-            "done": true,
+#[test]
+fn hundreds_of_subscriptions_are_woken_again_without_delay() {
+    run(async {
+        const MANY: usize = 400;
+        let mut cluster = Cluster::new(63);
+        cluster.start(1).await;
+        cluster.create(1, "/wake").await;
+        cluster.create(1, "/job").await;
+        let cluster = &cluster;
+        let subscribed = (0..MANY).map(|number| async move {
+            let wanted = r#"{ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }"#;
+            let created =
+                cluster.retry(1, Method::PUT, &format!("/__ds/subscriptions/{number}"), wanted).await;
+            assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
         });
-        let token = format!("Bearer {}", wake["token"].as_str().unwrap());
-        let headers = [("authorization", &*token)];
-        let acked = cluster.follow_with(1, Method::POST, &url("ack"), &headers, &said.to_string()).await;
-        assert_eq!(acked.json()["next_wake"], false, "{acked:?}");
+        join_all(subscribed).await;
+        cluster.append(1, "/job", "first").await;
+        generations_are(cluster, &[1; MANY]).await;
+        let done = (0..MANY).map(|number| async move {
+            let url = |action| format!("/__ds/subscriptions/{number}/{action}");
+            let wake = cluster.ask(1, Method::POST, &url("claim"), r#"{ "worker": "w" }"#).await.json();
+            let said = json!({
+                "wake_id": wake["wake_id"],
+                "generation": wake["generation"],
+                "acks": [{ "stream": "job", "offset": wake["streams"][0]["tail_offset"] }],
+                "done": true,
+            });
+            let token = format!("Bearer {}", wake["token"].as_str().unwrap());
+            let headers = [("authorization", &*token)];
+            let acked = cluster.follow_with(1, Method::POST, &url("ack"), &headers, &said.to_string()).await;
+            assert_eq!(acked.json()["next_wake"], false, "{acked:?}");
+        });
+        join_all(done).await;
+        cluster.append(1, "/job", "second").await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let again = generations(cluster).await.iter().filter(|generation| **generation == 2).count();
+        assert_eq!(again, MANY);
     });
-    join_all(done).await;
-    cluster.append(1, "/job", "second").await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let again = generations(cluster).await.iter().filter(|generation| **generation == 2).count();
-    assert_eq!(again, MANY);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_stream_is_unlinked_under_its_name_encoded_or_not() {
-    let cluster = subscribed(64).await;
-    let linked = r#"{ "streams": ["a%20b/c", "a%20b/d", "a%20b/e"] }"#;
-    let answer = cluster.ask(1, Method::POST, "/__ds/subscriptions/s/streams", linked).await;
-    assert_eq!(answer.status, StatusCode::NO_CONTENT, "{answer:?}");
-    for sent in ["a%20b/c", "a%2520b%2Fd", "a%20b/unknown"] {
-        let url = format!("/__ds/subscriptions/s/streams/{sent}");
-        assert_eq!(cluster.ask(1, Method::DELETE, &url, "").await.status, StatusCode::NO_CONTENT);
-    }
-    let left = cluster.ask(1, Method::GET, "/__ds/subscriptions/s", "").await.json();
-    let left: Vec<_> = left["streams"].as_array().unwrap().iter().map(|it| &it["path"]).collect();
-    assert_eq!(left, ["a%20b/e"]);
+#[test]
+fn a_stream_is_unlinked_under_its_name_encoded_or_not() {
+    run(async {
+        let cluster = subscribed(64).await;
+        let linked = r#"{ "streams": ["a%20b/c", "a%20b/d", "a%20b/e"] }"#;
+        let answer = cluster.ask(1, Method::POST, "/__ds/subscriptions/s/streams", linked).await;
+        assert_eq!(answer.status, StatusCode::NO_CONTENT, "{answer:?}");
+        for sent in ["a%20b/c", "a%2520b%2Fd", "a%20b/unknown"] {
+            let url = format!("/__ds/subscriptions/s/streams/{sent}");
+            assert_eq!(cluster.ask(1, Method::DELETE, &url, "").await.status, StatusCode::NO_CONTENT);
+        }
+        let left = cluster.ask(1, Method::GET, "/__ds/subscriptions/s", "").await.json();
+        let left: Vec<_> = left["streams"].as_array().unwrap().iter().map(|it| &it["path"]).collect();
+        assert_eq!(left, ["a%20b/e"]);
+    });
 }

@@ -1,0 +1,386 @@
+//! A simulated cluster: starts, pauses, kills and restarts complete nodes.
+
+mod client;
+mod drift;
+mod executor;
+mod remote_store;
+mod system_clock;
+mod writer;
+
+pub use client::{Response, admin_url, client_url};
+pub use executor::{run, run_isolated};
+pub use writer::Writer;
+
+use drift::DriftingClock;
+use executor::Process;
+use headwater_env::sim::{SHARED_MOUNT, World};
+use headwater_env::{Env, faults};
+use headwater_harness::chaos::Random;
+use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
+use headwater_node::Exit;
+use headwater_node::config::ServeConfig;
+use headwater_node::node::{Node, NodeError, Parts, Phase};
+use headwater_store::testing::Faults;
+use headwater_store::{Kind, Store};
+use object_store::memory::InMemory;
+use remote_store::RemoteStore;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+pub const CLIENT_PORT: u16 = 4437;
+pub const PEER_PORT: u16 = 4637;
+pub const ADMIN_PORT: u16 = 4537;
+
+/// The WAL format. A file WAL lives on the world's shared disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wal {
+    Objects,
+    Files,
+}
+
+/// Nodes on the machines `n1`, `n2`, … that share one object store.
+pub struct Cluster {
+    pub world: World,
+    pub objects: Arc<InMemory>,
+    /// Store faults that affect every node.
+    pub faults: Faults,
+    /// Each store request of a node started from now on takes a random time up to this.
+    pub max_store_latency_ms: u64,
+    wal: Wal,
+    configure: Box<dyn Fn(&mut ServeConfig)>,
+    node_faults: BTreeMap<u64, Faults>,
+    clock_rates: BTreeMap<u64, u32>,
+    /// Fail points and their actions for the next process of each node.
+    pending_fail_points: Mutex<BTreeMap<u64, BTreeMap<String, String>>>,
+    machines: BTreeSet<String>,
+    running: BTreeMap<u64, Running>,
+    /// Processes whose node id was reused by a later process.
+    displaced: Vec<Running>,
+}
+
+/// A node process that has started.
+pub struct Running {
+    machine: String,
+    process: Process,
+    parts: Arc<Parts>,
+    stop: Arc<Notify>,
+    exit: JoinHandle<Result<Exit, NodeError>>,
+}
+
+impl Running {
+    async fn wait(&mut self) -> Result<Exit, NodeError> {
+        (&mut self.exit).await.expect("a fail point aborted the node")
+    }
+}
+
+/// The name of a node's machine.
+pub fn machine(node: u64) -> String {
+    format!("n{node}")
+}
+
+impl Cluster {
+    /// An empty cluster that uses the object WAL.
+    pub fn new(seed: u64) -> Cluster {
+        Cluster::with_wal(seed, Wal::Objects)
+    }
+
+    pub fn with_wal(seed: u64, wal: Wal) -> Cluster {
+        if std::env::var_os("HEADWATER_LOG").is_some() {
+            headwater_node::cli::logging::init(headwater_node::config::LogFormat::Text);
+        }
+        Cluster {
+            world: World::new(seed),
+            objects: Arc::default(),
+            faults: Faults::default(),
+            max_store_latency_ms: 0,
+            wal,
+            configure: Box::new(|_| {}),
+            node_faults: BTreeMap::new(),
+            clock_rates: BTreeMap::new(),
+            pending_fail_points: Mutex::default(),
+            machines: BTreeSet::new(),
+            running: BTreeMap::new(),
+            displaced: Vec::new(),
+        }
+    }
+
+    /// A cluster of three serving voters.
+    pub async fn three(seed: u64) -> Cluster {
+        let mut cluster = Cluster::new(seed);
+        cluster.bootstrap(3).await;
+        cluster
+    }
+
+    /// Starts nodes 1 to `count` and waits until the voters have been promoted.
+    pub async fn bootstrap(&mut self, count: u64) {
+        for node in 1..=count {
+            self.start(node).await;
+        }
+        let voters = self.config(1).voters.min(self.running.len());
+        until(|| self.parts(1).metadata.status().voters.len() == voters).await;
+    }
+
+    /// Sets the changes that [`Cluster::config`] makes to the default configuration.
+    pub fn configure(&mut self, change: impl Fn(&mut ServeConfig) + 'static) {
+        self.configure = Box::new(change);
+    }
+
+    pub fn config(&self, node: u64) -> ServeConfig {
+        let mut config = ServeConfig::local(NodeId(node), "/data", "s3://bucket");
+        config.listen.set_port(CLIENT_PORT);
+        config.peer.set_port(PEER_PORT);
+        config.admin.set_port(ADMIN_PORT);
+        if node > 1 {
+            config.join = vec![format!("n1:{PEER_PORT}")];
+        }
+        (self.configure)(&mut config);
+        config
+    }
+
+    /// Makes the clocks of the node's future processes count `per_mille` milliseconds per second.
+    pub fn clock_rate(&mut self, node: u64, per_mille: u32) {
+        self.clock_rates.insert(node, per_mille);
+    }
+
+    /// Opens the shared store.
+    pub fn store(&self, env: &Env) -> Store {
+        let objects = self.faults.wrap(self.objects.clone());
+        match self.wal {
+            Wal::Objects => Store::from_object_store(objects, Kind::S3, env.clone()),
+            Wal::Files => Store::with_file_wal(objects, SHARED_MOUNT.as_ref(), env.clone()),
+        }
+    }
+
+    /// Store faults that affect one node.
+    pub fn faults_of(&self, node: u64) -> &Faults {
+        &self.node_faults[&node]
+    }
+
+    /// Tries to start a node on its machine.
+    pub async fn try_start(&mut self, config: ServeConfig) -> Result<(), NodeError> {
+        self.try_start_on(&machine(config.node.0), config).await
+    }
+
+    /// Tries to start a node on any machine.
+    pub async fn try_start_on(&mut self, machine: &str, config: ServeConfig) -> Result<(), NodeError> {
+        let running = self.launch(machine, config).await?;
+        self.adopt(running);
+        Ok(())
+    }
+
+    /// Starts a process without waiting for it. Pass the result to [`Cluster::adopt`].
+    pub fn launch(
+        &mut self,
+        machine: &str,
+        config: ServeConfig,
+    ) -> impl Future<Output = Result<Running, NodeError>> + use<> {
+        let (node, machine) = (config.node.0, machine.to_owned());
+        self.machines.insert(machine.clone());
+        let mut env = self.world.env(&machine);
+        if let Some(per_mille) = self.clock_rates.get(&node) {
+            env.clock = Arc::new(DriftingClock::new(env.clock, *per_mille));
+        }
+        let (world, aborted) = (self.world.clone(), machine.clone());
+        let process = Process::new(env.entropy.u64(), move || world.kill(&aborted));
+        for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
+            arm(&process, &name, &action);
+        }
+        let store = self.store(&env).wrapped(|objects| {
+            Arc::new(RemoteStore {
+                inner: self.node_faults.entry(node).or_default().wrap(objects),
+                world: self.world.clone(),
+                machine: machine.clone(),
+                process: process.state.clone(),
+                main_runtime: Handle::current(),
+                max_latency_ms: self.max_store_latency_ms,
+                random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
+            })
+        });
+        let stop = Arc::new(Notify::new());
+        let (stopped, state) = (stop.clone(), process.state.clone());
+        let started = process.spawn(async move {
+            let node = Node::start(config, env, Some(store)).await?;
+            let parts = node.parts().clone();
+            let exit = tokio::spawn(async move {
+                let exit = node.run(stopped.notified_owned()).await;
+                state.exit();
+                exit
+            });
+            Ok::<_, NodeError>((parts, exit))
+        });
+        async move {
+            let (parts, exit) = started.await.expect("a fail point aborted the node")?;
+            Ok(Running { machine, process, parts, stop, exit })
+        }
+    }
+
+    /// Adds a process to the cluster. An earlier one with the same node id is displaced, and keeps running.
+    pub fn adopt(&mut self, running: Running) {
+        self.displaced.extend(self.running.insert(running.parts.config.node.0, running));
+    }
+
+    /// Starts a node and waits until it serves.
+    pub async fn start(&mut self, node: u64) {
+        self.try_start(self.config(node)).await.unwrap();
+        self.serves(node).await;
+    }
+
+    /// Waits until the node serves.
+    pub async fn serves(&self, node: u64) {
+        let phase = &self.parts(node).phase;
+        until(|| matches!(*phase.borrow(), Phase::Serving(_))).await;
+    }
+
+    /// The nodes whose process has not exited.
+    pub fn running(&self) -> Vec<u64> {
+        self.running.iter().filter(|(_, it)| !it.process.state.has_exited()).map(|(node, _)| *node).collect()
+    }
+
+    pub fn parts(&self, node: u64) -> &Arc<Parts> {
+        &self.running[&node].parts
+    }
+
+    /// SIGKILL.
+    pub fn kill(&mut self, node: u64) {
+        self.world.kill(&self.running.remove(&node).unwrap().machine);
+    }
+
+    /// Cuts power to the node's machine: unsynced writes are lost at random.
+    pub fn power_cut(&mut self, node: u64) {
+        self.world.crash(&self.running.remove(&node).unwrap().machine);
+    }
+
+    /// SIGSTOP. The node's clocks keep running and its connections buffer.
+    pub fn pause(&self, node: u64) {
+        self.running[&node].process.state.set_paused(true);
+    }
+
+    /// SIGCONT.
+    pub fn resume(&self, node: u64) {
+        self.running[&node].process.state.set_paused(false);
+    }
+
+    /// Shuts the node down gracefully and returns its exit code.
+    pub async fn stop(&mut self, node: u64) -> Exit {
+        self.running[&node].stop.notify_one();
+        self.ends(node).await.unwrap()
+    }
+
+    /// Waits until the node exits.
+    pub async fn ends(&mut self, node: u64) -> Result<Exit, NodeError> {
+        self.running.remove(&node).unwrap().wait().await
+    }
+
+    /// The node's result, if it has exited.
+    pub async fn ended(&mut self, node: u64) -> Option<Result<Exit, NodeError>> {
+        Some(self.running.get_mut(&node).filter(|running| running.exit.is_finished())?.wait().await)
+    }
+
+    /// Waits until the first displaced process exits.
+    pub async fn first_ends(&mut self) -> Result<Exit, NodeError> {
+        self.displaced.remove(0).wait().await
+    }
+
+    /// Sets a fail point in the node's process, or in its next one if it is not running.
+    pub fn fail_point(&self, node: u64, name: &str, action: &str) {
+        if let Some(running) = self.running.get(&node) {
+            return arm(&running.process, name, action);
+        }
+        self.pending_fail_points.lock().unwrap().entry(node).or_default().insert(name.into(), action.into());
+    }
+
+    /// How often the node's process has reached a fail point.
+    pub fn hits(&self, node: u64, name: &str) -> u64 {
+        self.running[&node].process.fail_points.enter(faults::hits).remove(name).unwrap_or(0)
+    }
+
+    /// Whether the node's process died without an orderly exit.
+    pub fn has_crashed(&self, node: u64) -> bool {
+        let running = &self.running[&node];
+        running.process.state.has_exited() && !matches!(*running.parts.phase.borrow(), Phase::Ended(_))
+    }
+
+    /// Waits until the node has crashed, and removes it.
+    pub async fn crashed(&mut self, node: u64) {
+        until(|| self.has_crashed(node)).await;
+        self.kill(node);
+    }
+
+    /// Partitions the node from all other nodes. Clients and the store stay reachable.
+    pub fn isolate(&self, node: u64) {
+        let own = machine(node);
+        self.machines.iter().filter(|peer| **peer != own).for_each(|peer| self.world.cut(&own, peer));
+    }
+
+    /// Heals the links between the node and all other nodes.
+    pub fn rejoin(&self, node: u64) {
+        self.machines.iter().for_each(|peer| self.world.heal(&machine(node), peer));
+    }
+
+    /// The leader with the highest term among the nodes that are not paused.
+    pub fn leader(&self) -> Option<u64> {
+        let running = self.running.iter().filter(|(_, running)| running.process.state.is_running());
+        let statuses = running.map(|(node, running)| (*node, running.parts.metadata.status()));
+        statuses
+            .filter(|(_, status)| status.is_leader)
+            .max_by_key(|(_, status)| status.term)
+            .map(|(node, _)| node)
+    }
+
+    /// Uploads and activates a policy without validating it.
+    pub async fn activate(&self, node: u64, name: &str, component: &'static [u8]) -> Digest {
+        let policy = headwater_policy::digest_of(component);
+        let put = Command::PutPolicy {
+            name: name.into(),
+            version: "0.1.0".into(),
+            needs: Needs::default(),
+            component: component.into(),
+        };
+        for command in [put, Command::ActivatePolicy { policy, after: None }] {
+            let outcome = self.parts(node).metadata.propose(command).await;
+            assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
+        }
+        policy
+    }
+
+    /// Waits until all nodes that run have applied the same entries: they have the same state then.
+    pub async fn same_state(&self) {
+        let views = || self.running.values().map(|it| it.parts.metadata.view()).collect::<Vec<_>>();
+        until(|| views().windows(2).all(|pair| pair[0].index() == pair[1].index())).await;
+        let digests: Vec<_> = views().iter().map(|view| view.digests()).collect();
+        assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "the states differ: {digests:?}");
+    }
+
+    /// The node that has the stream open.
+    pub fn owner(&self, seen_by: u64, path: &str) -> Option<u64> {
+        use headwater_metadata::Ownership::Opened;
+        match self.parts(seen_by).metadata.view().stream_by_name(path)?.ownership {
+            Opened(session) => Some(session.node.0),
+            _ => None,
+        }
+    }
+}
+
+fn arm(process: &Process, name: &str, action: &str) {
+    assert!(process.fail_points.enter(|| faults::set(name, action)), "invalid fail point action {action}");
+}
+
+/// `short` seconds, multiplied by `HEADWATER_TIMES` (by 10 in the long run).
+pub fn seconds(short: u64) -> Duration {
+    Duration::from_secs(short * headwater_harness::scale("HEADWATER_TIMES", 1, 10))
+}
+
+/// Waits up to one simulated minute for a condition.
+pub async fn until(mut holds: impl FnMut() -> bool) {
+    for _ in 0..6_000 {
+        if holds() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("timed out waiting for a condition");
+}

@@ -1,0 +1,118 @@
+//! A process's connection to the object store: adds latency and records requests in the trace.
+
+use super::executor::ProcessState;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures_util::{FutureExt, TryFutureExt};
+use headwater_env::sim::World;
+use headwater_harness::chaos::Random;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+#[derive(Clone)]
+pub struct RemoteStore {
+    pub inner: Arc<dyn ObjectStore>,
+    pub world: World,
+    pub machine: String,
+    pub process: Arc<ProcessState>,
+    /// Requests run here, so that one in flight still arrives after its sender is killed or paused.
+    pub main_runtime: Handle,
+    pub max_latency_ms: u64,
+    pub random: Arc<Mutex<Random>>,
+}
+
+impl RemoteStore {
+    async fn send<T: Send + 'static>(
+        self,
+        name: String,
+        body: Bytes,
+        request: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        if self.process.has_exited() {
+            return std::future::pending().await;
+        }
+        let latency = Duration::from_millis(self.random.lock().unwrap().below(self.max_latency_ms + 1));
+        let exchange = async move {
+            if !latency.is_zero() {
+                tokio::time::sleep(latency).await;
+            }
+            self.world.record(format_args!("store {} {name}", self.machine), &body);
+            let response = request.await;
+            self.world.record(format_args!("store {} {name} ok={}", self.machine, response.is_ok()), &[]);
+            response
+        };
+        self.main_runtime.spawn(exchange).await?
+    }
+
+    /// Sends a request whose response is a stream.
+    fn stream<T: Send + 'static>(
+        &self,
+        name: String,
+        items: BoxStream<'static, Result<T>>,
+    ) -> BoxStream<'static, Result<T>> {
+        let response = self.clone().send(name, Bytes::new(), items.collect::<Vec<_>>().map(Ok));
+        response.map_ok(stream::iter).try_flatten_stream().boxed()
+    }
+}
+
+#[async_trait]
+impl ObjectStore for RemoteStore {
+    async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let (name, body) = (format!("put {path}"), payload.clone().into());
+        let (inner, path) = (self.inner.clone(), path.clone());
+        self.clone().send(name, body, async move { inner.put_opts(&path, payload, options).await }).await
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        let name = format!("get {path} {:?}", options.range);
+        let (inner, path) = (self.inner.clone(), path.clone());
+        self.clone().send(name, Bytes::new(), async move { inner.get_opts(&path, options).await }).await
+    }
+
+    fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        let (world, machine) = (self.world.clone(), self.machine.clone());
+        let paths =
+            paths.inspect_ok(move |path| world.record(format_args!("store {machine} delete {path}"), &[]));
+        self.stream("delete".to_owned(), self.inner.delete_stream(paths.boxed()))
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.stream(format!("list {}", prefix.map_or("", Path::as_ref)), self.inner.list(prefix))
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.inner.put_multipart_opts(path, options).await
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.inner.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.inner.copy_opts(from, to, options).await
+    }
+}
+
+impl fmt::Display for RemoteStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Remote({})", self.inner)
+    }
+}
+
+impl fmt::Debug for RemoteStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,0 +1,51 @@
+//! A sequential writer that verifies its own stream.
+
+use super::{Cluster, Response};
+use http::{Method, StatusCode};
+
+/// A client that appends numbers to a stream, one after the other, and knows which were acknowledged.
+pub struct Writer {
+    path: String,
+    next: u64,
+    acked: Vec<u64>,
+}
+
+impl Writer {
+    /// Creates the stream.
+    pub async fn new(cluster: &Cluster, path: &str) -> Writer {
+        cluster.create(1, path).await;
+        Writer { path: path.to_owned(), next: 0, acked: Vec::new() }
+    }
+
+    /// Appends the next number through a node, once.
+    pub async fn append(&mut self, cluster: &Cluster, node: u64) -> Response {
+        let number = self.next;
+        self.next += 1;
+        let response = cluster.follow(node, Method::POST, &self.path, &format!("<{number}>")).await;
+        if response.status == StatusCode::NO_CONTENT {
+            self.acked.push(number);
+        }
+        response
+    }
+
+    /// How many were acknowledged.
+    pub fn acked(&self) -> usize {
+        self.acked.len()
+    }
+
+    /// Checks that acknowledged appends appear exactly once and in order, that others appear at most once,
+    /// and that the nodes agree on the metadata.
+    pub async fn verify(&self, cluster: &Cluster, node: u64) {
+        let text = cluster.read(node, &self.path).await;
+        let found: Vec<u64> =
+            text.split_terminator('>').map(|it| it.strip_prefix('<').unwrap().parse().unwrap()).collect();
+        assert!(
+            found.windows(2).all(|pair| pair[0] < pair[1]),
+            "{}: doubled or out of order: {text}",
+            self.path
+        );
+        let lost: Vec<&u64> = self.acked.iter().filter(|number| !found.contains(number)).collect();
+        assert!(lost.is_empty(), "{}: {lost:?} are lost: {text}", self.path);
+        cluster.same_state().await;
+    }
+}

@@ -1,0 +1,130 @@
+//! Runs the chaos workload over ranges of seeds, and checks that a seed is reproducible.
+//!
+//! | Variable | Meaning |
+//! | --- | --- |
+//! | `HEADWATER_SEED` | The first seed |
+//! | `HEADWATER_SIMULATIONS` | The number of seeds |
+//! | `HEADWATER_TRACE_DIR` | A directory to write `<seed>.trace` files to |
+//! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
+
+use crate::chaos::{Options, simulate, wal_of};
+use crate::harness::Wal;
+use headwater_env::sim::SHARED_MOUNT;
+use std::ops::Range;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Mutex;
+
+/// Seeds per child process. A node is built to live as long as its process and does not free all of its
+/// memory when it is dropped.
+const BATCH: usize = 10;
+
+fn seeds(first: u64, count: u64) -> Range<u64> {
+    let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
+    let first = variable("HEADWATER_SEED", first);
+    first..first + variable("HEADWATER_SIMULATIONS", count)
+}
+
+fn replay_command(seeds: &Range<u64>) -> String {
+    format!(
+        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} cargo test --features faults --test simulation a_few_seeds_pass",
+        seeds.start,
+        seeds.end - seeds.start
+    )
+}
+
+/// Runs [`a_few_seeds_pass`] in a child process. The error is its output.
+fn run_in_child(seeds: Range<u64>, trace_dir: Option<&Path>) -> Result<(), String> {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "seeds::a_few_seeds_pass", "--nocapture"])
+        .env("HEADWATER_SEED", seeds.start.to_string())
+        .env("HEADWATER_SIMULATIONS", (seeds.end - seeds.start).to_string())
+        .envs(trace_dir.map(|dir| ("HEADWATER_TRACE_DIR", dir)))
+        .output()
+        .unwrap();
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    if output.status.success() && seeds.clone().all(|seed| stdout.contains(&format!("seed {seed} passed"))) {
+        return Ok(());
+    }
+    Err(format!("`{}` failed ({}):\n{stderr}", replay_command(&seeds), output.status))
+}
+
+#[test]
+fn a_few_seeds_pass() {
+    let trace_dir = std::env::var_os("HEADWATER_TRACE_DIR");
+    let mut failed = Vec::new();
+    for seed in seeds(2, 2) {
+        let report = simulate(seed, Options { trace: trace_dir.is_some(), bug: None });
+        if let Some(dir) = &trace_dir {
+            std::fs::create_dir_all(dir).unwrap();
+            std::fs::write(Path::new(dir).join(format!("{seed}.trace")), report.trace.join("\n")).unwrap();
+        }
+        match report.result {
+            Ok(()) => println!("seed {seed} passed"),
+            Err(error) => {
+                eprintln!("seed {seed} failed: {error:#}\nreplay: {}", replay_command(&(seed..seed + 1)));
+                failed.push(seed);
+            }
+        }
+    }
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn many_seeds_pass() {
+    let seeds = seeds(1, 1_000);
+    let batches = seeds.clone().step_by(BATCH).map(|first| first..seeds.end.min(first + BATCH as u64));
+    let (batches, failed) = (Mutex::new(batches), Mutex::new(Vec::new()));
+    let next_batch = || batches.lock().unwrap().next();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(batch) = next_batch() {
+                    match run_in_child(batch.clone(), None) {
+                        Ok(()) => println!("seeds {batch:?} passed"),
+                        Err(output) => {
+                            eprintln!("{output}");
+                            failed.lock().unwrap().push(batch);
+                        }
+                    }
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "failed batches: {failed:?}");
+}
+
+/// Runs the seeds in ascending order in a child process and in descending order in this one, so a trace
+/// can depend neither on the process nor on what ran before it.
+fn assert_reproducible(seeds: Range<u64>) {
+    let dir = tempfile::tempdir().unwrap();
+    run_in_child(seeds.clone(), Some(dir.path())).unwrap_or_else(|output| panic!("{output}"));
+    for seed in seeds.rev() {
+        let ours = simulate(seed, Options { trace: true, bug: None }).trace;
+        let theirs = std::fs::read_to_string(dir.path().join(format!("{seed}.trace"))).unwrap();
+        for (index, (ours, theirs)) in ours.iter().zip(theirs.lines()).enumerate() {
+            assert_eq!(ours, theirs, "the traces of seed {seed} diverge at event {index}");
+        }
+        assert_eq!(ours.len(), theirs.lines().count(), "the traces of seed {seed} differ in length");
+        for kind in [" net ", " disk ", " store ", " fault ", " history "] {
+            assert!(theirs.contains(kind), "seed {seed} recorded no{kind}events");
+        }
+        assert_eq!(theirs.contains(&format!(" sync {SHARED_MOUNT}/")), wal_of(seed) == Wal::Files);
+        assert_eq!(theirs.contains(" put wal/"), wal_of(seed) == Wal::Objects);
+        println!("seed {seed}: {} identical events", ours.len());
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_in_two_processes() {
+    assert_reproducible(5..7);
+}
+
+#[test]
+#[ignore = "long"]
+fn many_seeds_give_the_same_trace_in_two_processes() {
+    let first = seeds(1, 0).start;
+    assert_reproducible(first..first + 20);
+}
