@@ -158,8 +158,7 @@ fn wsm_02_a_policy_whose_placements_keep_failing_is_asked_now_and_then_until_it_
     let place = |cluster: &mut Cluster, count: usize| {
         let before = asked(cluster);
         for _ in 0..count {
-            let stream = cluster.create(one, &format!("/{}", cluster.index));
-            placed(cluster.place(one, stream));
+            place_and_delete(cluster, one);
         }
         asked(cluster) - before
     };
@@ -182,6 +181,13 @@ fn wsm_02_a_policy_whose_placements_keep_failing_is_asked_now_and_then_until_it_
     assert!(!cluster.state.active_policy().is_suspended());
 }
 
+/// Makes one placement without growing the state, which the invariant checks rehash after every entry.
+fn place_and_delete(cluster: &mut Cluster, by: Session) {
+    let stream = cluster.create(by, "/placed");
+    placed(cluster.place(by, stream));
+    applied(cluster.propose(by, Command::DeleteStream { stream, epoch: StreamEpoch(0) }));
+}
+
 /// What each failure costs, all nodes pay: a good answer now and then does not buy many of them.
 #[test]
 fn wsm_02_a_policy_that_fails_most_placements_is_asked_as_seldom_as_one_that_fails_all() {
@@ -191,8 +197,7 @@ fn wsm_02_a_policy_that_fails_most_placements_is_asked_as_seldom_as_one_that_fai
     for number in 0..2_000 {
         let fails = number % 4 != 0;
         cluster.placement = Fake::choosing(if fails { Choice::Fault } else { Choice::Node(NodeId(3)) });
-        let stream = cluster.create(one, &format!("/{number}"));
-        placed(cluster.place(one, stream));
+        place_and_delete(&mut cluster, one);
         let was_asked = !cluster.placement.asked.lock().expect("no panic").is_empty();
         asked += u32::from(was_asked);
         failures += u32::from(was_asked && fails);

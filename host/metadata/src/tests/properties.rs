@@ -277,8 +277,16 @@ fn run_steps(steps: &[Step]) -> (Cluster, Writer) {
     (cluster, writer)
 }
 
+fn is_long() -> bool {
+    std::env::var_os("HEADWATER_TEST_LONG").is_some()
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: if is_long() { 256 } else { 64 },
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_sequences_keep_the_invariants_and_the_same_log_gives_the_same_state(

@@ -147,8 +147,8 @@ proptest! {
     /// A body that is nearly right, under a checksum that fits it: refused or harmless, never a panic.
     #[test]
     fn a_changed_body_never_panics(changes in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..6)) {
-        let bytes = encode(&full().state);
-        let mut body = bytes[44..].to_vec();
+        static BYTES: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| encode(&full().state));
+        let mut body = BYTES[44..].to_vec();
         let len = body.len();
         for (at, value) in changes {
             body[usize::from(at) % len] = value;
