@@ -1,9 +1,8 @@
-//! What the tests of ownership share: lines that are judged at the end, streams that begin at a chosen
-//! node, and what the admin listener says of nodes.
+//! Helpers shared by the ownership tests.
 
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::wait::SOON;
-use headwater_harness::{Client, Cluster, LIVE, Node, eventually, placed_stream, reads_everywhere, transfer};
+use headwater_harness::{Client, Cluster, Node, eventually, placed_stream, reads_everywhere, transfer};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -25,13 +24,9 @@ impl Lines {
 
     /// Sends a line once: without an answer it may be there or not.
     pub async fn append(&mut self, client: &Client, url: String) -> Result<()> {
-        self.append_within(LIVE, client, url).await
-    }
-
-    async fn append_within(&mut self, patience: Duration, client: &Client, url: String) -> Result<()> {
         let (number, line) = self.next();
         let request = client.post(url).content_type("application/octet-stream").body(line);
-        let answer = request.limit(patience).follow().await?;
+        let answer = request.follow().await?;
         ensure!(answer.status.is_success(), "{}", answer.describe());
         self.acked.insert(number);
         Ok(())
@@ -68,37 +63,17 @@ pub async fn owned_by(cluster: &Cluster, owner: u64, stream: &str) -> Result<Str
     Ok(format!("first of {stream}\n"))
 }
 
-/// The sum of a counter over the running nodes but one.
-pub async fn counted(cluster: &Cluster, name: &str, except: u64) -> Result<f64> {
-    let mut sum = 0.0;
-    for node in cluster.running().filter(|node| node.id() != except) {
-        sum += node.admin().metric(name).await?;
-    }
-    Ok(sum)
-}
-
-/// Waits until one of the running nodes but one has counted something: that may be a moment after others see
-/// what it did.
-pub async fn counts(cluster: &Cluster, name: &str, except: u64) -> Result<()> {
-    eventually(name, || async {
-        ensure!(counted(cluster, name, except).await? >= 1.0, "nobody has counted any");
-        Ok(())
-    })
-    .await
-}
-
 /// The epoch of a node's session as another node sees it.
 pub async fn epoch(cluster: &Cluster, through: u64, id: u64) -> Result<u64> {
     cluster.node(through).admin().node(id).await?["epoch"].as_u64().context("no epoch")
 }
 
 /// Sends lines through a node until one is acknowledged.
-pub async fn takes_appends(cluster: &Cluster, lines: &mut Lines, url: String) -> Result<Duration> {
+pub async fn takes_appends(cluster: &Cluster, lines: &mut Lines, url: String) -> Result<()> {
     let begun = Instant::now();
     loop {
-        // A short patience: whoever is asked may have just been stopped.
-        match lines.append_within(Duration::from_secs(3), cluster.client(), url.clone()).await {
-            Ok(()) => return Ok(begun.elapsed()),
+        match lines.append(cluster.client(), url.clone()).await {
+            Ok(()) => return Ok(()),
             Err(why) if begun.elapsed() > SOON => bail!("no append after {SOON:?}: {why:#}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }

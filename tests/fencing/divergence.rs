@@ -7,6 +7,7 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::wait::SOON;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
+use std::time::Duration;
 
 /// The leader, or a node that does not lead.
 async fn odd_one(cluster: &Cluster, leads: bool) -> Result<&Node> {
@@ -63,7 +64,9 @@ async fn diverge(cluster: &Cluster, odd: &Node) -> Result<()> {
 async fn places_otherwise(leads: bool) -> Result<()> {
     let cluster = headwater_harness::cluster!().start().await?;
     let odd = odd_one(&cluster, leads).await?;
-    let load = Load::start(&cluster, Shape { writers: 1, ..Shape::default() }).await?;
+    let load =
+        Load::start(&cluster, Shape { writers: 1, pause: Duration::from_millis(50), ..Shape::default() })
+            .await?;
     load.progress(20).await?;
     let before = epoch(odd).await?;
     diverge(&cluster, odd).await?;
@@ -98,7 +101,9 @@ fn att_15_a_a_leader_that_places_otherwise_takes_the_majoritys_state_and_registe
 async fn misses_a_stream(leads: bool) -> Result<()> {
     let cluster = headwater_harness::cluster!().start().await?;
     let odd = odd_one(&cluster, leads).await?;
-    let load = Load::start(&cluster, Shape { writers: 1, ..Shape::default() }).await?;
+    let load =
+        Load::start(&cluster, Shape { writers: 1, pause: Duration::from_millis(50), ..Shape::default() })
+            .await?;
     load.progress(20).await?;
     odd.admin().arm(&format!("raft.apply.fencing.{}", odd.id()), "error*1").await?;
     let (client, stream) = (cluster.client(), "/divergence/missed");

@@ -3,7 +3,7 @@
 use crate::operator::{append_to_all, command, open_streams, owners, refused};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::node::Ended;
-use headwater_harness::{Cluster, eventually, placed_stream, reads_everywhere, run};
+use headwater_harness::{Cluster, eventually, placed_stream, reads_everywhere, run, scale};
 use serde_json::{Value, json};
 
 async fn drain_of(cluster: &Cluster, through: u64, id: u64) -> Result<Value> {
@@ -14,7 +14,7 @@ async fn drain_of(cluster: &Cluster, through: u64, id: u64) -> Result<Value> {
 #[test]
 fn a_draining_node_hands_over_what_it_has_and_takes_streams_again_afterwards() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let names = open_streams(&cluster, "/moves/", 9).await?;
         // Placed and never opened: it must not keep the drain from ending.
         let fresh = "/moves/never-opened";
@@ -64,7 +64,7 @@ async fn nowhere_to_go(cluster: &Cluster) -> Result<()> {
         "{answer}"
     );
     let said = refused(cluster, 1, &["drain", "1", "--wait"]).await?;
-    for words in ["1 cannot move", "no other node takes streams", "undrain"] {
+    for words in ["1 cannot move", "no other node accepts streams", "undrain"] {
         ensure!(said.contains(words), "{words:?} is missing in {said:?}");
     }
     for turn in 0..20 {
@@ -83,23 +83,27 @@ async fn nowhere_to_go(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn own_09_a_single_node_that_drains_goes_on_serving() {
-    run(async { nowhere_to_go(&headwater_harness::cluster!().nodes(1).start().await?).await });
+    run(async {
+        nowhere_to_go(&headwater_harness::cluster!().slow_eviction().nodes(1).start().await?).await
+    });
 }
 
 #[test]
 fn own_09_a_node_that_drains_while_all_others_take_nothing_goes_on_serving() {
-    run(async { nowhere_to_go(&headwater_harness::cluster!().slots(&[1, 0, 0]).start().await?).await });
+    run(async {
+        nowhere_to_go(&headwater_harness::cluster!().slow_eviction().slots(&[1, 0, 0]).start().await?).await
+    });
 }
 
 #[test]
 fn own_09_a_node_drains_to_one_that_has_little_room_and_is_stopped_meanwhile() {
     run(async {
-        let builder = headwater_harness::cluster!().slots(&[1, 0, 0]).each(|settings| {
+        let builder = headwater_harness::cluster!().slow_eviction().slots(&[1, 0, 0]).each(|settings| {
             let few = if settings.id == 2 { "10" } else { "1000" };
             settings.args.extend(["--max-open".to_owned(), few.to_owned()]);
         });
         let cluster = builder.start().await?;
-        let names = open_streams(&cluster, "/moves/", 100).await?;
+        let names = open_streams(&cluster, "/moves/", scale("HEADWATER_STREAMS", 20, 100) as usize).await?;
         let one = cluster.node(1).admin();
         one.set_node(2, &json!({ "slots": 1 })).await?;
         one.set_node(1, &json!({ "draining": true })).await?;
@@ -136,7 +140,7 @@ fn own_09_a_node_drains_to_one_that_has_little_room_and_is_stopped_meanwhile() {
 #[test]
 fn own_09_all_nodes_drain_at_the_same_time_and_go_on_serving() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let names = open_streams(&cluster, "/moves/", 30).await?;
         for id in cluster.ids() {
             cluster.node(id).admin().set_node(id, &json!({ "draining": true })).await?;

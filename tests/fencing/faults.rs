@@ -1,32 +1,31 @@
-//! Random faults of every kind, several at a time, over three nodes under load; a checker judges what the
-//! clients saw.
+//! Random concurrent faults on three nodes under load, with the clients' history checked afterwards.
 //!
-//! A short version runs here; the long one is
-//! `HEADWATER_FAULT_ROUNDS=200 cargo test --release --features faults --test fencing faults -- --nocapture`.
-//! Every run has the same faults, unless `HEADWATER_SEED` names another seed to begin with. What fails names the
-//! seed that plays it again, as far as real processes allow.
+//! `HEADWATER_FAULT_ROUNDS` sets the number of rounds and `HEADWATER_SEED` the first seed. A failure prints the
+//! values that repeat its fault schedule.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::chaos::{self, EVERY_KIND, Seen};
 use headwater_harness::load::{Load, Shape};
-use headwater_harness::{Builder, Cluster, Store, run};
+use headwater_harness::{Builder, Cluster, Store, is_long, run, scale};
 use std::time::Duration;
 
 /// So many rounds are judged together.
 const TOGETHER: u64 = 2 * EVERY_KIND;
 
 fn rounds() -> u64 {
-    std::env::var("HEADWATER_FAULT_ROUNDS").ok().and_then(|r| r.parse().ok()).unwrap_or(EVERY_KIND)
+    scale("HEADWATER_FAULT_ROUNDS", 2, 6 * EVERY_KIND)
 }
 
 fn builder(store: Store) -> Builder {
     let builder = headwater_harness::cluster!().store(store).peer_proxies();
+    // The soak needs pauses and partitions to outlast the eviction timeout.
+    let evict_after = if is_long() || rounds() >= EVERY_KIND { "2s" } else { "5s" };
     // Few entries between snapshots, so that nodes come back by a snapshot as well as by the log.
-    builder.arg("--evict-after", "2s").arg("--long-poll", "1s").arg("--snapshot-every", "200")
+    builder.arg("--evict-after", evict_after).arg("--long-poll", "1s").arg("--snapshot-every", "200")
 }
 
 async fn some(cluster: &Cluster, seed: u64, count: u64) -> Result<Seen> {
-    let pause = Duration::from_millis(5);
+    let pause = Duration::from_millis(if is_long() { 5 } else { 100 });
     let load =
         Load::start(cluster, Shape { streams: 5, writers: 1, producers: 1, readers: 1, pause }).await?;
     load.progress(50).await?;
@@ -49,7 +48,7 @@ async fn survive(store: Store) -> Result<()> {
     // Processes that went on, and found that others had taken over while they were paused or cut off.
     let logs = cluster.nodes().iter().map(|node| node.log()).collect::<String>();
     let fenced =
-        logs.lines().filter(|line| line.contains("registers anew") && line.contains("Silent")).count();
+        logs.lines().filter(|line| line.contains("registering again") && line.contains("Silent")).count();
     println!("{rounds} rounds from seed {first}: {seen:?}; {fenced} sessions ended for silence");
     // Of few rounds none may last long enough.
     ensure!(fenced > 0 || rounds <= TOGETHER, "no pause and no cut ended a session");

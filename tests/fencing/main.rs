@@ -1,29 +1,23 @@
-//! Tests that attack ownership: who may write when processes, clocks, disks and networks fail. Real
-//! `headwater serve` processes; what clients saw is judged by the checker. A file per topic.
+//! Ownership tests that need real `headwater serve` processes: signals, exit codes, data directories and
+//! operator commands. They wait for conditions and assert no durations.
 //!
-//! They wait for conditions and assert no speed. `HEADWATER_FAULT_ROUNDS` and `HEADWATER_SEED` are explained
-//! in `faults.rs`.
+//! Scenarios that depend on timing are in `tests/simulation/scenarios/`.
 
 #![allow(
     clippy::disallowed_methods,
     reason = "the tests stand around the nodes: they own real files, processes and sockets"
 )]
 
-mod clocks;
 mod common;
 mod divergence;
 mod drains;
 mod failover;
 mod faults;
-mod going;
-mod lagging;
 mod moves;
 mod no_quorum;
 mod operator;
 mod power_cut;
-mod producers;
 mod races;
 mod registration;
 mod rolling;
 mod twins;
-mod views;

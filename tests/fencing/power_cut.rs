@@ -3,7 +3,7 @@
 
 use crate::common::owned_by;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Answer, Cluster, eventually, reads_everywhere, run};
+use headwater_harness::{Answer, Cluster, eventually, reads_everywhere, run, scale};
 
 async fn produce(cluster: &Cluster, node: u64, stream: &str, epoch: u64, body: &str) -> Result<Answer> {
     eventually(&format!("epoch {epoch} at {stream}"), || async {
@@ -20,10 +20,10 @@ async fn produce(cluster: &Cluster, node: u64, stream: &str, epoch: u64, body: &
 #[test]
 fn own_12_a_new_owner_and_a_new_producer_epoch_outlive_a_crash_of_all_nodes() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
-        for round in 0..3 {
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+        for round in 0..scale("HEADWATER_ROUNDS", 1, 3) {
             let stream = &format!("/power-cut/{round}");
-            let (source, target) = (1 + round, 1 + (round + 1) % 3);
+            let (source, target) = (1 + round % 3, 1 + (round + 1) % 3);
             let first = owned_by(&cluster, source, stream).await?;
             produce(&cluster, source, stream, 4, "four,").await?.expect(200)?;
             let epoch = async |node: u64| -> Result<u64> {

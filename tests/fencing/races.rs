@@ -2,15 +2,15 @@
 //! and nothing that was acknowledged is lost, whoever asked and whoever got the stream.
 
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Answer, Client, Cluster, prebuilt, run};
+use headwater_harness::{Answer, Client, Cluster, prebuilt, run, scale};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
 const EQUAL: [&str; 3] = ["application/octet-stream"; 3];
 const DIFFERENT: [&str; 3] = ["text/plain", "application/octet-stream", "text/csv"];
 
-fn rounds() -> usize {
-    std::env::var("HEADWATER_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(15)
+fn rounds() -> u64 {
+    scale("HEADWATER_ROUNDS", 5, 200)
 }
 
 /// What one client did: a create with a body, and an append right after it.
@@ -79,7 +79,7 @@ async fn race(cluster: &Cluster, name: &str, content_types: [&'static str; 3]) -
 #[test]
 fn own_10_of_many_that_use_a_new_name_at_once_one_makes_it_and_all_are_served() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         for round in 0..rounds() {
             let name = format!("/races/equal/{round}");
             race(&cluster, &name, EQUAL).await.with_context(|| name.clone())?;

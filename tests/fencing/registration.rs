@@ -72,7 +72,7 @@ fn a_clock_that_went_backwards_is_refused() {
             offered.clone().any(|epoch| epoch + hour / 2 < registered && epoch + 2 * hour > registered),
             "the offered epoch is not named: {said}"
         );
-        ensure!(said.contains("mend the clock"), "no way out is named: {said}");
+        ensure!(said.contains("Correct the clock"), "no way out is named: {said}");
         ensure!(epoch(&cluster, 2).await? == registered, "the refused process registered");
         // With the clock mended it starts again.
         node.configure(|settings| {
@@ -86,7 +86,7 @@ fn a_clock_that_went_backwards_is_refused() {
 #[test]
 fn a_lower_epoch_cannot_take_over() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let stream = "/registration/kept";
         let owner = placed_stream(&cluster, cluster.node(1), stream).await?;
         let registered = epoch(&cluster, owner).await?;
@@ -109,7 +109,7 @@ fn a_lower_epoch_cannot_take_over() {
 #[test]
 fn a_restarted_node_has_a_later_epoch_and_its_streams() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let stream = "/registration/restarted";
         let owner = placed_stream(&cluster, cluster.node(1), stream).await?;
         let before = cluster.node(owner).admin().node(owner).await?["epoch"].as_u64();

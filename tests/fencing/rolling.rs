@@ -1,21 +1,17 @@
-//! All nodes restarted one after another, under load: by draining and by restarting in place, and the
-//! balance afterwards.
+//! A rolling restart by SIGTERM under load, followed by `headwater rebalance`.
 
 use crate::operator::{command, open_streams, owners};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
-use headwater_harness::{Cluster, eventually, run};
+use headwater_harness::{Cluster, run, scale};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const PREFIX: &str = "/rolling/";
 
 type Owners = BTreeMap<String, (u64, u64)>;
-
-fn number(name: &str, default: usize) -> usize {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 /// Stops every node by SIGTERM and starts it again, one after another, each once the one before serves.
 async fn restart_all(cluster: &Cluster, load: &Load) -> Result<()> {
@@ -47,10 +43,13 @@ async fn rebalance(cluster: &Cluster, args: &[&str]) -> Result<Value> {
 #[test]
 fn plc_10_rolling_restarts_move_each_stream_twice_at_most_and_one_command_evens_the_shares() {
     run(async {
-        let (streams, rounds) = (number("HEADWATER_STREAMS", 45), number("HEADWATER_ROUNDS", 2));
-        let cluster = headwater_harness::cluster!().start().await?;
+        let (streams, rounds) =
+            (scale("HEADWATER_STREAMS", 18, 300) as usize, scale("HEADWATER_ROUNDS", 1, 3));
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         open_streams(&cluster, PREFIX, streams).await?;
-        let load = Load::start(&cluster, Shape { streams: 3, ..Shape::default() }).await?;
+        let load =
+            Load::start(&cluster, Shape { streams: 3, pause: Duration::from_millis(50), ..Shape::default() })
+                .await?;
         load.progress(50).await?;
         for round in 1..=rounds {
             let before = owners(&cluster, 1, PREFIX).await?;
@@ -79,80 +78,6 @@ fn plc_10_rolling_restarts_move_each_stream_twice_at_most_and_one_command_evens_
         ensure!(again["planned"] == 0, "a second balancing would move something: {again}");
         load.progress(50).await?;
         load.judge(&cluster).await?;
-        cluster.settled().await?;
-        Ok(())
-    });
-}
-
-#[test]
-fn plc_10_a_restart_in_place_moves_nothing() {
-    run(async {
-        let builder = headwater_harness::cluster!().arg("--drain-timeout", "0s").arg("--evict-after", "20s");
-        let cluster = builder.start().await?;
-        open_streams(&cluster, PREFIX, number("HEADWATER_STREAMS", 45)).await?;
-        let load = Load::start(&cluster, Shape { streams: 3, ..Shape::default() }).await?;
-        load.progress(50).await?;
-        let all = async || -> Result<BTreeMap<String, u64>> {
-            let owned = owners(&cluster, 1, "/").await?;
-            Ok(owned.into_iter().map(|(name, (owner, _))| (name, owner)).collect())
-        };
-        for stream in load.streams() {
-            cluster.agreed_owner(stream).await?;
-        }
-        let before = all().await?;
-        for node in cluster.nodes() {
-            ensure!(node.terminate().await? == Ended::Code(0), "node {} did not end well", node.id());
-            node.start().await?;
-            load.progress(20).await.with_context(|| format!("with node {} again", node.id()))?;
-        }
-        let after = all().await?;
-        ensure!(before == after, "before {before:?}, after {after:?}");
-        for node in cluster.nodes() {
-            let moves = node.admin().metric("headwater_moves_started_total").await?;
-            ensure!(moves == 0.0, "node {} asked for {moves} moves", node.id());
-        }
-        load.judge(&cluster).await?;
-        Ok(())
-    });
-}
-
-#[test]
-fn a_balancing_whose_runner_dies_leaves_no_move_hanging() {
-    run(async {
-        let cluster =
-            headwater_harness::cluster!().slots(&[1, 0, 0]).arg("--evict-after", "3s").start().await?;
-        open_streams(&cluster, PREFIX, 40).await?;
-        for id in [2, 3] {
-            cluster.node(1).admin().set_node(id, &serde_json::json!({ "slots": 1 })).await?;
-        }
-        let three = cluster.node(3);
-        // Some moves are asked for, then it dies.
-        three.admin().arm("rebalance.move", "sleep:50").await?;
-        three.admin().post("/admin/rebalance", &serde_json::json!({})).await?.expect(202)?;
-        eventually("a move", || async {
-            let done = cluster.node(1).admin().metric("headwater_moves_completed_total").await?;
-            ensure!(done > 0.0, "none yet");
-            Ok(())
-        })
-        .await?;
-        three.kill().await?;
-        eventually("no move is under way", || async {
-            let cluster = cluster.node(1).admin().cluster().await?;
-            ensure!(cluster["transfers"] == 0 && cluster["nodes"] == 2, "{cluster}");
-            Ok(())
-        })
-        .await?;
-        three.start().await?;
-        rebalance(&cluster, &[]).await?;
-        let now = shares(&cluster).await?;
-        ensure!(now.iter().max() <= Some(&14), "shares {now:?}");
-        crate::operator::append_to_all(
-            &cluster,
-            2,
-            &owners(&cluster, 1, PREFIX).await?.into_keys().collect::<Vec<_>>(),
-            "after\n",
-        )
-        .await?;
         cluster.settled().await?;
         Ok(())
     });

@@ -30,8 +30,8 @@ async fn duplicates(nodes: &[&Node]) -> Result<f64> {
 #[test]
 fn own_01_a_copied_data_directory_is_refused_while_the_node_runs_that_it_is_of() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
-        let pause = Duration::from_millis(20);
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+        let pause = Duration::from_millis(100);
         let load = Load::start(&cluster, Shape { pause, ..Shape::default() }).await?;
         load.progress(50).await?;
         for id in [cluster.leader().await?, 1 + cluster.leader().await? % 3] {

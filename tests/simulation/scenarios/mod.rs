@@ -1,0 +1,39 @@
+//! Scripted failure scenarios whose outcome depends on timeouts, clocks or a precise interleaving.
+//!
+//! By default each scenario runs once, on the file WAL. `tests/run long` runs it with several seeds on both
+//! WAL formats. `HEADWATER_SEED` sets the first seed.
+
+mod clocks;
+mod expiry;
+mod failover;
+mod helpers;
+mod in_flight;
+mod no_quorum;
+mod operations;
+mod producers;
+mod restarts;
+mod retention;
+mod slow_clients;
+mod stale_views;
+mod transfers;
+
+use crate::harness::{Cluster, Wal, run};
+use anyhow::Result;
+use headwater_harness::{chaos, is_long};
+
+/// Runs a scenario on a cluster whose nodes have not been started yet.
+fn scenario(test: impl AsyncFn(&mut Cluster) -> Result<()>) {
+    scenario_on(Wal::Files, &test);
+    if is_long() {
+        scenario_on(Wal::Objects, &test);
+    }
+}
+
+/// Like [`scenario`], for one WAL format only.
+fn scenario_on(wal: Wal, test: impl AsyncFn(&mut Cluster) -> Result<()>) {
+    for seed in (chaos::seed()..).take(if is_long() { 2 } else { 1 }) {
+        println!("seed {seed}, WAL {wal:?}");
+        let result = run(async { test(&mut Cluster::with_wal(seed, wal)).await });
+        result.unwrap_or_else(|error| panic!("{error:#}"));
+    }
+}

@@ -1,0 +1,144 @@
+//! Trimmed data is reported as gone by every node, across transfers and crashes. Forks keep their data.
+
+use super::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use super::scenario;
+use crate::harness::Cluster;
+use anyhow::{Context, Result, ensure};
+use headwater_harness::{Answer, Client, eventually};
+use serde_json::{Value, json};
+
+const EARLIEST: &str = "headwater-earliest-offset";
+
+/// Returns the offset after the appended record.
+async fn append(client: &Client, stream: &str, body: &'static str) -> Result<String> {
+    Ok(client.append(url(1, stream), body).await?.next_offset().context("no offset")?.to_owned())
+}
+
+async fn trim(cluster: &Cluster, stream: &str, request: Value) -> Result<Answer> {
+    let node = cluster.running().pop().context("no node is running")?;
+    cluster.api(node).post(&format!("/admin/streams{stream}/trim"), &request).await
+}
+
+/// On every node, a read at `gone` returns 410 in every mode and a read at `earliest` returns `rest`.
+async fn expect_start(cluster: &Cluster, stream: &str, gone: &str, earliest: &str, rest: &str) -> Result<()> {
+    let client = cluster.client();
+    for node in cluster.running() {
+        let url = url(node, stream);
+        for mode in ["", "&live=long-poll", "&live=sse"] {
+            let read = client.get(format!("{url}?offset={gone}{mode}")).follow().await?.expect(410)?;
+            ensure!(read.header(EARLIEST) == Some(earliest), "{}", read.describe());
+        }
+        let head = client.head(&url).follow().await?.expect(200)?;
+        ensure!(head.header(EARLIEST) == Some(earliest), "{}", head.describe());
+        for offset in ["-1", earliest] {
+            let read = client.get(format!("{url}?offset={offset}")).follow().await?;
+            ensure!(read.text() == rest, "{}", read.describe());
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn trim_applies_on_all_nodes_and_survives_crashes() {
+    scenario(async |cluster| {
+        cluster.start_three(3).await?;
+        let (client, stream) = (cluster.client(), "/trimmed");
+        let fork = |node, name: &str, offset: &str| {
+            let request = client.put(url(node, name)).header("stream-forked-from", stream);
+            request.header("stream-fork-offset", offset).follow()
+        };
+        client.create(url(2, stream)).await?;
+        let first = append(&client, stream, "one,").await?;
+        let second = append(&client, stream, "two,").await?;
+        fork(3, "/fork", &second).await?.expect(201)?;
+        let third = append(&client, stream, "three,").await?;
+        append(&client, stream, "four").await?;
+
+        trim(cluster, stream, json!({ "before": "7" })).await?.expect(400)?;
+        let info = trim(cluster, stream, json!({ "before": second })).await?.expect(200)?.json()?;
+        ensure!(info["earliest_offset"] == second, "{info}");
+        cluster.same_state().await;
+        expect_start(cluster, stream, &first, &second, "three,four").await?;
+        let rejected = fork(1, "/late", &first).await?.expect(410)?;
+        fork(1, "/late", rejected.header(EARLIEST).context("no earliest offset")?).await?.expect(201)?;
+
+        // Neither an earlier trim point nor a new owner brings the data back.
+        trim(cluster, stream, json!({ "before": first })).await?.expect(200)?;
+        cluster.move_to_next_node(stream).await?;
+        expect_start(cluster, stream, &first, &second, "three,four").await?;
+        let owner = cluster.agreed_owner(stream).await?;
+        cluster.kill(owner);
+        retry(client.head(url(next(owner), stream))).await?;
+        eventually("the failover", || expect_start(cluster, stream, &first, &second, "three,four")).await?;
+        trim(cluster, stream, json!({ "before": third })).await?.expect(200)?;
+        cluster.restart(owner).await?;
+        cluster.same_state().await;
+        expect_start(cluster, stream, &second, &third, "four").await?;
+        cluster.expect_content("/fork", "one,two,").await?;
+
+        for node in NODES {
+            cluster.kill(node);
+        }
+        sleep_ms(100).await;
+        for node in NODES {
+            cluster.try_start(cluster.config(node)).await?;
+        }
+        for node in NODES {
+            cluster.wait_ready(node).await?;
+        }
+        eventually("the recovery", || expect_start(cluster, stream, &second, &third, "four")).await?;
+        cluster.expect_content("/fork", "one,two,").await?;
+
+        trim(cluster, stream, json!({ "keep": 0 })).await?.expect(200)?;
+        cluster.same_state().await;
+        ensure!(append(&client, stream, "five").await? > third);
+        cluster.expect_content(stream, "five").await
+    });
+}
+
+#[test]
+fn retention_limits_are_enforced_in_the_background() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        let client = cluster.client();
+        let streams @ [by_size, by_age, by_admin, manual] = ["/by-size", "/by-age", "/by-admin", "/manual"];
+        let create = |stream| client.put(url(1, stream)).content_type(BINARY);
+        for (limit, status) in [("4", 201), ("4", 200), ("5", 409), ("many", 400)] {
+            create(by_size).header("headwater-retain-bytes", limit).follow().await?.expect(status)?;
+        }
+        create(by_age).header("headwater-retain-age", "1").follow().await?.expect(201)?;
+        client.create(url(2, by_admin)).await?;
+        client.create(url(2, manual)).await?;
+        let mut offsets = Vec::new();
+        for record in ["0...", "1...", "2..."] {
+            for stream in streams {
+                offsets.push(append(&client, stream, record).await?);
+                // A transfer commits the record, so that it can be trimmed on its own.
+                cluster.move_to_next_node(stream).await?;
+            }
+        }
+        let limits = json!({ "age": "1s", "bytes": null });
+        cluster.api(2).post(&format!("/admin/streams{by_admin}/retention"), &limits).await?.expect(200)?;
+        eventually("the limits to be enforced", || async {
+            sleep_ms(500).await;
+            cluster.expect_content(by_size, "2...").await?;
+            cluster.expect_content(by_age, "").await?;
+            cluster.expect_content(by_admin, "").await
+        })
+        .await?;
+
+        sleep_ms(1_000).await;
+        for (age, rest) in [("1h", "0...1...2..."), ("1s", "")] {
+            trim(cluster, manual, json!({ "older_than": age })).await?.expect(200)?;
+            cluster.same_state().await;
+            cluster.expect_content(manual, rest).await?;
+        }
+        client.get(url(1, &format!("{by_size}?offset={}", offsets[0]))).follow().await?.expect(410)?;
+        for stream in [by_age, by_admin] {
+            let info = cluster.api(3).stream(stream).await?;
+            ensure!(info["retention"] == limits, "{info}");
+        }
+        ensure!(cluster.metric_sum(&NODES, "headwater_stream_trims_total").await? >= 2.0);
+        Ok(())
+    });
+}
