@@ -31,7 +31,7 @@ install_venv() {
     echo "installing $2"
     rm -rf "$1"
     python3 -m venv "$1"
-    "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$2"
+    "$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
     cp "$2" "$1/installed"
 }
 

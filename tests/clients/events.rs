@@ -54,7 +54,12 @@ async fn sum(cluster: &Cluster, metric: &str) -> Result<f64> {
 fn rte_08_readers_come_back_once_each_from_the_right_place() {
     run(async {
         let readers = u32::try_from(scale("HEADWATER_READERS", 50, 2_000))?;
-        let cluster = start(&["--sse-life", "3s"]).await?;
+        // Only node 2 ends responses early, so every reader is connected when a stream leaves node 1.
+        let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).each(|settings| {
+            let life = if settings.id == 2 { "3s" } else { "10m" };
+            settings.args.extend(["--sse-life", life].map(str::to_owned));
+        });
+        let cluster = cluster.start().await?;
         let streams: Vec<String> = (0..5).map(|number| format!("/events/{number}")).collect();
         for stream in &streams {
             let create = cluster.client().put(cluster.url(ENTRY, stream)).content_type("application/json");
@@ -62,6 +67,7 @@ fn rte_08_readers_come_back_once_each_from_the_right_place() {
         }
         let mut writer = Writer { cluster: &cluster, streams: &streams, next: 0 };
         writer.write().await?;
+        move_all(&cluster, &streams, 1).await?;
         let urls = streams.iter().map(|stream| cluster.url(ENTRY, stream));
         let arguments: Vec<String> = [readers.to_string()].into_iter().chain(urls).collect();
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

@@ -18,9 +18,8 @@ fn htp_09_the_official_producer_has_five_batches_in_flight_and_loses_none() {
             println!("{stream}: {said}");
             ensure!(said["errors"].as_array().is_some_and(Vec::is_empty), "{said}");
             ensure!(said["together"] == 5, "{said}");
-            // Those that overtake others wait for them; hardly any has to be sent again.
-            let times = |what: &str| said[what].as_u64().unwrap_or(u64::MAX);
-            ensure!(times("early") < times("sent") / 10, "{said}");
+            // A batch that overtakes others waits for them. Whether they arrive in time depends on the machine.
+            ensure!(said["unheld"] == 0, "{said}");
             let all = if entry == ENTRY { &said["sent"] } else { &Value::from(0) };
             ensure!(said["redirected"] == *all, "{said}");
             let expected = Value::from((0..NUMBERS).collect::<Vec<_>>());

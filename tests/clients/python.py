@@ -78,6 +78,7 @@ def main():
         while not stop.is_set():
             append(handle, number, sequence)
             number += 1
+            stop.wait(0.02)
         # The last one wakes the readers, who know by then that it is the last.
         written = number + 1
         append(handle, number, sequence)

@@ -6,7 +6,8 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::s3::{Effect, Rule};
 use headwater_harness::wait::SOON;
-use headwater_harness::{Builder, Cluster, Store, run, scale};
+use headwater_harness::{Builder, Cluster, Store, is_long, run, scale};
+use std::time::Duration;
 
 fn rounds() -> u64 {
     scale("HEADWATER_ROUNDS", 3, 50)
@@ -17,12 +18,17 @@ fn distance(round: u64) -> usize {
     1 + usize::try_from(round * 7919 % 97).unwrap_or(0)
 }
 
+/// A pause in the short form keeps the writers from taking the CPU from the other tests.
+fn shape() -> Shape {
+    Shape { pause: Duration::from_millis(if is_long() { 0 } else { 100 }), ..Default::default() }
+}
+
 fn builder(store: Store) -> Builder {
     headwater_harness::cluster!().slow_eviction().store(store).arg("--idle-close", "2s")
 }
 
 async fn kill_one_at_a_time(cluster: &Cluster) -> Result<()> {
-    let load = Load::start(cluster, Shape::default()).await?;
+    let load = Load::start(cluster, shape()).await?;
     load.progress(50).await?;
     for round in 0..rounds() {
         let victim = cluster.node(1 + round % 3);
@@ -37,7 +43,7 @@ async fn kill_one_at_a_time(cluster: &Cluster) -> Result<()> {
 }
 
 async fn kill_all_at_once(cluster: &Cluster) -> Result<()> {
-    let load = Load::start(cluster, Shape::default()).await?;
+    let load = Load::start(cluster, shape()).await?;
     load.progress(50).await?;
     for round in 0..rounds() {
         load.progress(distance(round)).await?;
@@ -84,7 +90,7 @@ fn obj_03_a_put_whose_answer_is_lost_or_wrong_was_still_a_put() {
     run(async {
         let cluster = builder(Store::S3).start().await?;
         let proxy = cluster.store_proxy()?;
-        let load = Load::start(&cluster, Shape::default()).await?;
+        let load = Load::start(&cluster, shape()).await?;
         load.progress(50).await?;
         let epochs = epochs(&cluster).await?;
         for effect in
@@ -114,7 +120,7 @@ fn obj_01_a_store_that_asks_for_less_is_waited_for_and_costs_no_session() {
     run(async {
         let cluster = builder(Store::S3).start().await?;
         let proxy = cluster.store_proxy()?;
-        let load = Load::start(&cluster, Shape::default()).await?;
+        let load = Load::start(&cluster, shape()).await?;
         load.progress(50).await?;
         let epochs = epochs(&cluster).await?;
         // Deleting and listing are POST and GET there; a data object is read when it is not in memory.

@@ -56,7 +56,7 @@ fn a_shadow_says_what_it_would_have_done_and_does_nothing() {
         let routes = &found["routes"];
         ensure!(routes["judged"].as_u64() >= Some(9) && routes["agreed"] == routes["judged"], "{found}");
         let shown = cluster.node(1).command(&["policy", "shadow"]).await?;
-        ensure!(shown.contains("placements: 9 judged, 3 alike"), "{shown}");
+        ensure!(shown.contains("placements: 9 evaluated, 3 matched"), "{shown}");
         let metric = cluster.node(1).admin().metric("headwater_policy_shadow_judged_total").await?;
         ensure!(metric > 0.0, "the metrics know nothing of it");
         cluster.settled().await?;

@@ -32,6 +32,18 @@ async fn status(cluster: &Cluster, method: &str, node: u64, stream: &str) -> Res
     Ok(request.follow().await?.status.as_u16())
 }
 
+async fn wait_for_readers(cluster: &Cluster, count: f64) -> Result<()> {
+    eventually(&format!("{count} live readers"), || async {
+        let mut live = 0.0;
+        for node in cluster.nodes() {
+            live += node.admin().metric("headwater_http_live_readers").await?;
+        }
+        ensure!(live == count, "there are {live}");
+        Ok(())
+    })
+    .await
+}
+
 #[test]
 fn htp_14_a_refused_fork_holds_nothing() {
     run(async {
@@ -101,23 +113,17 @@ fn htp_14_a_deleted_source_is_gone_for_all_but_its_forks() {
             tokio::spawn(async move { Client::new().get(url).follow().await })
         };
         let (at_source, at_fork) = (wait(source, 1), wait(child, 2));
-        eventually("the readers", || async {
-            let mut live = 0.0;
-            for node in cluster.nodes() {
-                live += node.admin().metric("headwater_http_live_readers").await?;
-            }
-            ensure!(live >= 2.0, "{live} readers wait");
-            Ok(())
-        })
-        .await?;
+        wait_for_readers(cluster, 2.0).await?;
         ensure!(status(cluster, "POST", 3, source).await? == 204, "the source goes on");
         at_source.await??.expect(200)?;
+        wait_for_readers(cluster, 1.0).await?;
         let at_source = {
             let head = cluster.client().head(cluster.url(1, source)).follow().await?;
             let tail = head.next_offset().context("a tail")?.to_owned();
             let url = cluster.url(2, &format!("{source}?offset={tail}&live=long-poll"));
             tokio::spawn(async move { Client::new().get(url).follow().await })
         };
+        wait_for_readers(cluster, 2.0).await?;
         ensure!(status(cluster, "DELETE", 2, source).await? == 204);
         let told = at_source.await??;
         ensure!(told.status == 410, "a reader that waited: {}", told.describe());

@@ -4,7 +4,7 @@
 use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Head, Raw};
-use headwater_harness::{Node, placed_stream, run};
+use headwater_harness::{Node, is_long, placed_stream, run};
 
 const STREAM: &str = "/htp03/heads";
 
@@ -105,7 +105,9 @@ fn htp_03_fields_have_limits_of_their_own() {
 #[test]
 fn htp_03_producers_without_end_are_told_so() {
     run(async {
-        const MOST: usize = 10_000;
+        // A stream is full at 10,000 producers, or earlier at 1 MiB of ids.
+        let (limit, width) = if is_long() { (10_000, 32) } else { (1_024, 1_024) };
+        let id = move |number: usize| format!("{number:0width$}");
         let cluster = headwater_harness::cluster!().nodes(1).start().await?;
         let node = cluster.node(1);
         let stream = "/htp03/producers";
@@ -114,10 +116,9 @@ fn htp_03_producers_without_end_are_told_so() {
             let (client, url) = (headwater_harness::Client::new(), node.url(stream));
             tokio::spawn(async move {
                 let mut refused = Vec::new();
-                for number in (lane..MOST + 100).step_by(16) {
+                for number in (lane..limit + 100).step_by(16) {
                     let append = client.post(&url).content_type("application/octet-stream").body("x");
-                    let append =
-                        append.header("producer-id", &format!("a-producer-that-appends-once-{number}"));
+                    let append = append.header("producer-id", &id(number));
                     let append = append.header("producer-epoch", "0").header("producer-seq", "0");
                     let answer = append.send().await?;
                     match answer.status.as_u16() {
@@ -138,12 +139,12 @@ fn htp_03_producers_without_end_are_told_so() {
         // Whoever has no producer, or is a known one, goes on.
         cluster.client().append(node.url(stream), "y").await?;
         let read = cluster.client().read_all(&node.url(stream)).await?;
-        ensure!(read.len() == MOST + 1, "{} bytes are there", read.len());
+        ensure!(read.len() == limit + 1, "{} bytes are there", read.len());
         node.restart_hard().await?;
         node.wait_ready().await?;
         let again =
             cluster.client().post(node.url(stream)).content_type("application/octet-stream").body("x");
-        let again = again.header("producer-id", "a-producer-that-appends-once-0");
+        let again = again.header("producer-id", &id(0));
         again.header("producer-epoch", "0").header("producer-seq", "0").send().await?.expect(204)?;
         Ok(())
     });

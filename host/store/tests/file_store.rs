@@ -268,7 +268,7 @@ async fn a_url_that_is_no_store_is_refused_in_plain_words() {
         ("s3://", "missing bucket name"),
         ("s3:///prefix", "missing bucket name"),
         ("file://host/path", "not a local file path"),
-        ("file:///proc/nowhere", "/proc/nowhere is not a store"),
+        ("file:///proc/nowhere", "invalid store URL file:///proc/nowhere"),
     ] {
         let error = Store::open(url, Env::real()).expect_err("refused").to_string();
         assert!(error.contains(words), "{error}");
