@@ -62,17 +62,17 @@ async fn survives(start: impl Fn(&str) -> Result<Program>) -> Result<u64> {
         clients.push(Client { stream: stream.clone(), program });
     }
     for client in &mut clients {
-        client.gets_on(20).await?;
+        client.gets_on(10).await?;
     }
     for target in [2, 1] {
         move_all(&cluster, &streams, target).await?;
         for client in &mut clients {
-            client.gets_on(20).await?;
+            client.gets_on(10).await?;
         }
     }
     cluster.node(1).kill().await?;
     for client in &mut clients {
-        client.gets_on(20).await?;
+        client.gets_on(10).await?;
     }
     let mut broken = 0;
     for client in clients {

@@ -5,6 +5,7 @@ Arguments: URL of the stream. Prints what it sees as lines of JSON; a line on st
 """
 
 import json
+import os
 import sys
 import threading
 import time
@@ -78,7 +79,7 @@ def main():
         while not stop.is_set():
             append(handle, number, sequence)
             number += 1
-            stop.wait(0.02)
+            stop.wait(0 if "HEADWATER_TEST_LONG" in os.environ else 0.06)
         # The last one wakes the readers, who know by then that it is the last.
         written = number + 1
         append(handle, number, sequence)

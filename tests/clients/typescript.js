@@ -39,7 +39,7 @@ once(process.stdin, "data").then(() => (stop = true))
 let written = 1
 while (!stop) {
   producer.append(String(written++))
-  await new Promise((resolve) => setTimeout(resolve, 20))
+  await new Promise((resolve) => setTimeout(resolve, process.env.HEADWATER_TEST_LONG ? 2 : 60))
 }
 await producer.close(String(written++))
 

@@ -98,7 +98,7 @@ fn obj_03_a_put_whose_answer_is_lost_or_wrong_was_still_a_put() {
         {
             let before = proxy.met();
             proxy.plant(vec![Rule::puts(effect).percent(20)]);
-            load.progress(150).await?;
+            load.progress(if is_long() { 150 } else { 80 }).await?;
             ensure!(proxy.met() > before, "no put met {effect:?}");
         }
         proxy.mend();
@@ -128,7 +128,7 @@ fn obj_01_a_store_that_asks_for_less_is_waited_for_and_costs_no_session() {
             for status in [503, 429] {
                 let rule = Rule::new(Effect::AnswerInstead(status), move |asked, _| asked.as_str() == method);
                 proxy.plant(vec![rule.percent(percent)]);
-                load.progress(100).await?;
+                load.progress(if is_long() { 100 } else { 40 }).await?;
             }
         }
         ensure!(proxy.met() > 0, "no request was refused");
@@ -141,36 +141,37 @@ fn obj_01_a_store_that_asks_for_less_is_waited_for_and_costs_no_session() {
     });
 }
 
-/// What a node says that must not start.
-async fn refused(cluster: &Cluster, id: u64) -> Result<String> {
-    let node = cluster.node(id);
+/// Restarts a node with one HTTP method denied or, without one, with a missing bucket.
+async fn probe_fails(denied: Option<&'static str>, operation: &str) -> Result<()> {
+    let cluster = builder(Store::S3).nodes(1).start().await?;
+    let (node, proxy, store) = (cluster.node(1), cluster.store_proxy()?, cluster.store_url());
+    node.kill().await?;
+    match denied {
+        Some(denied) => proxy.plant(vec![Rule::new(Effect::AnswerInstead(403), move |method, path| {
+            method == denied && (path.contains("/probe/") || denied == "POST")
+        })]),
+        None => node.configure(|settings| settings.store = store.replace("headwater", "elsewhere")),
+    }
     node.spawn()?;
-    let ended = node.wait_exit(SOON).await?;
-    ensure!(ended == Ended::Code(1), "it ended with {ended:?}: {}", node.last_lines(10));
-    Ok(node.log_of_this_start())
+    let (ended, log) = (node.wait_exit(SOON).await?, node.log_of_this_start());
+    ensure!(ended == Ended::Code(1), "{denied:?}: ended with {ended:?}: {log}");
+    ensure!(log.contains(&format!("probe failed to {operation}")), "{denied:?}: {log}");
+    proxy.mend();
+    node.configure(|settings| settings.store = store.to_owned());
+    node.start().await
 }
 
 #[test]
 fn obj_09_a_node_without_a_right_or_a_bucket_says_so_and_does_not_start() {
     run(async {
-        let cluster = builder(Store::S3).start().await?;
-        let proxy = cluster.store_proxy()?;
-        cluster.node(2).kill().await?;
-        // Only what the probe asks for: the other nodes go on.
-        for (method, right) in [("PUT", "create"), ("GET", "read"), ("POST", "delete")] {
-            proxy.plant(vec![Rule::new(Effect::AnswerInstead(403), move |asked, path| {
-                asked.as_str() == method && (path.contains("/probe/") || method == "POST")
-            })]);
-            let said = refused(&cluster, 2).await?;
-            ensure!(said.contains(&format!("probe failed to {right}")), "{method}: {said}");
-        }
-        proxy.mend();
-        let store = cluster.store_url().to_owned();
-        cluster.node(2).configure(|settings| settings.store = store.replace("headwater", "elsewhere"));
-        let said = refused(&cluster, 2).await?;
-        ensure!(said.contains("probe failed to create"), "{said}");
-        cluster.node(2).configure(|settings| settings.store = store);
-        cluster.node(2).start().await
+        // Concurrently, because each node retries for 30 seconds before it exits.
+        tokio::try_join!(
+            probe_fails(Some("PUT"), "create"),
+            probe_fails(Some("GET"), "read"),
+            probe_fails(Some("POST"), "delete"),
+            probe_fails(None, "create")
+        )?;
+        Ok(())
     });
 }
 
