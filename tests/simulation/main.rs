@@ -1,11 +1,7 @@
 //! Deterministic simulation: complete nodes in one process, with a simulated clock, network, disks and
 //! object store. `harness/executor.rs` explains the scheduling and `seeds.rs` how to replay a run.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "tests use tokio's paused clock directly"
-)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use tokio's paused clock directly")]
 
 mod admin;
 mod backups;
