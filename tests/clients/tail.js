@@ -7,10 +7,13 @@ export async function tail({ stream, ...how }, take, broke) {
   let offset = "-1"
   let closed = false
   while (!closed) {
+    // The client may deliver a batch after reporting an error. The next request reads that batch again.
+    let failed = false
     try {
       const response = await stream({ ...how, offset, json: true, warnOnHttp: false })
       await new Promise((resolve, reject) => {
         response.subscribeJson((batch) => {
+          if (failed) return
           take(batch)
           offset = batch.offset
           closed = batch.streamClosed
@@ -20,6 +23,7 @@ export async function tail({ stream, ...how }, take, broke) {
         response.closed.then(() => response.streamClosed || resolve(), reject)
       })
     } catch {
+      failed = true
       await broke()
     }
   }
