@@ -106,7 +106,7 @@ impl Expected {
             Expected::Node(node) => name(Some(*node)),
             Expected::Any(ids) => {
                 let ids: Vec<_> = ids.iter().map(u64::to_string).collect();
-                format!("one of the nodes {}", ids.join(", "))
+                format!("one of nodes {}", ids.join(", "))
             }
             Expected::Counts(_) => "counts".to_owned(),
             Expected::Word(_) => name(None),
@@ -131,5 +131,5 @@ fn by_count(counts: &BTreeMap<String, u64>, taken: &Taken, within: u64) -> Vec<L
 }
 
 fn name(who: Option<u64>) -> String {
-    who.map_or("nobody".to_owned(), |id| format!("node {id}"))
+    who.map_or("no node".to_owned(), |id| format!("node {id}"))
 }

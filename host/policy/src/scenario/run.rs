@@ -32,8 +32,8 @@ pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, Resource
     let mut outcomes = Vec::new();
     if let Some(name) = scenario.policy.as_ref().filter(|name| **name != policy.description().name) {
         outcomes.push(Outcome {
-            name: "the policy is the one that this is about".to_owned(),
-            asked: "its name".to_owned(),
+            name: "policy name matches the scenario".to_owned(),
+            asked: "policy name".to_owned(),
             lines: vec![Line::Differs { expected: name.clone(), found: policy.description().name.clone() }],
         });
     }
