@@ -270,7 +270,10 @@ fn wsm_02_policies_are_swapped_no_faster_than_what_they_decided_is_saved() {
         placed_stream(&cluster, node, "/placed").await?;
         node.admin().arm("raft.snapshot.written", "pause").await?;
         activate(&cluster, "rendezvous", prebuilt("rendezvous")?.to_vec()).await?;
-        let mut next = Box::pin(activate(&cluster, "reserved", prebuilt("reserved")?.to_vec()));
+        // Upload first: on a busy machine, compilation alone outlasts the timeout below.
+        let admin = cluster.node(1).admin();
+        admin.put_policy("reserved", prebuilt("reserved")?.to_vec().into()).await?.expect(201)?;
+        let mut next = Box::pin(admin.activate("reserved"));
         let early = tokio::time::timeout(Duration::from_secs(2), &mut next).await;
         ensure!(early.is_err(), "activated before node 2 has saved what least-ratio decided");
         // Nothing holds up the rule that needs no compiling.
