@@ -1,13 +1,14 @@
 //! Reads and changes the replicated metadata, mapping failures to HTTP statuses.
 
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, Outcome, Rejection, View};
+use headwater_metadata::{Command, Digest, Outcome, Rejection, View};
 use headwater_raft::ProposeError;
 use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+const URGENT_ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A linearizable read if one completes quickly, otherwise the local view: operators need the API most when there
 /// is no quorum.
@@ -16,9 +17,31 @@ pub async fn latest_view(state: &AdminState) -> Arc<View> {
     state.metadata.view()
 }
 
-/// Proposes a command. A redundant command succeeds.
+/// Proposes a command and waits until it is archived. A redundant command succeeds.
 pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Problem> {
-    check_outcome(state.metadata.propose(command).await)
+    // Operators need these while the store is down. They are archived when it returns.
+    let is_urgent = matches!(
+        command,
+        Command::Evict { .. }
+            | Command::RollBackPolicy { .. }
+            | Command::CancelTransfer { .. }
+            | Command::ActivatePolicy { policy: Digest::BUILTIN, .. }
+    );
+    let result = state.metadata.propose(command).await;
+    // A rejection waits too: it may be the response to a retry.
+    if result.is_ok() && is_urgent {
+        state.env.timeout(URGENT_ARCHIVE_TIMEOUT, wait_for_archive(state)).await;
+    } else if result.is_ok() {
+        wait_for_archive(state).await?;
+    }
+    check_outcome(result)
+}
+
+/// Waits until a restore would keep the changes in the local view.
+pub async fn wait_for_archive(state: &AdminState) -> Result<(), Problem> {
+    let archived = state.metadata.archive_observable().await;
+    archived
+        .map_err(|error| Problem::unavailable(format!("{error}; the change may be in effect, so retry it")))
 }
 
 /// Turns a failed or rejected proposal into a problem.
@@ -35,7 +58,7 @@ pub fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Outcome, P
 
 fn status(rejection: &Rejection) -> StatusCode {
     match rejection {
-        Rejection::NoStream(_) | Rejection::NoPolicy(_) => StatusCode::NOT_FOUND,
+        Rejection::NoStream(_) | Rejection::NoPolicy(_) | Rejection::NoPin(_) => StatusCode::NOT_FOUND,
         Rejection::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
         // This concerns the proposer's own session, so a retry can succeed.
         Rejection::NotRegistered { .. } => StatusCode::SERVICE_UNAVAILABLE,

@@ -165,6 +165,11 @@ impl Problem {
         }
     }
 
+    /// Whether it reports that a stream, or part of one, does not exist.
+    pub(crate) fn is_absence(&self) -> bool {
+        matches!(self.status, StatusCode::NOT_FOUND | StatusCode::GONE)
+    }
+
     /// Whether the same request may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_GATEWAY)

@@ -8,6 +8,8 @@ use std::io;
 
 /// Enough for the metadata logs and snapshots of a few nodes, yet small relative to a store.
 const RESERVED_BYTES: u64 = 64 << 20;
+/// The largest object that may use the reserve. Every archive segment is smaller.
+pub(crate) const MAX_RESERVE_USE: u64 = RESERVED_BYTES / 4;
 
 /// Fails with `StorageFull` if a new file of `len` bytes would use the reserve.
 pub(crate) fn check_free_space(folder: &dyn Folder, len: u64) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! other errors. Other operations delegate to `object_store`'s local store.
 
 use crate::folders::Folders;
+use crate::free_space::MAX_RESERVE_USE;
 use crate::layout;
 use crate::store::PinnedClusterId;
 use async_trait::async_trait;
@@ -79,8 +80,12 @@ impl LocalFiles {
         let path: PathBuf = self.files.path_to_filesystem(location)?;
         let parts: Vec<Bytes> = payload.iter().cloned().collect();
         let len = payload.content_length() as u64;
-        // The GC watermark may use the reserve, because nothing can be deleted until it is written.
-        let frees = location.prefix_matches(&layout::all_reached());
+        // Nothing can be deleted until the GC watermark and the archive are written, so they may use the
+        // reserve.
+        let frees = len <= MAX_RESERVE_USE
+            && [layout::all_reached(), layout::archives()]
+                .iter()
+                .any(|prefix| location.prefix_matches(prefix));
         let create = move || {
             if !frees {
                 folders.check_free_space(len)?;

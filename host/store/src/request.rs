@@ -116,7 +116,22 @@ impl Store {
         self.create_within(request_timeout(total(parts)), path, parts).await
     }
 
-    async fn create_within(&self, limit: Duration, path: &Path, parts: &[Bytes]) -> Result<Created, Failure> {
+    /// The timeout of a create that follows `attempts` failed ones.
+    pub(crate) fn create_timeout(&self, len: usize, attempts: u32) -> Duration {
+        match self.kind() {
+            Kind::S3 if !self.throttle().is_slow() => {
+                fast_retry_timeout(len, attempts).min(request_timeout(len))
+            }
+            _ => request_timeout(len),
+        }
+    }
+
+    pub(crate) async fn create_within(
+        &self,
+        limit: Duration,
+        path: &Path,
+        parts: &[Bytes],
+    ) -> Result<Created, Failure> {
         self.wait_for_throttle().await;
         let len = total(parts);
         add(&self.counters().puts, 1);
@@ -189,12 +204,7 @@ impl Store {
         let mut backoff = self.backoff();
         let len = total(parts);
         loop {
-            let limit = match self.kind() {
-                Kind::S3 if !self.throttle().is_slow() => {
-                    fast_retry_timeout(len, backoff.attempts()).min(request_timeout(len))
-                }
-                _ => request_timeout(len),
-            };
+            let limit = self.create_timeout(len, backoff.attempts());
             match self.create_within(limit, path, parts).await {
                 Ok(created) => return Ok(created),
                 Err(Failure::Permanent(reason)) => return Err(reason),
@@ -215,7 +225,12 @@ impl Store {
     }
 
     /// Reads with a timeout scaled to `bytes`.
-    async fn get_with(&self, path: &Path, range: Option<GetRange>, bytes: usize) -> Result<Bytes, Failure> {
+    pub(crate) async fn get_with(
+        &self,
+        path: &Path,
+        range: Option<GetRange>,
+        bytes: usize,
+    ) -> Result<Bytes, Failure> {
         self.wait_for_throttle().await;
         add(&self.counters().gets, 1);
         let options = GetOptions { range, ..GetOptions::default() };

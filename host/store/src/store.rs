@@ -42,6 +42,7 @@ pub struct Store {
     inner: Arc<Inner>,
 }
 
+#[derive(Clone)]
 struct Inner {
     objects: Arc<dyn ObjectStore>,
     /// Set for file stores, which need explicit syncs.
@@ -55,6 +56,8 @@ struct Inner {
     prepared: Arc<Mutex<Prepared>>,
     watermarks: Arc<Watermarks>,
     pinned_cluster: PinnedClusterId,
+    /// Prefix of the keys that belong to one generation.
+    scope: Path,
 }
 
 /// The first cluster id that this process saw in the store.
@@ -169,6 +172,7 @@ impl Store {
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster,
+                scope: Path::default(),
             }),
         })
     }
@@ -206,27 +210,27 @@ impl Store {
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster: PinnedClusterId::default(),
+                scope: Path::default(),
             }),
         }
     }
 
     /// The same store behind a wrapper (faults, limits).
     pub fn wrapped(&self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Store {
-        let inner = &self.inner;
-        Store {
-            inner: Arc::new(Inner {
-                objects: wrap(inner.objects.clone()),
-                files: inner.files.clone(),
-                wal_folders: inner.wal_folders.clone(),
-                kind: inner.kind,
-                env: inner.env.clone(),
-                throttle: inner.throttle.clone(),
-                counters: Arc::default(),
-                prepared: inner.prepared.clone(),
-                watermarks: inner.watermarks.clone(),
-                pinned_cluster: inner.pinned_cluster.clone(),
-            }),
-        }
+        let objects = wrap(self.inner.objects.clone());
+        Store { inner: Arc::new(Inner { objects, counters: Arc::default(), ..Inner::clone(&self.inner) }) }
+    }
+
+    pub(crate) fn with_scope(&self, scope: Path) -> Store {
+        Store { inner: Arc::new(Inner { scope, watermarks: Arc::default(), ..Inner::clone(&self.inner) }) }
+    }
+
+    pub(crate) fn scope(&self) -> &Path {
+        &self.inner.scope
+    }
+
+    pub(crate) fn pinned_cluster(&self) -> Option<u128> {
+        self.inner.pinned_cluster.get().copied()
     }
 
     /// Tests the store: creates an object, reads it, checks that a second create is rejected and changes
@@ -292,7 +296,7 @@ impl Store {
         let found = self.retry(|| self.get_once(&path, None)).await;
         let found =
             found.map_err(|reason| StoreError::Failed { what: "read the cluster id".into(), reason })?;
-        let found = found.map(|text| parse_cluster(&text)).transpose()?;
+        let found = found.map(|text| parse_cluster(&path, &text)).transpose()?;
         found.into_iter().for_each(|id| self.pin_cluster(id));
         Ok(found)
     }
@@ -305,7 +309,7 @@ impl Store {
     /// Fails unless the store still returns the pinned cluster id. Detects a swapped store, or a proxy
     /// responding in its place.
     pub(crate) async fn check_cluster(&self) -> Result<(), StoreError> {
-        let Some(wanted) = self.inner.pinned_cluster.get().copied() else { return Ok(()) };
+        let Some(wanted) = self.pinned_cluster() else { return Ok(()) };
         match self.cluster_id().await? {
             Some(found) if found == wanted => Ok(()),
             Some(found) => Err(StoreError::ForeignCluster { found, wanted }),
@@ -323,7 +327,7 @@ impl Store {
         let created = self.retry(|| self.create_once(&path, &body)).await;
         match created.map_err(|reason| StoreError::Failed { what: "write the cluster id".into(), reason })? {
             Some(Created::Taken(text)) => {
-                Err(StoreError::ForeignCluster { found: parse_cluster(&text)?, wanted: id })
+                Err(StoreError::ForeignCluster { found: parse_cluster(&path, &text)?, wanted: id })
             }
             _ => {
                 self.pin_cluster(id);
@@ -335,7 +339,7 @@ impl Store {
     /// Publishes a node's peer address for discovery through the store. It is only a hint, and the last write
     /// wins.
     pub async fn put_peer(&self, node: NodeId, address: &str) -> Result<(), StoreError> {
-        let path = layout::peer(node);
+        let path = self.scoped(layout::peer(node));
         let put = || async {
             let payload = PutPayload::from(address.to_owned());
             let options = PutOptions { mode: PutMode::Overwrite, ..PutOptions::default() };
@@ -359,10 +363,10 @@ impl Store {
     /// The peer addresses that nodes have published.
     pub async fn peers(&self) -> Result<Vec<(NodeId, String)>, StoreError> {
         let failed = |reason| StoreError::Failed { what: "read the peer addresses".into(), reason };
-        let listed = self.retry(|| self.list_once(layout::peers())).await.map_err(failed)?;
+        let listed = self.retry(|| self.list_once(self.scoped(layout::peers()))).await.map_err(failed)?;
         let mut peers = Vec::new();
         for path in listed.unwrap_or_default() {
-            let Some(node) = layout::parse_peer(&path) else { continue };
+            let Some(node) = self.unscoped(&path).as_ref().and_then(layout::parse_peer) else { continue };
             let found = self.retry(|| self.get_once(&path, None)).await.map_err(failed)?;
             if let Some(Ok(address)) = found.map(|bytes| String::from_utf8(bytes.to_vec())) {
                 peers.push((node, address));
@@ -497,9 +501,9 @@ impl fmt::Debug for Store {
     }
 }
 
-fn parse_cluster(text: &Bytes) -> Result<u128, StoreError> {
+pub(crate) fn parse_cluster(path: &Path, text: &Bytes) -> Result<u128, StoreError> {
     let parsed =
         std::str::from_utf8(text).ok().and_then(|text| u128::from_str_radix(text.trim_end(), 16).ok());
     parsed
-        .ok_or_else(|| StoreError::Damaged { object: "cluster".into(), reason: "invalid cluster id".into() })
+        .ok_or_else(|| StoreError::Damaged { object: path.to_string(), reason: "invalid cluster id".into() })
 }

@@ -27,8 +27,8 @@ impl Store {
     }
 
     async fn list_watermarks(&self) -> Result<Vec<LogPoint>, StoreError> {
-        let listed = self.list(layout::all_reached()).await?;
-        Ok(listed.iter().filter_map(layout::parse_reached).collect())
+        let listed = self.list(self.scoped(layout::all_reached())).await?;
+        Ok(listed.iter().filter_map(|path| layout::parse_reached(&self.unscoped(path)?)).collect())
     }
 
     /// Advances the GC watermark to `point`, unless it is already higher.
@@ -37,10 +37,11 @@ impl Store {
         if known.last() >= Some(&point) {
             return Ok(());
         }
-        let path = layout::reached(point);
+        let key = |point| self.scoped(layout::reached(point));
+        let path = key(point);
         // Rename if possible: a full disk cannot create files, and that is when GC is needed most.
         let renamed = match known.last() {
-            Some(last) => self.rename(&layout::reached(*last), &path).await,
+            Some(last) => self.rename(&key(*last), &path).await,
             None => false,
         };
         if !renamed {
@@ -52,7 +53,7 @@ impl Store {
                 return Err(StoreError::Failed { what: format!("write {path}"), reason });
             }
         }
-        let older = known.iter().copied().map(layout::reached).collect();
+        let older = known.iter().copied().map(key).collect();
         if self.delete_many(older).await.is_ok() {
             known.clear();
         }

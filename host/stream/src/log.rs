@@ -6,7 +6,7 @@
 
 use headwater_env::{Backoff, BoxFuture, Env};
 use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, View};
-use headwater_raft::{Metadata, ProposeError, Unavailable};
+use headwater_raft::{Metadata, NotArchived, ProposeError, Unavailable};
 use headwater_store::Store;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +26,16 @@ pub trait Log: Send + Sync + 'static {
     fn barrier(&self) -> BoxFuture<'_, Result<(), Unavailable>>;
     /// Why the session ended.
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>>;
+    /// Waits until the metadata archive, if there is one, covers a committed index.
+    #[doc(hidden)]
+    fn archive(&self, _index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(async { Ok(()) })
+    }
+    /// Waits until the metadata archive, if there is one, covers all observable changes in the local view.
+    #[doc(hidden)]
+    fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 impl Log for Metadata {
@@ -52,16 +62,31 @@ impl Log for Metadata {
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>> {
         Metadata::session_end(self)
     }
+
+    fn archive(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(Metadata::archive(self, index))
+    }
+
+    fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(Metadata::archive_observable(self))
+    }
 }
 
-/// Advances the store's GC watermark and returns false on failure. Must succeed before deleting anything that
-/// older metadata would reference, so that nodes refuse to run on such metadata.
+/// Returns whether objects that the local view no longer needs may be deleted. Must precede every deletion.
+///
+/// Archives the view and advances the store's GC watermark, so that neither a restore nor a node runs on older
+/// metadata. Returns false on failure and during a backup.
 pub async fn note_reached(log: &dyn Log, store: &Store) -> bool {
     let Some(reached) = log.reached() else { return false };
-    let noted = store.note_reached(reached).await;
-    noted
-        .inspect_err(|why| tracing::debug!(%why, "failed to write the GC watermark; deferring deletion"))
-        .is_ok()
+    if let Err(why) = log.archive(reached.index).await {
+        tracing::debug!(%why, "deferring deletion");
+        return false;
+    }
+    if let Err(why) = store.note_reached(reached).await {
+        tracing::debug!(%why, "failed to write the GC watermark; deferring deletion");
+        return false;
+    }
+    !log.view().is_pinned()
 }
 
 /// Retries a proposal until it has an outcome. Fails if the session has ended or the command can never be

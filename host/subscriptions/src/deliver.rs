@@ -116,8 +116,9 @@ impl Inner {
         });
         let body = Bytes::from(body.to_string());
         let signature = HeaderValue::try_from(key.sign(&body, now_ms)).map_err(|why| why.to_string())?;
+        self.log.archive_observable().await.map_err(|why| why.to_string())?;
         // Stay below the lease, so that the failure is recorded before the wake counts as abandoned.
-        let lease_ms = wake.until_ms.saturating_sub(now_ms);
+        let lease_ms = wake.until_ms.saturating_sub(self.agreed_ms().await);
         let limit = Duration::from_millis(lease_ms / 10 * 9).min(WEBHOOK_TIMEOUT);
         match self.sender.send(url, signature, body, limit).await {
             Ok(response) => {
@@ -158,6 +159,7 @@ impl Inner {
             "generation": subscription.generation,
             "ts": self.agreed_ms().await,
         });
+        self.log.archive_observable().await.map_err(|why| why.to_string())?;
         let waits = || {
             let view = self.log.view();
             let now = view.subscription(subscription.id).and_then(|it| it.wake.as_ref());

@@ -3,7 +3,7 @@
 use super::streams;
 use crate::body::Json;
 use crate::extract::{LocalNode, StreamName};
-use crate::metadata::{latest_view, propose};
+use crate::metadata::{latest_view, propose, wait_for_archive};
 use crate::openapi::{NotFound, StreamParam};
 use crate::{AdminState, Problem};
 use headwater_metadata::{self as model, Command, Position, Retention, StreamId, View};
@@ -68,6 +68,8 @@ pub async fn trim(
     if let Some(start) = start {
         wait_for_commit(&state, stream.id, start).await?;
         propose(&state, Command::Trim { stream: stream.id, start }).await?;
+    } else {
+        wait_for_archive(&state).await?;
     }
     streams::current(&state, &name)
 }

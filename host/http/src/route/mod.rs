@@ -1,5 +1,6 @@
 //! Routes a stream request. `step.rs` and `policy.rs` decide, and [`Router`] does the I/O.
 
+mod archive;
 mod forward;
 mod forward_sse;
 mod local;
@@ -48,8 +49,10 @@ impl Router<'_> {
                 Step::Barrier => shared.read_barrier(self.upload.deadline()).await?,
                 Step::Send(node) => return self.send(&view, route, node).await,
                 Step::Serve => match self.serve(&view, facts.needs_placement, target.as_ref()).await {
-                    Ok(response) => return Ok(response),
-                    Err(Failure::Problem(problem)) => return Err(problem),
+                    Ok(response) => return self.release(Ok(response), target.as_ref()).await,
+                    Err(Failure::Problem(problem)) => {
+                        return self.release(Err(problem), target.as_ref()).await;
+                    }
                     Err(Failure::Moved(owner)) => {
                         count(&shared.counters.moved);
                         if shared.env.clock.monotonic() >= self.upload.deadline() {

@@ -74,9 +74,11 @@ impl Inner {
             return;
         }
         forget_known(&mut candidates);
-        let gone = collect::delete(&self.store, &Vec::from_iter(candidates.iter().copied())).await;
-        add(&self.counters.leftovers_deleted, gone.len() as u64);
-        candidates.retain(|object| !gone.contains(object));
+        if note_reached(&*self.log, &self.store).await {
+            let gone = collect::delete(&self.store, &Vec::from_iter(candidates.iter().copied())).await;
+            add(&self.counters.leftovers_deleted, gone.len() as u64);
+            candidates.retain(|object| !gone.contains(object));
+        }
         self.orphans.0.lock().extend(candidates);
     }
 }

@@ -101,6 +101,16 @@ pub struct Reserved<'a> {
 }
 
 impl Reserved<'_> {
+    /// Every response reveals metadata, so it waits for the archive.
+    async fn serve_archived(&self, resource: Resource, body: &[u8]) -> HandlerResult {
+        let result = self.serve(resource, body).await;
+        if !result.as_ref().is_err_and(|error| error.status.is_server_error()) {
+            let archived = self.shared.log.archive_observable().await;
+            archived.map_err(|error| Refused::Unavailable(error.to_string()))?;
+        }
+        result
+    }
+
     /// Handles the request.
     pub async fn handle(&self, rest: &str, upload: &mut Upload) -> Result<Response<Body>, Problem> {
         let Some(resource) = Resource::read(rest) else {
@@ -132,7 +142,9 @@ impl Reserved<'_> {
                 let text = format!("the body is larger than {MAX_BODY} bytes");
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
-            false => self.shared.with_deadline(upload.deadline(), self.serve(resource, &body)).await?,
+            false => {
+                self.shared.with_deadline(upload.deadline(), self.serve_archived(resource, &body)).await?
+            }
         };
         Ok(result.unwrap_or_else(Error::into_response))
     }

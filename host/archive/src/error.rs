@@ -1,0 +1,59 @@
+//! Errors of the archive.
+
+use headwater_store::StoreError;
+use object_store::path::Path;
+
+/// Why the archive cannot be read or extended.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// A store request failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Nothing was ever archived.
+    #[error(
+        "the store has no metadata archive under {0}. Archiving starts with `headwater upgrade finalize`; until \
+         then, only the nodes' data directories hold the metadata"
+    )]
+    Absent(Path),
+    /// A required object does not exist.
+    #[error("the metadata archive is incomplete: {0} is missing")]
+    Missing(Path),
+    /// An object is corrupt.
+    #[error("archive object {object} is damaged: {reason}")]
+    Damaged {
+        /// Its key.
+        object: Path,
+        /// The cause.
+        reason: String,
+    },
+    /// An object is intact, but a later release wrote it.
+    #[error("archive object {object} has an unsupported version ({reason}); use the release that wrote it")]
+    UnsupportedVersion {
+        /// Its key.
+        object: Path,
+        /// The mismatch.
+        reason: String,
+    },
+    /// A restore has ended this archive.
+    #[error(
+        "`headwater restore` has replaced this cluster. Empty the data directory to join the restored cluster, \
+         or rerun the restore if it was interrupted"
+    )]
+    Superseded,
+    /// The Raft log no longer has an entry that was committed and archived.
+    #[error(
+        "the Raft log has lost committed entry {0}, probably because a data directory was replaced with an old \
+         copy. Stop all nodes and run `headwater restore`"
+    )]
+    LogReverted(u64),
+}
+
+impl ArchiveError {
+    pub(crate) fn damaged(object: &Path, reason: impl ToString) -> ArchiveError {
+        ArchiveError::Damaged { object: object.clone(), reason: reason.to_string() }
+    }
+
+    pub(crate) fn unsupported(object: &Path, reason: impl ToString) -> ArchiveError {
+        ArchiveError::UnsupportedVersion { object: object.clone(), reason: reason.to_string() }
+    }
+}

@@ -1,0 +1,30 @@
+//! The metadata archive: snapshots and committed log entries in the shared store, from which a cluster can be
+//! restored. The contract is in `docs/design/archive.md`.
+//!
+//! - `segment`, `objects`: the format and the keys
+//! - `archiver`, `writer`, `prune`: a node's background work
+//! - `replay`, `fence`: reading an archive and ending it
+
+mod archiver;
+mod error;
+mod fence;
+mod objects;
+mod prune;
+mod replay;
+mod segment;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use archiver::archiver;
+pub use error::ArchiveError;
+pub use objects::Archive;
+pub use replay::{Loaded, load};
+
+use headwater_raft::ClusterId;
+use headwater_store::{Store, StoreError};
+
+/// The Raft cluster id of the store's latest generation, or `None` if the store holds no cluster.
+pub async fn current_cluster(store: &Store) -> Result<Option<ClusterId>, StoreError> {
+    Ok(store.generation().await?.map(|generation| ClusterId(generation.cluster)))
+}

@@ -1,0 +1,125 @@
+//! Reads and writes the objects of one generation's archive.
+
+use crate::ArchiveError;
+use crate::segment::{Head, Segment};
+use headwater_metadata::snapshot::{self, DecodeError};
+use headwater_metadata::{LogPoint, State};
+use headwater_raft::ClusterId;
+use headwater_store::{Store, layout};
+use object_store::path::Path;
+
+/// Directory of the segments, named by consecutive numbers.
+pub(crate) const LOG: &str = "log";
+/// Directory of the snapshots, named by log index.
+pub(crate) const SNAPSHOTS: &str = "snapshots";
+
+/// The archive of one generation.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) store: Store,
+    pub(crate) prefix: Path,
+}
+
+impl Archive {
+    /// The archive of `cluster`. `store` must be scoped to that cluster.
+    pub fn new(store: &Store, cluster: ClusterId) -> Archive {
+        Archive { store: store.clone(), prefix: layout::archive(cluster.0) }
+    }
+
+    /// Starts the archive of a restored cluster.
+    pub async fn initialize(&self, state: &State) -> Result<(), ArchiveError> {
+        self.write_snapshot(state).await?;
+        self.write_segment(0, &Segment::empty(LogPoint { term: 0, index: state.index() })).await.map(drop)
+    }
+
+    /// The last archived entry.
+    pub async fn last_entry(&self) -> Result<Option<LogPoint>, ArchiveError> {
+        Ok(self.find_head(0).await?.map(|head| head.last))
+    }
+
+    pub(crate) fn path(&self, name: &str) -> Path {
+        Path::from(format!("{}/{name}", self.prefix))
+    }
+
+    pub(crate) fn key(&self, directory: &str, number: u64) -> Path {
+        self.path(&format!("{directory}/{number:020}"))
+    }
+
+    /// The numbers in a directory, ascending. The listing may be stale.
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<u64>, ArchiveError> {
+        let keys = self.store.list_objects(&self.path(directory)).await?;
+        let parse =
+            |key: &Path| key.filename()?.parse().ok().filter(|number| self.key(directory, *number) == *key);
+        Ok(keys.iter().filter_map(parse).collect())
+    }
+
+    /// Finds the last segment with a number of at least `from`. The listing only saves requests.
+    pub(crate) async fn find_head(&self, from: u64) -> Result<Option<Head>, ArchiveError> {
+        /// Ends the pursuit of an active writer.
+        const MAX_PROBES: u64 = 64;
+        let first = self.list(LOG).await?.last().map_or(from, |listed| from.max(*listed));
+        let mut head = None;
+        for number in first..first.saturating_add(MAX_PROBES) {
+            let Some((found, _)) = self.read_segment(number).await? else { break };
+            head = Some(found);
+        }
+        Ok(head)
+    }
+
+    pub(crate) async fn read_segment(&self, number: u64) -> Result<Option<(Head, Segment)>, ArchiveError> {
+        let key = self.key(LOG, number);
+        let Some(bytes) = self.store.read_object(&key).await? else { return Ok(None) };
+        let segment = Segment::decode(&key, &bytes)?;
+        Ok(Some((segment.head(number, bytes.len()), segment)))
+    }
+
+    /// Creates a segment unless its number is taken.
+    pub(crate) async fn write_segment(
+        &self,
+        number: u64,
+        segment: &Segment,
+    ) -> Result<Written, ArchiveError> {
+        let key = self.key(LOG, number);
+        let bytes = segment.encode(&key);
+        let head = segment.head(number, bytes.len());
+        let Some(found) = self.store.create_object(&key, bytes).await? else {
+            return Ok(Written::Stored(head));
+        };
+        self.store.sync_object(&key).await?;
+        Ok(Written::Taken(Segment::decode(&key, &found)?.head(number, found.len())))
+    }
+
+    pub(crate) async fn read_snapshot(&self, index: u64) -> Result<State, ArchiveError> {
+        let key = self.key(SNAPSHOTS, index);
+        let Some(bytes) = self.store.read_large_object(&key).await? else {
+            return Err(ArchiveError::Missing(key));
+        };
+        match self.store.env().blocking(move || snapshot::decode(&bytes)).await {
+            Ok(state) if state.index() == index => Ok(state),
+            Ok(state) => Err(ArchiveError::damaged(&key, format!("it holds log index {}", state.index()))),
+            Err(error @ DecodeError::Version { .. }) => Err(ArchiveError::unsupported(&key, error)),
+            Err(error) => Err(ArchiveError::damaged(&key, error)),
+        }
+    }
+
+    /// Stores a snapshot and returns its size.
+    pub(crate) async fn write_snapshot(&self, state: &State) -> Result<u64, ArchiveError> {
+        let (index, state) = (state.index(), state.clone());
+        let bytes = self.store.env().blocking(move || snapshot::encode(&state)).await;
+        let (key, len) = (self.key(SNAPSHOTS, index), bytes.len() as u64);
+        if self.store.create_object(&key, bytes.into()).await?.is_some() {
+            // Another node's snapshot of this index may differ in placement. It only has to be intact.
+            self.store.sync_object(&key).await?;
+            self.read_snapshot(index).await?;
+        }
+        Ok(len)
+    }
+}
+
+/// The segment that holds a number after an attempt to create it.
+pub(crate) enum Written {
+    /// The caller's.
+    Stored(Head),
+    /// Another writer's.
+    Taken(Head),
+}

@@ -1,0 +1,62 @@
+//! Replaces old segments with a snapshot.
+//!
+//! A paused writer can create a deleted segment number again and take that for success. So the new floor is
+//! committed and archived first. A writer that has applied it never writes below it, and any other writer has
+//! only entries that are archived already.
+
+use crate::objects::{LOG, SNAPSHOTS};
+use crate::segment::Head;
+use crate::writer::Writer;
+use headwater_metadata::{ArchiveFloor, Command, Outcome};
+use headwater_raft::BoxError;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Each attempt may upload a snapshot, so failures are retried slowly.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Minimum segment weight between snapshots: 8 MiB of entries, or about 500 small segments.
+const MIN_WEIGHT: u64 = 8 << 20;
+
+/// Prunes the archive while this node is the leader.
+pub(crate) async fn run(writer: &Writer) {
+    let clock = &writer.archive.store.env().clock;
+    loop {
+        clock.sleep(INTERVAL).await;
+        let due = writer.metadata.view().archive_floor().rebase_at.max(MIN_WEIGHT);
+        if let Some(head) = writer.head().filter(|head| head.weight >= due && writer.source.is_leader())
+            && let Err(error) = prune(writer, head).await
+        {
+            tracing::warn!(%error, "failed to prune the metadata archive; will retry");
+            clock.sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
+    let Writer { archive, metadata, .. } = writer;
+    metadata.wait_for(|view| view.index() >= head.last.index).await;
+    let view = metadata.view();
+    // The snapshot becomes the only copy, so another member must confirm this state. Proposing the current
+    // floor does that, and also shows that this node has the session it needs below.
+    metadata.propose(Command::PruneArchive(view.archive_floor())).await?;
+    metadata.archive(view.index()).await?;
+    let size = archive.write_snapshot(&view).await?;
+
+    // Waiting for as much log as the snapshot is large keeps the cost proportional to the changes.
+    let floor = ArchiveFloor { segment: head.number + 1, rebase_at: head.weight + size.max(MIN_WEIGHT) };
+    if let Outcome::Rejected(why) = metadata.propose(Command::PruneArchive(floor)).await? {
+        return Err(why.into());
+    }
+    let reached = metadata.reached().ok_or("the local state is being repaired")?;
+    metadata.archive(reached.index).await?;
+    // The watermark lets a reader reject a chain of recreated segments.
+    archive.store.note_reached(reached).await?;
+
+    for (directory, keep) in [(SNAPSHOTS, view.index()), (LOG, head.number)] {
+        let old = archive.list(directory).await?.into_iter().filter(|number| *number < keep);
+        let old: Vec<_> = old.map(|number| archive.key(directory, number)).collect();
+        archive.store.delete_objects(&old).await?;
+    }
+    tracing::debug!(index = view.index(), size, "pruned the metadata archive");
+    Ok(())
+}

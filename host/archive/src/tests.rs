@@ -1,0 +1,111 @@
+//! Tests of the format and of reading and sealing. The simulation tests the writer.
+
+use crate::objects::{LOG, SNAPSHOTS, Written};
+use crate::segment::{Segment, frame};
+use crate::{Archive, ArchiveError};
+use headwater_env::sim::World;
+use headwater_metadata::{Digest, LogPoint, State};
+use headwater_raft::ClusterId;
+use headwater_store::Store;
+use object_store::path::Path;
+
+fn state_at(index: u64) -> State {
+    let mut state = State::new();
+    state.advance(index);
+    state
+}
+
+fn segment(after: u64, index: u64) -> Segment {
+    Segment { after, index, term: 1, ..Segment::default() }
+}
+
+/// A snapshot at index 10, and segments 1 to 3 that end at 20, 30 and 40.
+async fn archive() -> Archive {
+    let archive = Archive::new(&Store::open("memory://", World::new(1).env("n1")).unwrap(), ClusterId(7));
+    archive.initialize(&state_at(10)).await.unwrap();
+    for number in 1..=3 {
+        archive.write_segment(number, &segment(number * 10, number * 10 + 10)).await.unwrap();
+    }
+    archive
+}
+
+async fn missing(archive: &Archive) -> Path {
+    match archive.load().await.err() {
+        Some(ArchiveError::Missing(key)) => key,
+        other => panic!("expected a missing object: {other:?}"),
+    }
+}
+
+#[test]
+fn corruption_is_damage_and_a_later_version_is_not() {
+    let key = Path::from("a");
+    let bytes = segment(1, 2).encode(&key);
+    assert_eq!(Segment::decode(&key, &bytes).unwrap(), segment(1, 2));
+    let is_damaged =
+        |key, bytes: &[u8]| matches!(Segment::decode(key, bytes), Err(ArchiveError::Damaged { .. }));
+    for bit in 0..bytes.len() * 8 {
+        let mut flipped = bytes.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(is_damaged(&key, &flipped) && is_damaged(&key, &bytes[..bit / 8]), "bit {bit}");
+    }
+    let other = Path::from("b");
+    assert!(is_damaged(&other, &bytes));
+    let later = Segment::decode(&key, &frame(&key, 2, b"anything"));
+    assert!(matches!(later, Err(ArchiveError::UnsupportedVersion { .. })), "{later:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_missing_object_is_named() {
+    for (directory, number) in [(SNAPSHOTS, 10), (LOG, 1), (LOG, 2), (LOG, 3)] {
+        let archive = archive().await;
+        archive.store.note_reached(LogPoint { term: 1, index: 35 }).await.unwrap();
+        assert_eq!(archive.load().await.unwrap().state.index(), 40);
+        archive.store.delete_objects(&[archive.key(directory, number)]).await.unwrap();
+        assert_eq!(missing(&archive).await, archive.key(directory, number));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_needs_a_snapshot() {
+    let archive = archive().await;
+    archive.write_segment(4, &segment(90, 90)).await.unwrap();
+    assert_eq!(missing(&archive).await, archive.key(SNAPSHOTS, 90));
+    archive.write_snapshot(&state_at(90)).await.unwrap();
+    assert_eq!(archive.load().await.unwrap().state.index(), 90);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recreated_segment_below_the_snapshot_is_ignored() {
+    let archive = archive().await;
+    archive.write_snapshot(&state_at(30)).await.unwrap();
+    archive.store.delete_objects(&[archive.key(LOG, 1)]).await.unwrap();
+    archive.write_segment(1, &Segment { is_seal: true, ..segment(10, 10) }).await.unwrap();
+    let loaded = archive.load().await.unwrap();
+    assert_eq!((loaded.state.index(), loaded.sealed), (40, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_digest_must_match() {
+    let archive = archive().await;
+    archive.write_segment(4, &Segment { digest: Some(Digest([1; 32])), ..segment(40, 41) }).await.unwrap();
+    assert!(
+        matches!(archive.load().await, Err(ArchiveError::Damaged { object, .. }) if object == archive.key(LOG, 4))
+    );
+    let digest = Some(State::new().digests().fencing);
+    archive.write_segment(5, &Segment { digest, ..segment(41, 42) }).await.unwrap();
+    assert_eq!(archive.load().await.unwrap().state.index(), 42);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sealing_is_idempotent_and_takes_the_next_number() {
+    let archive = archive().await;
+    assert!(!archive.is_superseded().await.unwrap());
+    for _ in 0..2 {
+        assert_eq!(archive.seal().await.unwrap().index(), 40);
+    }
+    assert!(archive.is_superseded().await.unwrap());
+    assert!(
+        matches!(archive.write_segment(4, &segment(40, 50)).await, Ok(Written::Taken(head)) if head.is_seal)
+    );
+    assert_eq!(archive.list(LOG).await.unwrap(), [0, 1, 2, 3, 4]);
+}

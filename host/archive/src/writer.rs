@@ -1,0 +1,115 @@
+//! Extends the archive from the local log. Any number of nodes may do so at once.
+
+use crate::objects::{LOG, Written};
+use crate::segment::{Head, Segment};
+use crate::{Archive, ArchiveError};
+use headwater_metadata::{LogPoint, View};
+use headwater_raft::{ArchiveSource, Metadata};
+use parking_lot::Mutex;
+
+pub(crate) struct Writer {
+    pub archive: Archive,
+    pub metadata: Metadata,
+    pub source: ArchiveSource,
+    /// The last segment that this node has seen.
+    head: Mutex<Option<Head>>,
+}
+
+impl Writer {
+    pub fn new(archive: Archive, metadata: Metadata) -> Writer {
+        Writer { archive, source: metadata.attach_archiver(), metadata, head: Mutex::default() }
+    }
+
+    pub fn head(&self) -> Option<Head> {
+        *self.head.lock()
+    }
+
+    /// Archives at least up to `target` and returns the archived index. Cancellation is safe.
+    pub async fn write(&self, target: u64) -> Result<u64, ArchiveError> {
+        // An operator may repair the archive after an error, so the head is looked up again.
+        self.write_segments(target).await.inspect_err(|_| *self.head.lock() = None)
+    }
+
+    async fn write_segments(&self, target: u64) -> Result<u64, ArchiveError> {
+        let mut lost_race = false;
+        loop {
+            // In this order: a segment must hold no entry later than the view that supplies the floor.
+            let applied = self.applied(target).await;
+            let view = self.metadata.view();
+            let floor = view.archive_floor().segment;
+            let head = match self.head().filter(|head| head.number + 1 >= floor) {
+                Some(head) if head.last.index >= target || !lost_race => Some(head),
+                known => self.locate(known.map_or(floor.saturating_sub(1), |head| head.number)).await?,
+            };
+            if let Some(head) = head {
+                self.check(head, applied).await?;
+                if head.last.index >= target {
+                    return Ok(head.last.index);
+                }
+            }
+            let segment = self.next_segment(head, applied, &view).await?;
+            let written =
+                self.archive.write_segment(head.map_or(floor, |head| head.number + 1), &segment).await?;
+            lost_race = matches!(written, Written::Taken(_));
+            let (Written::Stored(head) | Written::Taken(head)) = written;
+            *self.head.lock() = Some(head);
+        }
+    }
+
+    /// The last applied entry, once it has reached `target`. After a repair, the view is ahead of the log.
+    async fn applied(&self, target: u64) -> LogPoint {
+        let reached = || self.metadata.reached().filter(|applied| applied.index >= target);
+        loop {
+            match reached() {
+                Some(applied) => return applied,
+                None => self.metadata.wait_for(|_| reached().is_some()).await,
+            }
+        }
+    }
+
+    async fn locate(&self, from: u64) -> Result<Option<Head>, ArchiveError> {
+        let head = self.archive.find_head(from).await?;
+        if let Some(head) = head {
+            self.archive.store.sync_object(&self.archive.key(LOG, head.number)).await?;
+        }
+        *self.head.lock() = head;
+        Ok(head)
+    }
+
+    /// Fails if the archive is sealed, or records a different history than the local log.
+    async fn check(&self, head: Head, applied: LogPoint) -> Result<(), ArchiveError> {
+        if head.is_seal {
+            return Err(ArchiveError::Superseded);
+        }
+        let last = head.last;
+        // Within one term there is only one history.
+        let is_reverted = applied.term > last.term
+            && (applied.index <= last.index
+                || self.source.read(last.index, last.index).await.is_some_and(|local| local.last != last));
+        if is_reverted { Err(ArchiveError::LogReverted(last.index)) } else { Ok(()) }
+    }
+
+    async fn next_segment(
+        &self,
+        head: Option<Head>,
+        applied: LogPoint,
+        view: &View,
+    ) -> Result<Segment, ArchiveError> {
+        let weight_before = head.map_or(view.archive_floor().rebase_at, |head| head.weight);
+        if let Some(after) = head.map(|head| head.last.index)
+            && let Some(read) = self.source.read(after + 1, applied.index).await
+        {
+            let digest = self.source.digest_at(read.last.index);
+            return Ok(Segment {
+                after,
+                digest,
+                weight_before,
+                entries: read.entries,
+                ..Segment::empty(read.last)
+            });
+        }
+        // The archive is new, or the local log was purged beyond it.
+        self.archive.write_snapshot(view).await?;
+        Ok(Segment { weight_before, ..Segment::empty(applied) })
+    }
+}

@@ -1,0 +1,58 @@
+//! What the archive needs to know about commands and the state. See `docs/design/archive.md`.
+
+use crate::command::{Command, Entry, Outcome};
+use crate::state::State;
+use serde::{Deserialize, Serialize};
+
+/// How far the archive may be pruned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveFloor {
+    /// The lowest segment number that may still be written.
+    pub segment: u64,
+    /// The cumulative segment weight at which the next base snapshot is due.
+    pub rebase_at: u64,
+}
+
+impl Command {
+    /// Whether a client or operator would notice if a restore lost this command.
+    ///
+    /// A restore ends all sessions and replays their WALs, so it needs no command that only moves ownership or
+    /// bytes. `Open` is the exception, and the owner waits for it before it serves the stream.
+    fn is_observable(&self) -> bool {
+        use Command::*;
+        match self {
+            RecoverSession { streams, .. } => streams.iter().any(|stream| stream.damaged),
+            Evict { .. } | Disown { .. } | Leave | Report { .. } | KeepLog { .. } => false,
+            Place { .. } | Open { .. } | Close { .. } => false,
+            Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
+            Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
+            Pin(_) | PruneSessions { .. } => false,
+            _ => true,
+        }
+    }
+}
+
+impl Entry {
+    /// Whether responses must wait until this entry, applied with `outcomes`, is archived.
+    #[doc(hidden)]
+    pub fn is_observable(&self, outcomes: &[Outcome]) -> bool {
+        match self {
+            Entry::Register(_) | Entry::Silent(_) => false,
+            Entry::Upgrade(_) => true,
+            Entry::Batch(batch) => {
+                let mut results = batch.commands.iter().zip(outcomes);
+                results.any(|(command, outcome)| {
+                    command.is_observable() && matches!(outcome, Outcome::Applied(_))
+                })
+            }
+        }
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    /// How far the archive may be pruned.
+    pub fn archive_floor(&self) -> ArchiveFloor {
+        self.archive_floor
+    }
+}

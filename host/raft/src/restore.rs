@@ -1,0 +1,101 @@
+//! The Raft side of a restore: looks for a live quorum, and seeds the data directory of the first voter.
+
+use crate::barrier::ReadIndexResponse;
+use crate::dir::{ClusterId, DataDir, Paths};
+use crate::error::{DirError, PeerError};
+use crate::fatal::FatalCell;
+use crate::log_store::LogStore;
+use crate::peer::auth::{Auth, SECRET_MISMATCH};
+use crate::peer::book::AddressBook;
+use crate::peer::pool::{Lane, Pool};
+use crate::state_machine::snapshot;
+use crate::types::{LeaderId, LogId, MemberInfo, SnapshotMeta, StoredMembership};
+use crate::wire;
+use headwater_env::Env;
+use headwater_metadata::State;
+use openraft::Membership;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a peer address responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerProbe {
+    /// No member of the cluster responded.
+    Absent,
+    /// A member that is not the leader, or has no quorum.
+    Running,
+    /// A member that rejected the secret.
+    WrongSecret,
+    /// The leader, confirmed by a quorum.
+    Quorum,
+}
+
+/// Sends a read barrier to `address` without joining the cluster.
+pub async fn probe_peer(env: &Env, cluster: ClusterId, secret: &[u8], address: &str) -> PeerProbe {
+    // No member has the id 0.
+    let auth = Arc::new(Auth::new(cluster, secret, 0, 0));
+    let book = Arc::new(AddressBook::empty(env));
+    let pool = Pool::new(env.clone(), auth, book, Arc::default(), FatalCell::new());
+    let response =
+        pool.request_at(address, None, Lane::Control, "/barrier", pool.message(&()), PROBE_TIMEOUT).await;
+    pool.close();
+    match response.map(|bytes| wire::read_message::<Result<ReadIndexResponse, String>>(&bytes)) {
+        Ok(Ok(Ok(ReadIndexResponse::Index { .. }))) => PeerProbe::Quorum,
+        Ok(_) => PeerProbe::Running,
+        Err(PeerError::Refused { why, .. }) if why == SECRET_MISMATCH => PeerProbe::WrongSecret,
+        Err(_) => PeerProbe::Absent,
+    }
+}
+
+#[doc(hidden)]
+impl DataDir {
+    /// Whether a node or a restore has used `path`.
+    pub fn exists_at(env: &Env, path: &Path) -> bool {
+        env.disk.open(&Paths { root: path.to_owned() }.identity(), false).is_ok()
+    }
+
+    /// Whether the directory holds a vote or log entry. A node that failed to join leaves neither.
+    pub async fn has_raft_state(&mut self) -> Result<bool, DirError> {
+        if !self.has_log() {
+            return Ok(false);
+        }
+        let log = LogStore::open(self, Default::default(), Arc::default(), FatalCell::new())?;
+        let is_pristine = log.is_pristine();
+        log.close().await;
+        Ok(!is_pristine)
+    }
+
+    /// Whether the directory holds a snapshot, as it does after a restore.
+    pub fn has_snapshot(&self) -> bool {
+        self.env.disk.list(&self.paths.snapshots()).is_ok_and(|files| !files.is_empty())
+    }
+
+    /// Makes this member the only voter of `cluster`, starting from `state`. Replaces the directory's contents.
+    /// Blocks.
+    pub fn seed(&mut self, cluster: ClusterId, state: &State) -> Result<(), DirError> {
+        // Until the store names this cluster, no node starts from the directory. So an interruption is safe.
+        self.identity.cluster = Some(cluster);
+        (self.identity.bootstrapped, self.identity.log_created) = (false, false);
+        self.save()?;
+
+        let member = self.member();
+        let last = Some(LogId::new(LeaderId { term: 0, node_id: member }, state.index()));
+        let nodes = BTreeMap::from([(member, MemberInfo { node: self.node() })]);
+        let voters = Membership::new(vec![BTreeSet::from([member])], nodes).expect("the voter is a member");
+        let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, voters) };
+
+        let (disk, snapshots) = (&self.env.disk, self.paths.snapshots());
+        let write = || {
+            disk.create_dir_all(&snapshots)?;
+            for file in disk.list(&snapshots)?.into_iter().chain([self.paths.book()]) {
+                disk.remove(&file)?;
+            }
+            snapshot::build(&self.env, &self.paths, meta, state).map(drop)
+        };
+        write().map_err(|error| DirError::io(&snapshots, error))
+    }
+}

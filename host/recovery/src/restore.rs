@@ -1,0 +1,194 @@
+//! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
+
+use anyhow::{Context, Result, bail};
+use futures_util::future::join_all;
+use headwater_env::Env;
+use headwater_metadata::{Epoch, NodeId, Retired, Session, State};
+use headwater_node_archive::Archive;
+use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
+use headwater_store::wal::peek;
+use headwater_store::wal::seal::seal;
+use headwater_store::{Generation, Store, StoreError, layout};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How long running nodes get to elect a leader before they count as having no quorum.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Sealing reads the whole uncommitted WAL and retries indefinitely.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(300);
+
+type Progress<'a> = &'a (dyn Fn(&str) + Sync);
+
+/// The first node of the restored cluster.
+#[derive(Clone)]
+pub struct RestoreOptions {
+    /// Its data directory.
+    pub data: PathBuf,
+    /// Its id.
+    pub node: NodeId,
+    /// The old cluster's secret, used to ask its nodes for a quorum.
+    pub secret: Vec<u8>,
+}
+
+/// A restore that has passed its checks and has changed nothing yet.
+pub struct Restore {
+    env: Env,
+    store: Store,
+    options: RestoreOptions,
+    /// The generation to replace, or `None` for a backup.
+    previous: Option<Generation>,
+    state: State,
+}
+
+impl Restore {
+    /// Verifies the archive or backup, and checks that no quorum responds.
+    pub async fn plan(
+        env: Env,
+        store: Store,
+        options: RestoreOptions,
+        progress: Progress<'_>,
+    ) -> Result<Restore> {
+        if DataDir::exists_at(&env, &options.data) {
+            open_unused(&env, &options).await?;
+        }
+        let previous = store.generation().await?;
+        let state = match previous {
+            Some(generation) => {
+                progress("checking for running nodes");
+                check_no_quorum(&store, generation, &options.secret).await?;
+                progress("reading the metadata archive");
+                let state = archive_of(&store, generation).load().await?.state;
+                progress("checking the write-ahead logs");
+                check_wals(&store, &state.clone().into_restored(options.node)).await?;
+                state
+            }
+            None => {
+                progress("looking for a backup");
+                let backup = crate::backup::load(&store).await?;
+                backup.context("the store holds neither a cluster nor a backup; check --store")?
+            }
+        };
+        Ok(Restore { env, store, options, previous, state })
+    }
+
+    /// The state found in the store. Surviving nodes can still add to it until they are fenced.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Whether the store holds a backup instead of a cluster.
+    pub fn is_from_backup(&self) -> bool {
+        self.previous.is_none()
+    }
+
+    /// Fences the old cluster, writes the data directory and starts the next generation. After an interruption,
+    /// plan and run again.
+    pub async fn run(self, progress: Progress<'_>) -> Result<()> {
+        let Restore { env, store, options, previous, mut state } = self;
+        let mut dir = open_unused(&env, &options).await?;
+        store.probe().await?;
+        if let Some(generation) = previous {
+            // The nodes may have returned while the operator was confirming.
+            check_no_quorum(&store, generation, &options.secret).await?;
+            progress("fencing the old cluster");
+            state = archive_of(&store, generation).seal().await?;
+        } else {
+            crate::backup::seal(&store, &state).await?;
+        }
+        // Only now are the sessions and their trim points final.
+        let state = state.into_restored(options.node);
+        let sessions: Vec<&Retired> = state.unrecovered().collect();
+        for (done, session) in sessions.iter().enumerate() {
+            progress(&format!("sealing write-ahead log {} of {}", done + 1, sessions.len()));
+            seal_wal(&store, session, Session { node: options.node, epoch: Epoch(env.now_ms()) }).await?;
+        }
+
+        let number = previous.map_or(0, |previous| previous.number + 1);
+        let next = Generation { number, cluster: env.entropy.u128() };
+        progress("writing the new archive");
+        archive_of(&store, next).initialize(&state).await?;
+        progress("writing the data directory");
+        let _lock = env.blocking(move || dir.seed(ClusterId(next.cluster), &state).map(|()| dir)).await?;
+        match store.claim_generation(next).await {
+            Err(StoreError::ForeignCluster { .. }) => {
+                bail!(
+                    "another restore finished first; empty this data directory to join its cluster. If no other \
+                       restore was running, run this one again"
+                )
+            }
+            claimed => Ok(claimed?),
+        }
+    }
+}
+
+fn archive_of(store: &Store, generation: Generation) -> Archive {
+    Archive::new(&store.scoped_to(generation.cluster), ClusterId(generation.cluster))
+}
+
+async fn open_unused(env: &Env, options: &RestoreOptions) -> Result<DataDir> {
+    let refusal =
+        || format!("cannot restore into {}; pass an empty --data directory", options.data.display());
+    let mut dir = DataDir::open(env, &options.data, options.node).with_context(refusal)?;
+    if (dir.has_log() && dir.has_snapshot()) || dir.has_raft_state().await.with_context(refusal)? {
+        bail!("{}: this one holds a node's Raft log, which restore never overwrites", refusal());
+    }
+    Ok(dir)
+}
+
+/// Guards against replacing a working cluster by mistake. Safety does not depend on it.
+async fn check_no_quorum(store: &Store, generation: Generation, secret: &[u8]) -> Result<()> {
+    if archive_of(store, generation).is_superseded().await? {
+        return Ok(());
+    }
+    let (env, peers) = (store.env(), store.scoped_to(generation.cluster).peers().await?);
+    let deadline = env.clock.monotonic() + ELECTION_TIMEOUT;
+    loop {
+        let mut probes = Vec::new();
+        for (_, address) in &peers {
+            probes.push(probe_peer(env, ClusterId(generation.cluster), secret, address));
+        }
+        let probes = join_all(probes).await;
+        for ((node, address), probe) in peers.iter().zip(&probes) {
+            match probe {
+                PeerProbe::Quorum => bail!(
+                    "the cluster is running: node {node} at {address} has a quorum. To replace a lost node, \
+                     start it with an empty data directory. To restore anyway, stop all nodes first"
+                ),
+                PeerProbe::WrongSecret => bail!(
+                    "cannot check for a quorum: node {node} at {address} rejected the cluster secret; pass \
+                     --cluster-secret-file, or stop that node"
+                ),
+                PeerProbe::Absent | PeerProbe::Running => {}
+            }
+        }
+        if !probes.contains(&PeerProbe::Running) || env.clock.monotonic() >= deadline {
+            return Ok(());
+        }
+        env.clock.sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Fails if a WAL could not be sealed, while the old cluster is still intact.
+async fn check_wals(store: &Store, state: &State) -> Result<()> {
+    for Retired { session, nonce, wal, progress, .. } in state.unrecovered().collect::<Vec<_>>() {
+        if peek(store, *session, *nonce, *wal, progress.trim).await?.is_none() {
+            bail!(
+                "the WAL directory {} is missing from the store. Put it back, or create it empty to lose the \
+                 latest appends to up to {} streams",
+                layout::log_folder(*session),
+                state.open_count(*session)
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn seal_wal(store: &Store, retired: &Retired, by: Session) -> Result<()> {
+    let sealing = seal(store, retired.session, retired.nonce, retired.wal, retired.progress.trim, by);
+    let sealed = store.env().timeout(SEAL_TIMEOUT, sealing).await;
+    sealed.with_context(|| {
+        format!("timed out sealing the WAL of session {}; rerun the restore", retired.session)
+    })??;
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! The metadata archive's part in a node's startup and exit.
+
+use crate::store_probe::retry;
+use crate::{NodeError, Parts};
+use headwater_env::Env;
+use headwater_metadata::LogPoint;
+use headwater_node_archive::{Archive, ArchiveError};
+use headwater_raft::StartError;
+use headwater_store::Store;
+use std::time::Duration;
+
+/// How long a node looks for a quorum before it suggests a restore.
+const HINT_DELAY: Duration = Duration::from_secs(5);
+
+/// The last entry that the store knows to be committed. Fails if a restore has replaced the cluster.
+pub async fn committed(env: &Env, store: &Store, archive: &Archive) -> Result<Option<LogPoint>, NodeError> {
+    if retry(env, || archive.is_superseded()).await? {
+        return Err(StartError::Refused(ArchiveError::Superseded.to_string()).into());
+    }
+    let archived = || async {
+        match archive.last_entry().await {
+            Ok(last) => Ok(last),
+            Err(ArchiveError::Store(error)) => Err(error),
+            // The node can still vote. Its archiver stops at the same object.
+            Err(error) => {
+                tracing::error!(%error, "cannot read the end of the metadata archive");
+                Ok(None)
+            }
+        }
+    };
+    let archived = retry(env, archived).await?;
+    Ok(archived.max(retry(env, || store.reached()).await?))
+}
+
+/// Runs a startup step that needs other nodes, and names `headwater restore` if it takes long.
+pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T {
+    let mut step = Box::pin(step);
+    if let Some(done) = env.timeout(HINT_DELAY, &mut step).await {
+        return done;
+    }
+    tracing::warn!(
+        "the store holds a cluster, but this node has not reached a quorum of its peers yet. Start the other \
+         nodes. If a majority of the voters' data directories is lost, run `headwater restore`"
+    );
+    step.await
+}
+
+/// Resolves when a restore has replaced this node's cluster.
+pub async fn superseded(parts: &Parts) {
+    Archive::new(&parts.store, parts.metadata.status().cluster).superseded().await;
+    tracing::error!("exiting: {}", ArchiveError::Superseded);
+}

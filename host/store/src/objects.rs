@@ -1,0 +1,80 @@
+//! Whole-object requests with bounded retries, for crates that own a prefix of the store.
+
+use crate::request::{Created, Failure};
+use crate::{Store, StoreError};
+use bytes::Bytes;
+use object_store::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+/// Size assumed for the read timeout of a large object.
+const LARGE_OBJECT_BYTES: usize = 256 << 20;
+const POLL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Objects deleted in one request.
+const DELETE_BATCH: usize = 500;
+
+fn failed(verb: &str, path: &Path, reason: String) -> StoreError {
+    StoreError::Failed { what: format!("{verb} {path}"), reason }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// Reads an object. Returns `None` if it does not exist.
+    pub async fn read_object(&self, path: &Path) -> Result<Option<Bytes>, StoreError> {
+        self.retry(|| self.get_once(path, None)).await.map_err(|reason| failed("read", path, reason))
+    }
+
+    /// Reads a small object in one attempt, so that polling adds no retries to a store outage.
+    pub async fn poll_object(&self, path: &Path) -> Result<Option<Bytes>, StoreError> {
+        match self.env().timeout(POLL_TIMEOUT, self.get_once(path, None)).await {
+            Some(Ok(bytes)) => Ok(Some(bytes)),
+            Some(Err(Failure::NotFound)) => Ok(None),
+            Some(Err(Failure::Transient(reason) | Failure::Permanent(reason))) => {
+                Err(failed("read", path, reason))
+            }
+            None => Err(failed("read", path, "request timed out".into())),
+        }
+    }
+
+    /// Like [`Store::read_object`], with a timeout of several minutes.
+    pub async fn read_large_object(&self, path: &Path) -> Result<Option<Bytes>, StoreError> {
+        let read = self.retry(|| self.get_with(path, None, LARGE_OBJECT_BYTES)).await;
+        read.map_err(|reason| failed("read", path, reason))
+    }
+
+    /// Creates an object if it is absent. Returns the existing contents if they differ from `contents`.
+    pub async fn create_object(&self, path: &Path, contents: Bytes) -> Result<Option<Bytes>, StoreError> {
+        let (len, parts, attempts) = (contents.len(), [contents], AtomicU32::new(0));
+        let create = || {
+            let timeout = self.create_timeout(len, attempts.fetch_add(1, Ordering::Relaxed));
+            self.create_within(timeout, path, &parts)
+        };
+        match self.retry(create).await.map_err(|reason| failed("create", path, reason))? {
+            Some(Created::Stored) => Ok(None),
+            Some(Created::Taken(found)) => Ok(Some(found)),
+            None => Err(failed("create", path, "bucket or directory not found".into())),
+        }
+    }
+
+    /// Makes another process's object durable. In a directory, a file is visible before it is synced.
+    pub async fn sync_object(&self, path: &Path) -> Result<(), StoreError> {
+        self.retry(|| self.flush(path)).await.map(drop).map_err(|reason| failed("sync", path, reason))
+    }
+
+    /// Lists a prefix in key order. The result may be stale.
+    pub async fn list_objects(&self, prefix: &Path) -> Result<Vec<Path>, StoreError> {
+        self.list(prefix.clone()).await
+    }
+
+    /// Deletes objects. Missing ones are not an error. Fails while the store is overloaded.
+    pub async fn delete_objects(&self, paths: &[Path]) -> Result<(), StoreError> {
+        for batch in paths.chunks(DELETE_BATCH) {
+            if let Err(Failure::Transient(reason) | Failure::Permanent(reason)) =
+                self.delete_many(batch.to_vec()).await
+            {
+                return Err(failed("delete", &batch[0], reason));
+            }
+        }
+        Ok(())
+    }
+}
