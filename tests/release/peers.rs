@@ -97,6 +97,17 @@ async fn leads_a_release_node() -> Result<()> {
     replay("peer-leader", &server).await
 }
 
+#[tokio::test]
+async fn rejects_an_unsupported_rpc() -> Result<()> {
+    let sandbox = Sandbox::restore("peer-follower")?;
+    let server = sandbox.start(3, |_| ()).await?;
+    let mut recorded = fixtures::jsonl::<Exchange>("peer-follower")?.into_iter();
+    let known = recorded.find(|exchange| exchange.method == "HEADWATER-ASK").context("no recorded RPC")?;
+    let unknown =
+        Exchange { path: format!("{}/v2", known.path), status: 501, response: String::new(), ..known };
+    unknown.check(&Client::http2(), &server).await
+}
+
 /// The `/state` responses contain digests, so this also pins the effect of each replicated command.
 #[tokio::test]
 async fn follows_a_release_leader_to_the_same_state() -> Result<()> {

@@ -19,9 +19,12 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Why an RPC returned no value.
 #[derive(Debug, thiserror::Error)]
 pub enum RpcError {
-    /// The node has no such value, or its version does not know the RPC.
+    /// The node has no such value. Builds that only support cluster version 14 also report unknown RPCs so.
     #[error("peer has no such value")]
     NotFound,
+    /// The node's build does not know the RPC.
+    #[error("peer does not support this request; run the same build on all nodes")]
+    Unsupported,
     /// The node did not respond in time.
     #[error("peer request timed out")]
     Timeout,
@@ -155,7 +158,38 @@ fn send<T: DeserializeOwned>(
                 Ok(postcard::from_bytes(&body)?)
             }
             StatusCode::NOT_FOUND => Err(RpcError::NotFound),
+            StatusCode::NOT_IMPLEMENTED => Err(RpcError::Unsupported),
             status => Err(RpcError::Status(status)),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::Response;
+
+    struct FixedResponse(fn() -> Response<ForwardBody>);
+
+    impl Peers for FixedResponse {
+        fn forward(
+            &self,
+            _: NodeId,
+            _: Request<ForwardBody>,
+        ) -> BoxFuture<'_, Result<Response<ForwardBody>, PeerError>> {
+            Box::pin(async { Ok(self.0()) })
+        }
+
+        fn tell_seen(&self, _: NodeId, _: u64) -> BoxFuture<'_, bool> {
+            Box::pin(async { false })
+        }
+    }
+
+    #[tokio::test]
+    async fn unsupported_rpc_differs_from_a_missing_value() {
+        let result = announce_index(&FixedResponse(rpc::unsupported), NodeId(1), 1).await;
+        assert!(matches!(result, Err(RpcError::Unsupported)), "{result:?}");
+        let result = announce_index(&FixedResponse(|| rpc::response::<()>(None)), NodeId(1), 1).await;
+        assert!(matches!(result, Err(RpcError::NotFound)), "{result:?}");
+    }
 }

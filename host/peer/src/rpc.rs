@@ -1,4 +1,6 @@
 //! Wire format of node RPCs: the path selects the call, and bodies are postcard.
+//!
+//! The path is also the version. Postcard is positional, so a change to a body needs a new path.
 
 use crate::ForwardBody;
 use bytes::{Bytes, BytesMut};
@@ -90,6 +92,13 @@ pub fn response<T: Serialize>(value: Option<T>) -> Response<ForwardBody> {
     if value.is_none() {
         *response.status_mut() = StatusCode::NOT_FOUND;
     }
+    response
+}
+
+/// The response to an RPC that this build does not know.
+pub(crate) fn unsupported() -> Response<ForwardBody> {
+    let mut response = Response::new(encode(&()));
+    *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
     response
 }
 

@@ -1,6 +1,6 @@
 //! The server side of node RPCs.
 
-use crate::rpc::{Rpc, read_body, response};
+use crate::rpc::{Rpc, read_body, response, unsupported};
 use crate::{ForwardBody, Watermarks};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
@@ -36,7 +36,7 @@ pub async fn serve(
     watermarks: &Watermarks,
     request: Request<impl http_body::Body<Data = Bytes> + Unpin>,
 ) -> Response<ForwardBody> {
-    let Some(rpc) = Rpc::parse(request.uri().path()) else { return response::<()>(None) };
+    let Some(rpc) = Rpc::parse(request.uri().path()) else { return unsupported() };
     match rpc {
         Rpc::ReadyPolicies => response(Some(service.ready_policies())),
         Rpc::Settled => response(service.settled_since()),

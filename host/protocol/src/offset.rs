@@ -3,6 +3,8 @@
 //! A token is the position as 16 hex digits, `_`, and an 8-digit checksum that ties it to the stream. The
 //! fixed width makes tokens sort by position. The checksum rejects altered tokens and those of other or
 //! deleted streams. It guards against mistakes and is not a secret.
+//!
+//! The shape is the version: another format must differ in length or separator, so that it is never misread.
 
 use headwater_metadata::{Position, Stream, StreamId, View};
 use http::HeaderValue;
@@ -275,6 +277,17 @@ mod tests {
             panic!("it is no offset of the fork")
         };
         assert_eq!(next.position(&fork), Ok(Position(10)));
+    }
+
+    #[test]
+    fn tokens_of_an_unsupported_version_are_not_read_as_positions() {
+        let token = encode(&StreamId(7).into(), Position(1));
+        for text in
+            [format!("{token}_2"), format!("{token}00"), format!("2_{token}"), token.replace('_', "v")]
+        {
+            assert_eq!(parse(&text), Err(BadOffset::Malformed), "{text}");
+            assert_eq!(parse_fork(&text), Err(BadOffset::Malformed), "{text}");
+        }
     }
 
     #[test]

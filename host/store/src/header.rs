@@ -1,5 +1,6 @@
 //! The versioned, checksummed header of WAL and data objects: writer, sequence number and body digest.
 
+use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use headwater_metadata::{Epoch, NodeId, Session};
 use sha2::{Digest, Sha256};
@@ -92,15 +93,10 @@ impl Header {
     }
 }
 
-/// An intact header that another build wrote. Unlike damage, it must not be skipped.
-#[derive(Debug, thiserror::Error)]
-#[error("unsupported format version {0}, this build reads {known}; use the build that wrote it", known = VERSION)]
-pub(crate) struct UnsupportedVersion(u16);
-
 /// Fails if `bytes` start with an intact header of another version. Damage is left to [`Header::decode`].
 pub(crate) fn check_version(bytes: &[u8]) -> Result<(), UnsupportedVersion> {
     match verify(bytes).map(|header| u16::from_le_bytes([header[8], header[9]])) {
-        Ok(version) if version != VERSION => Err(UnsupportedVersion(version)),
+        Ok(found) if found != VERSION => Err(UnsupportedVersion { found, supported: VERSION }),
         _ => Ok(()),
     }
 }

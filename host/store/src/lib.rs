@@ -3,8 +3,8 @@
 //! All records live here, so transferring a stream moves no data. This crate is independent of HTTP and the
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
-//! - `store`, `layout`: opening and probing a store, and its keys
-//! - `request`, `throttle`, `loss`: timeouts, retries and loss confirmation
+//! - `store`, `layout`, `generation`: opening and probing a store, and its keys
+//! - `request`, `objects`, `throttle`, `loss`: timeouts, retries and loss confirmation
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
@@ -16,11 +16,13 @@ pub mod compact;
 mod counters;
 mod folders;
 mod free_space;
+mod generation;
 mod header;
 pub mod layout;
 mod local;
 mod loss;
 pub mod object;
+mod objects;
 pub mod recover;
 mod request;
 mod s3;
@@ -28,9 +30,12 @@ pub mod store;
 pub mod tail;
 pub mod testing;
 mod throttle;
+mod version;
 pub mod wal;
 mod watermark;
 
 pub use counters::{CounterSnapshot, Counters};
+#[doc(hidden)]
+pub use generation::Generation;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};

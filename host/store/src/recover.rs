@@ -3,12 +3,12 @@
 //! Replay continues past a damaged object, because the consequences are decided per stream. The following
 //! object lists the streams that the damaged one contained.
 
-use crate::Store;
 use crate::layout;
 use crate::wal::folder;
 use crate::wal::format::{self, Damage, Decoded};
 use crate::wal::seal::SealedLog;
 use crate::wal::{Extent, Record};
+use crate::{Store, StoreError};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_metadata::{Session, WalForm, WalSeq};
 
@@ -45,15 +45,38 @@ type Read = (WalSeq, Result<Decoded, Damage>);
 
 /// Streams the objects from the trim point to the seal, in order. Sealing has just seen them, so one bad
 /// response does not count as loss. Retries transient failures indefinitely; the caller sets the timeout.
+///
+/// Relies on sealing to reject unsupported format versions.
 pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Replayed> {
-    let SealedLog { session, form, .. } = *log;
-    let (from, end) = (log.from, log.end);
+    let log = *log;
+    read_all(store, &log)
+        .filter_map(move |(read, held)| std::future::ready(to_replayed(&log, read, held)))
+        .boxed()
+}
+
+/// Like [`replay`], but fails at an unsupported format version. Sealing misses one if the store briefly
+/// reported the object as absent.
+#[doc(hidden)]
+pub fn try_replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Result<Replayed, StoreError>> {
+    let log = *log;
+    let convert = move |(read, held): (Read, _)| match read {
+        (seq, Err(Damage { unsupported: Some(_), reason, .. })) => {
+            Some(Err(StoreError::Failed { what: format!("replay {}", object_name(&log, seq)), reason }))
+        }
+        read => to_replayed(&log, read, held).map(Ok),
+    };
+    read_all(store, &log).map(convert).filter_map(std::future::ready).boxed()
+}
+
+/// Streams each object with the extents that its successor lists for it.
+fn read_all<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, (Read, Option<Vec<Extent>>)> {
+    let SealedLog { session, from, end, .. } = *log;
     let objects = match log.form {
         WalForm::Objects => stream::iter(from.0..end.0)
             .map(move |seq| {
                 store.confirm_loss_with_retry(
                     move || read(store, session, WalSeq(seq)),
-                    |(_, read): &Read| read.is_err(),
+                    |(_, read): &Read| read.as_ref().is_err_and(|damage| damage.unsupported.is_none()),
                 )
             })
             .buffered(READ_AHEAD)
@@ -67,8 +90,7 @@ pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Replayed> 
         let before = last.take();
         let held = object.as_ref().and_then(|(_, read)| previous_extents(read));
         *last = object;
-        let replayed = before.and_then(|(seq, read)| to_replayed(session, form, seq, read, held));
-        std::future::ready(Some(replayed))
+        std::future::ready(Some(before.map(|read| (read, held))))
     });
     paired.filter_map(std::future::ready).boxed()
 }
@@ -92,23 +114,21 @@ fn previous_extents(read: &Result<Decoded, Damage>) -> Option<Vec<Extent>> {
     }
 }
 
-fn to_replayed(
-    session: Session,
-    form: WalForm,
-    seq: WalSeq,
-    read: Result<Decoded, Damage>,
-    held: Option<Vec<Extent>>,
-) -> Option<Replayed> {
+fn object_name(log: &SealedLog, seq: WalSeq) -> String {
+    match log.form {
+        WalForm::Objects => layout::wal(log.session, seq).to_string(),
+        WalForm::Files => format!("{} (number {seq})", layout::sealed_folder(log.session)),
+    }
+}
+
+fn to_replayed(log: &SealedLog, (seq, read): Read, held: Option<Vec<Extent>>) -> Option<Replayed> {
     let damage = match read {
         Ok(Decoded::Records { records, .. }) => return Some(Replayed::Records { seq, records }),
         // The log ends before it.
         Ok(Decoded::Seal { .. }) => return None,
         Err(damage) => damage,
     };
-    let object = match form {
-        WalForm::Objects => layout::wal(session, seq).to_string(),
-        WalForm::Files => format!("{} (number {seq})", layout::sealed_folder(session)),
-    };
+    let object = object_name(log, seq);
     tracing::error!(object, reason = damage.reason, "sealed WAL contains a damaged object");
     Some(Replayed::Damaged { seq, object, reason: damage.reason, salvaged: damage.salvaged, held })
 }

@@ -4,6 +4,7 @@
 //! The index has a checksum per block, so any range read can tell zeroed blocks from data.
 
 use crate::header::{self, u32_at};
+use crate::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, StreamEpoch, StreamId};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const BLOCK_SIZE: u64 = 64 << 10;
 /// Size of the trailer: index length, checksum and magic number.
 pub(crate) const TRAILER: usize = 16;
+/// Ends with the format version, because reads do not fetch the header.
 const MAGIC: &[u8; 8] = b"HWINDEX1";
 
 /// The table of contents of a data object.
@@ -50,6 +52,17 @@ impl Index {
         out.put_u32_le(crc32c::crc32c(&index));
         out.put_slice(MAGIC);
         out.freeze()
+    }
+
+    /// Fails if `suffix` ends with the trailer of another format version.
+    pub(crate) fn check_version(suffix: &[u8]) -> Result<(), UnsupportedVersion> {
+        let [name @ .., supported] = MAGIC;
+        match suffix {
+            [rest @ .., found @ b'1'..=b'9'] if rest.ends_with(name) && found != supported => {
+                Err(UnsupportedVersion { found: (found - b'0').into(), supported: (supported - b'0').into() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Length of the index that ends with this trailer.

@@ -291,3 +291,54 @@ async fn collecting_keeps_to_the_session_and_stops_when_the_store_does() {
     faults.add(Op::List, "data/", Fault::Unavailable, 100);
     assert!(collect::orphans(&store, ten, |_| false).await.is_err(), "a failing listing is not an empty one");
 }
+
+/// Stores a small object after `change` has rewritten it.
+async fn put_changed(store: &Store, change: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Object {
+    let mut writer = Writer::new(7);
+    writer.add(StreamId(1), StreamEpoch(1), Position(0), [text(10, 1)], Some(text(10, 2)), false);
+    let object = writer.finish(&Keys::new(N1, 7));
+    put(store, &object).await.expect("stored");
+    let path = layout::data(object.key);
+    let stored = store.objects().get(&path).await.expect("exists").bytes().await.expect("read");
+    store.objects().put(&path, change(stored.to_vec()).into()).await.expect("replaced");
+    object
+}
+
+fn assert_unsupported<T>(result: Result<T, ReadError>, object: &Object) {
+    let Err(error) = result else { panic!("the object was read") };
+    let expected = format!("{} cannot be read: unsupported format version 2,", layout::data(object.key));
+    assert!(!error.is_loss() && error.to_string().contains(&expected), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsupported_object_version_is_not_loss() {
+    let (store, _, _) = stores();
+    let object = put_changed(&store, |mut bytes| {
+        bytes[crate::header::LEN..].fill(0xa5);
+        crate::header::with_next_version(bytes)
+    })
+    .await;
+    let (run, checkpoint) = object.runs[0].run.zip(object.runs[0].checkpoint).expect("both were written");
+    assert_unsupported(whole(&store, &run, 0, 10).await, &object);
+    assert_unsupported(read_checkpoint(&store, &checkpoint).await, &object);
+    let (permits, keys) = (Semaphore::new(1), Keys::new(N1, 8));
+    let merged = compact::concatenate(&store, &permits, &keys, StreamId(1), StreamEpoch(1), &[run]).await;
+    assert_unsupported(merged, &object);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsupported_index_version_is_not_loss() {
+    let (store, _, _) = stores();
+    let object = put_changed(&store, |bytes| [&bytes[..bytes.len() - 1], b"2"].concat()).await;
+    assert_unsupported(read_index(&store, object.key).await, &object);
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_checks_add_no_request_to_a_successful_read() {
+    let (store, backend, faults) = stores();
+    let run = put_changed(&backend, |bytes| bytes).await.runs[0].run.expect("run");
+    assert_eq!(whole(&store, &run, 0, 10).await.expect("read"), text(10, 1));
+    assert_eq!(faults.asked(Op::Get), 2, "the index and one block");
+    assert_eq!(read_run(&store, &run).await.expect("read"), text(10, 1));
+    assert_eq!(faults.asked(Op::Get), 3);
+}

@@ -2,8 +2,10 @@
 
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
+use crate::header;
 use crate::layout;
 use crate::request::{Failure, is_unreadable};
+use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run};
@@ -28,7 +30,7 @@ pub enum ReadError {
         /// The cause.
         reason: String,
     },
-    /// The store timed out or rejected the request.
+    /// The store timed out or rejected the request, or the object has an unsupported format version.
     #[error("object {object} cannot be read: {reason}")]
     Unavailable {
         /// The object's path.
@@ -120,11 +122,16 @@ pub(crate) async fn read_blocks(
 /// Reads the index of an object.
 pub async fn read_index(store: &Store, key: ObjectKey) -> Result<Index, ReadError> {
     let mut suffix = get_suffix(store, key, INDEX_READ_SIZE).await?;
-    let needed = Index::len_in(&suffix).map_err(|reason| damaged(key, reason))? + format::TRAILER as u64;
+    Index::check_version(&suffix).map_err(|error| unsupported(key, error))?;
+    // An invalid trailer is reported by `decode`.
+    let needed = Index::len_in(&suffix).map_or(0, |len| len + format::TRAILER as u64);
     if needed > suffix.len() as u64 {
         suffix = get_suffix(store, key, needed).await?;
     }
-    Index::decode(&suffix).map_err(|reason| damaged(key, reason))
+    match Index::decode(&suffix) {
+        Ok(index) => Ok(index),
+        Err(reason) => Err(diagnose(store, key, reason).await),
+    }
 }
 
 /// Reads and verifies a checkpoint. Reports loss only if it persists for several seconds.
@@ -150,12 +157,26 @@ async fn read_whole(
     let attempt = || async move {
         let bytes = get(store, key, Some(offset..offset + len)).await?;
         if bytes.len() as u64 != len || crc32c::crc32c(&bytes) != crc {
-            return Err(damaged(key, "checksum mismatch in a run or checkpoint".into()));
+            return Err(diagnose(store, key, "checksum mismatch in a run or checkpoint".into()).await);
         }
         Ok(bytes)
     };
     let read = store.confirm_loss(attempt, |read| read.as_ref().is_err_and(ReadError::is_loss)).await;
     read.unwrap_or_else(|error| Err(unavailable(key, error.to_string())))
+}
+
+/// Reads the header of an object that failed verification, to tell another format version from damage.
+async fn diagnose(store: &Store, key: ObjectKey, reason: String) -> ReadError {
+    match get(store, key, Some(0..BODY_OFFSET)).await.map(|bytes| header::check_version(&bytes)) {
+        Ok(Ok(())) => damaged(key, reason),
+        Ok(Err(error)) => unsupported(key, error),
+        Err(error) => error,
+    }
+}
+
+fn unsupported(key: ObjectKey, error: UnsupportedVersion) -> ReadError {
+    tracing::error!(object = format::name(key), %error, "cannot read a data object");
+    unavailable(key, error.to_string())
 }
 
 pub(crate) fn damaged(key: ObjectKey, reason: String) -> ReadError {

@@ -6,6 +6,7 @@
 
 use super::{Extent, Record};
 use crate::header::{self, Header, Kind, u32_at, u64_at};
+use crate::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ pub(crate) enum Decoded {
     Seal { by: Session },
 }
 
-/// A corrupt WAL object.
+/// A WAL object that cannot be decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub reason: String,
@@ -40,6 +41,14 @@ pub(crate) struct Damage {
     pub salvaged: Vec<Record>,
     /// The extents of the object before this one, if they can be read.
     pub before: Option<Vec<Extent>>,
+    /// Set if the object is intact but has another format version, so that nothing is lost.
+    pub unsupported: Option<UnsupportedVersion>,
+}
+
+impl From<UnsupportedVersion> for Damage {
+    fn from(error: UnsupportedVersion) -> Damage {
+        Damage { reason: error.to_string(), unsupported: Some(error), ..Damage::default() }
+    }
 }
 
 /// Returns the end of the records in each stream.
@@ -111,6 +120,7 @@ pub(crate) fn encode_seal(session: Session, nonce: u128, seq: WalSeq, by: Sessio
 /// Decodes the object `seq` of a session.
 pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<Decoded, Damage> {
     let damaged = |reason: String| Damage { reason, ..Damage::default() };
+    header::check_version(object)?;
     let header = Header::decode(object).map_err(damaged)?;
     if header.session != session || header.seq != seq.0 {
         let (whose, number) = (header.session, header.seq);
@@ -134,7 +144,7 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
                 return Ok(Decoded::Records { nonce: header.nonce, before, records });
             }
             let reason = format!("{lost} of {} records are truncated or corrupt", header.count);
-            Err(Damage { reason, salvaged: records, before })
+            Err(Damage { reason, salvaged: records, before, unsupported: None })
         }
         Kind::Seal => Err(damaged("seal is truncated or corrupt".into())),
         Kind::Data => Err(damaged("expected a WAL object, found a data object".into())),

@@ -1,7 +1,7 @@
 //! The object WAL: one conditionally created object per group.
 
 use super::WalError;
-use super::format::{self, Decoded};
+use super::format::{self, Damage, Decoded};
 use super::log::Log;
 use crate::layout;
 use crate::request::Created;
@@ -34,6 +34,9 @@ impl ObjectLog {
                 let whose =
                     if nonce == self.nonce { "this process, with other contents" } else { "another process" };
                 Err(WalError::Failed(format!("{path} was written by {whose}").into()))
+            }
+            Err(Damage { unsupported: Some(error), .. }) => {
+                Err(WalError::Failed(format!("{path}: {error}").into()))
             }
             Err(damage) => Err(WalError::Failed(format!("{path} is damaged: {}", damage.reason).into())),
         }

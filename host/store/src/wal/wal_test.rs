@@ -661,3 +661,16 @@ async fn unsupported_version_that_races_the_seal_fails_it() {
         gate.open();
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn unsupported_version_fails_the_replay_and_is_not_deleted() {
+    let (store, backend, _) = stores();
+    put_next_version(&backend).await;
+    let (form, path) = (WalForm::Objects, layout::wal(N1, WalSeq(0)));
+    let log = SealedLog { session: N1, nonce: NONCE, form, from: WalSeq(0), end: WalSeq(1) };
+    let first = crate::recover::try_replay(&store, &log).next().await.expect("one object");
+    let error = first.expect_err("unsupported version").to_string();
+    assert!(error.contains(&format!("{path}: unsupported format version 2,")), "{error}");
+    crate::recover::delete_rest(&store, N1, form).await;
+    assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
+}

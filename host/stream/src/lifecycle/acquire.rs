@@ -268,17 +268,20 @@ impl Inner {
         let Some(stream) = view.stream(id).filter(|s| s.epoch == epoch) else {
             return Err(StreamError::unavailable("stream ownership has changed"));
         };
-        let writers = match self.checkpoint(stream).await {
+        // A restore replays WAL records only if it knows the session and the epoch.
+        let (checkpoint, archived) = tokio::join!(self.checkpoint(stream), self.log.archive(view.index()));
+        let writers = match checkpoint {
             Ok(None) => Ok(Writers::default()),
             Ok(Some(stored)) => Writers::decode(&stored)
-                .map_err(|error| StreamError::Store(format!("checkpoint: {error}").into())),
+                .map_err(|error| StreamError::Store(format!("cannot decode the checkpoint: {error}").into())),
             Err(error @ ReadError::Unavailable { .. }) => Err(store_error(error)),
             Err(error) => {
                 tracing::error!(stream = %id, %error, "producer checkpoint is lost; appends are rejected until an operator accepts the loss");
                 return self.release_damaged(id, epoch).await;
             }
         };
-        let writers = match writers {
+        let archived = archived.map_err(|error| StreamError::Store(error.to_string().into()));
+        let writers = match archived.and(writers) {
             Ok(writers) => writers,
             Err(why) => {
                 if stream.transfer.is_some() || self.may_release_unloadable() {
@@ -379,7 +382,8 @@ fn explain_no_candidate(view: &View) -> String {
         Some(_) if node.draining => "is draining",
         Some(_) => "has no slots",
     };
-    let nodes = view.nodes().filter(|node| !node.takes_streams()).take(MAX_LISTED_NODES);
+    let nodes =
+        view.nodes().filter(|node| !node.takes_streams() && !view.is_removed(node.id)).take(MAX_LISTED_NODES);
     let nodes: Vec<_> = nodes.map(|node| format!("node {} {}", node.id, why(node))).collect();
     nodes.join(", ")
 }

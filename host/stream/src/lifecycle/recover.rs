@@ -9,6 +9,9 @@
 //!
 //! Every step is idempotent, so a crash or a concurrent recovery only repeats work.
 
+#[doc(hidden)]
+pub mod offline;
+
 use crate::api::StreamError;
 use crate::lifecycle::expiry;
 use crate::log::note_reached;
@@ -24,7 +27,7 @@ use headwater_metadata::{
 };
 use headwater_store::StoreError;
 use headwater_store::object::{self, Writer};
-use headwater_store::recover::{Replayed, delete_log, replay};
+use headwater_store::recover::{Replayed, delete_log, try_replay};
 use headwater_store::wal::seal::{SealedLog, seal};
 use headwater_store::wal::{Extent, Record};
 use std::collections::BTreeMap;
@@ -161,9 +164,9 @@ impl Inner {
         log: &SealedLog,
     ) -> Result<(BTreeMap<StreamId, ReplayedStream>, u64), RecoverError> {
         let mut state = Replay { view, session: log.session, found: BTreeMap::new(), unknown: 0 };
-        let mut objects = replay(&self.store, log);
+        let mut objects = try_replay(&self.store, log);
         while let Some(object) = objects.next().await {
-            match object {
+            match object? {
                 Replayed::Records { records, .. } => {
                     records.iter().try_for_each(|record| state.take(record))?;
                 }

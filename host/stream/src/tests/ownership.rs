@@ -419,7 +419,29 @@ async fn what_another_build_wrote_is_refused_and_not_taken_for_lost() {
     }
 }
 
-/// A missing object likewise does not hide the records acknowledged after it.
+#[tokio::test(start_paused = true)]
+async fn unsupported_checkpoint_version_fails_the_open_without_damage() {
+    let cluster = Cluster::new();
+    let one = cluster.start(1, 100, options(), Crash::never());
+    let id = one.new_stream("/a", "").await;
+    one.put(id, "a").await;
+    let stream = || cluster.view().stream(id).expect("exists").clone();
+    let next = checkpoint::Writers::default().encode()[0] + 1;
+    let mut writer = object::Writer::new(0);
+    writer.add(id, stream().epoch, Position(0), ["a".into()], Some(vec![next].into()), false);
+    let stored = writer.finish(one.streams.keys());
+    object::put(&one.streams.inner.store, &stored).await.expect("stored");
+    let written = stored.runs[0].checkpoint;
+    one.log.now(Command::Commit { runs: stored.runs, trim: WalSeq(0) });
+    one.crash.now();
+    let two = cluster.start(1, 200, options(), Crash::never());
+    two.streams.recover(one.session).await.expect("no record needs the checkpoint");
+    let error = two.streams.append(id, text("b")).await.expect_err("unsupported version").to_string();
+    assert!(error.contains(&format!("found version {next}")), "{error}");
+    assert_eq!((stream().damaged, stream().checkpoint), (false, written));
+}
+
+/// A missing object does not hide the records acknowledged after it.
 #[tokio::test(start_paused = true)]
 async fn obj_04_a_log_object_that_is_gone_damages_its_streams_alone() {
     let cluster = Cluster::new();

@@ -520,3 +520,30 @@ async fn unsupported_version_without_the_nonce_is_client_data() {
     setup.overwrite(&name(0), ALIGN, &next_version_group(8, 1));
     assert_eq!(replayed(store, &sealed(store, 0).await).await, [sound(0, 10)]);
 }
+
+#[tokio::test]
+async fn unsupported_version_fails_the_replay() {
+    let setup = setup().await;
+    let Setup { store, wal, .. } = &setup;
+    append(wal, 0, 10).await;
+    append(wal, 1, 10).await;
+    let log = sealed(store, 0).await;
+    setup.overwrite(&name(0), ALIGN, &next_version_group(7, 1));
+    let first = crate::recover::try_replay(store, &log).next().await.expect("one result");
+    let error = first.expect_err("unsupported version").to_string();
+    assert!(error.contains(&format!("{}: unsupported format version 2,", name(0))), "{error}");
+}
+
+#[tokio::test]
+async fn unsupported_end_marker_version_fails_the_seal_and_keeps_the_wal() {
+    let setup = setup().await;
+    let Setup { store, wal, .. } = &setup;
+    append(wal, 0, 10).await;
+    sealed(store, 0).await;
+    setup.overwrite(END, 0, b"version 2\n\xff");
+    let result = seal(store, N1, 7, WalForm::Files, WalSeq(0), N2).await;
+    let error = result.expect_err("unsupported version").to_string();
+    assert!(error.contains("end: unsupported format version 2,"), "{error}");
+    assert!(!crate::recover::delete_rest(store, N1, WalForm::Files).await);
+    assert!(setup.sealed.join(name(0)).exists());
+}

@@ -4,9 +4,9 @@
 //! retried. A block is skipped only if it fails repeatedly while the disk still accepts writes: a bad sector
 //! will not recover, and the rest of the WAL must still be replayed.
 
+use super::peek::open_either;
 use super::segment::{Group, check_versions, groups};
 use super::{ALIGN, name, parse_name};
-use crate::header::UnsupportedVersion;
 use crate::layout;
 use crate::store::Store;
 use crate::wal::format::Damage;
@@ -28,9 +28,10 @@ pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group
     let SealedLog { session, nonce, from, end, .. } = *log;
     let open = async move {
         let path = store.file_path(&layout::sealed_folder(session))?;
+        let live = store.file_path(&layout::log_folder(session))?;
         let open = || {
-            let (disk, path) = (store.env().disk.clone(), path.clone());
-            retry(store, move || disk.open_folder(&path))
+            let (disk, live, path) = (store.env().disk.clone(), live.clone(), path.clone());
+            retry(store, move || open_either(&*disk, &live, &path))
         };
         let is_gone = |opened: &io::Result<Box<dyn Folder>>| {
             opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
@@ -64,9 +65,9 @@ pub(super) async fn end(
     from: u64,
 ) -> io::Result<u64> {
     let mut reader = SegmentReader::new(store, folder, session, nonce, from).await?;
-    while reader.step().await.is_some() {
-        if let Some((first, error)) = &reader.unsupported {
-            let message = format!("{}/{}: {error}", layout::sealed_folder(session), name(*first));
+    while let Some(groups) = reader.step().await {
+        if let [(_, Err(Damage { unsupported: Some(_), reason, .. }))] = &groups[..] {
+            let message = format!("{}/{reason}", layout::sealed_folder(session));
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
     }
@@ -89,8 +90,6 @@ pub(super) struct SegmentReader<'a> {
     /// The next expected sequence number.
     next: u64,
     files: VecDeque<u64>,
-    /// The segment just read, if it has an unsupported format version.
-    unsupported: Option<(u64, UnsupportedVersion)>,
 }
 
 impl<'a> SegmentReader<'a> {
@@ -107,15 +106,20 @@ impl<'a> SegmentReader<'a> {
         while files.get(1).is_some_and(|second| *second <= from) {
             files.pop_front();
         }
-        Ok(SegmentReader { store, folder, session, nonce, from, next: from, files, unsupported: None })
+        Ok(SegmentReader { store, folder, session, nonce, from, next: from, files })
     }
 
-    /// Returns the groups of the next segment, or `None` after the last.
+    /// Returns the groups of the next segment, or `None` after the last. A segment with an unsupported
+    /// format version yields a single error and ends the iteration.
     pub(super) async fn step(&mut self) -> Option<Vec<Group>> {
         let first = self.files.pop_front()?;
         // A missing segment was deleted by a concurrent recovery.
         let Ok((file, unreadable)) = self.load(name(first)).await else { return Some(Vec::new()) };
-        self.unsupported = check_versions(self.session, self.nonce, &file).err().map(|error| (first, error));
+        if let Err(error) = check_versions(self.session, self.nonce, &file) {
+            self.files.clear();
+            let error = Damage { reason: format!("{}: {error}", name(first)), ..error.into() };
+            return Some(vec![(WalSeq(self.next), Err(error))]);
+        }
         let (mut groups, mut end, end_offset) = groups(self.session, self.nonce, first, &file, &unreadable);
         if self.files.is_empty() && unreadable.contains(&end_offset) {
             // The unreadable block may hold another group.

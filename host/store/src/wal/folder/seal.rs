@@ -7,6 +7,7 @@ use super::read::{self, is_unreadable};
 use super::{END, parse_name};
 use crate::layout;
 use crate::store::{Store, StoreError};
+use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use headwater_env::{Disk, Folder, fail_point_blocking};
 use headwater_metadata::{Session, WalSeq};
@@ -107,16 +108,21 @@ fn write_end(disk: &dyn Disk, sealed: &Path, end: u64, by: Session) -> io::Resul
     }
 }
 
-fn read_end(disk: &dyn Disk, sealed: &Path) -> io::Result<Option<u64>> {
+/// The first line of the marker is the end. In any later format it must be `version N`.
+pub(super) fn read_end(disk: &dyn Disk, sealed: &Path) -> io::Result<Option<u64>> {
     let path = sealed.join(END);
     let text = match disk.read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let first = std::str::from_utf8(&text).ok().and_then(|text| text.lines().next()?.parse().ok());
-    let damaged = || io::Error::other(format!("{} is damaged", path.display()));
-    first.map(Some).ok_or_else(damaged)
+    let text = String::from_utf8_lossy(&text);
+    let first = text.lines().next().unwrap_or_default();
+    if let Some(Ok(found)) = first.strip_prefix("version ").map(str::parse) {
+        let error = UnsupportedVersion { found, supported: 1 };
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display())));
+    }
+    first.parse().map(Some).map_err(|_| io::Error::other(format!("{} is damaged", path.display())))
 }
 
 /// Deletes the segments of a sealed WAL. The directory and end marker are kept permanently.
