@@ -415,7 +415,7 @@ fn the_descriptions_are_openapi() {
 
 /// Fills in the parameters of an admin path.
 fn filled(path: &str) -> String {
-    let path = path.replace("{node}", "1").replace("{listener}", "admin");
+    let path = path.replace("{node}", "1").replace("{listener}", "admin").replace("{pin}", "1");
     path.replace("{stream}", "described/moves").replace("{policy}", "highest-id")
 }
 
@@ -492,10 +492,13 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
         let mut coverage = AdminCoverage::new(cluster.node(1)).await?;
         ensure!(coverage.description.facts().len() > 100, "the document is incomplete");
         cover_auth_and_startup(&mut coverage).await?;
+        cover_blocked_upgrade(&mut coverage).await?;
         for path in ["/health", "/ready", "/metrics", "/admin/cluster", "/admin/nodes", "/admin/nodes/1"] {
             coverage.call(node, 200, "GET", path, Value::Null).await?;
         }
         coverage.call(node, 200, "GET", "/admin/subscriptions", Value::Null).await?;
+        coverage.call(node, 200, "GET", "/admin/upgrade", Value::Null).await?;
+        coverage.call(node, 200, "POST", "/admin/upgrade/finalize", Value::Null).await?;
         for listener in ["clients", "admin"] {
             let path = format!("/admin/openapi/{listener}");
             let served = coverage.call(node, 200, "GET", &path, Value::Null).await?;
@@ -505,6 +508,7 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
         coverage.call(node, 404, "GET", "/admin/openapi/nonsense", Value::Null).await?;
         cover_streams(&mut coverage, &cluster).await?;
         cover_policies(&mut coverage, node).await?;
+        cover_pins(&mut coverage, node).await?;
         cover_nodes(&mut coverage, &cluster).await?;
         let huge = Bytes::from(vec![b' '; 9 << 20]);
         for fact in coverage.description.facts() {
@@ -566,6 +570,21 @@ fn unknown_admin_paths_and_methods_are_problems() {
         }
         Ok(())
     });
+}
+
+async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
+    let cluster = headwater_harness::cluster!().nodes(2).env("HEADWATER_FAULTS", "raft.bootstrap.v14=error");
+    let cluster = cluster.arg("--voters", "1").slow_eviction().prepare().await?;
+    cluster.start_all().await?;
+    cluster.node(2).kill().await?;
+    coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/upgrade/finalize", Value::Null).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
+    for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
+        let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
+        ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
+    }
+    Ok(())
 }
 
 async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Result<()> {
@@ -658,6 +677,16 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     Ok(())
 }
 
+async fn cover_pins(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    let pin = coverage.call(node, 200, "POST", "/admin/pins", Value::Null).await?;
+    let path = format!("/admin/pins/{}", pin["id"].as_str().context("no id")?);
+    for (method, status) in [("POST", 200), ("DELETE", 200), ("POST", 404), ("DELETE", 200)] {
+        coverage.call(node, status, method, &path, Value::Null).await?;
+        coverage.call(node, 400, method, "/admin/pins/nonsense", Value::Null).await?;
+    }
+    Ok(())
+}
+
 async fn cover_nodes(coverage: &mut AdminCoverage, cluster: &Cluster) -> Result<()> {
     let node = cluster.node(2);
     for method in ["GET", "POST", "DELETE"] {
@@ -669,5 +698,14 @@ async fn cover_nodes(coverage: &mut AdminCoverage, cluster: &Cluster) -> Result<
     cluster.node(3).kill().await?;
     coverage.call(node, 200, "DELETE", "/admin/nodes/3", Value::Null).await?;
     coverage.call(node, 409, "DELETE", "/admin/nodes/3", Value::Null).await?;
+    coverage.call(node, 409, "POST", "/admin/nodes/1/remove", Value::Null).await?;
+    coverage.call(node, 200, "POST", "/admin/nodes/3/remove", Value::Null).await?;
+    coverage.call(node, 200, "GET", "/admin/nodes/3", Value::Null).await?;
+    coverage.call(node, 409, "POST", "/admin/nodes/3", json!({ "slots": 1 })).await?;
+    coverage.call(node, 200, "POST", "/admin/nodes/3/readmit", Value::Null).await?;
+    for action in ["remove", "readmit"] {
+        coverage.call(node, 400, "POST", &format!("/admin/nodes/nonsense/{action}"), Value::Null).await?;
+        coverage.call(node, 404, "POST", &format!("/admin/nodes/9/{action}"), Value::Null).await?;
+    }
     Ok(())
 }

@@ -4,9 +4,12 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use tokio's paused clock directly")]
 
 mod admin;
+mod backup;
 mod backups;
 mod chaos;
 mod cluster;
+mod disaster;
+mod finalize;
 mod harness;
 mod partitions;
 mod planted;

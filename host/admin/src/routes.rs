@@ -3,8 +3,8 @@
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
-    activation, cluster, health, metrics, nodes, placements, policies, rebalance, retention, shadow,
-    simulation, streams, subscriptions, transfers,
+    activation, cluster, health, metrics, nodes, pins, placements, policies, rebalance, removal, retention,
+    shadow, simulation, streams, subscriptions, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -20,8 +20,12 @@ pub fn table() -> RouteTable {
             routes!(metrics::get),
             routes!(cluster::get),
             routes!(cluster::keep_state),
+            routes!(upgrade::status),
+            routes!(upgrade::finalize),
             routes!(nodes::list),
             routes!(nodes::get, nodes::update, nodes::evict),
+            routes!(removal::remove),
+            routes!(removal::readmit),
             routes!(streams::list),
             routes!(subscriptions::list),
             routes!(transfers::start, transfers::cancel),
@@ -33,6 +37,8 @@ pub fn table() -> RouteTable {
             routes!(shadow::report, shadow::start, shadow::stop),
             routes!(simulation::run),
             routes!(placements::list),
+            routes!(pins::acquire),
+            routes!(pins::renew, pins::release),
             routes!(document),
         ],
         stream: routes!(streams::get),

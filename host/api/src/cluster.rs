@@ -22,6 +22,12 @@ pub struct Cluster {
     pub term: u64,
     /// Index of the last applied log entry.
     pub applied_index: u64,
+    /// The metadata is archived in the store at least up to this log index. 0 if this node knows of no archive.
+    pub archived_index: Option<u64>,
+    /// The version in which the cluster stores and exchanges metadata.
+    pub cluster_version: Option<u32>,
+    /// The newest cluster version that this node supports. If it is higher, an upgrade is not finalized.
+    pub latest_version: Option<u32>,
     /// Digest of the metadata. Equal on all nodes at the same index.
     pub state_digest: String,
     /// The part of the digest that covers ownership.

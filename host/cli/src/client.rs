@@ -55,6 +55,20 @@ pub struct Response {
     pub body: Value,
 }
 
+impl Response {
+    /// Returns the body, or the server's message as an error if the status is not 2xx.
+    pub(crate) fn into_result(self) -> anyhow::Result<Value> {
+        if self.status.is_success() {
+            return Ok(self.body);
+        }
+        let problem = ErrorBody::deserialize(self.body).unwrap_or_default();
+        match problem.detail.or(problem.title) {
+            Some(message) => bail!("{}", sanitize(&message)),
+            None => bail!("the admin API returned {}", self.status),
+        }
+    }
+}
+
 /// Alias of [`Response`].
 pub use Response as Answer;
 
@@ -89,15 +103,7 @@ impl AdminClient {
 
     /// Sends a request and returns the body. A non-2xx status is an error that carries the server's message.
     pub async fn call(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Value> {
-        let response = self.request(method, path, body).await?;
-        if response.status.is_success() {
-            return Ok(response.body);
-        }
-        let problem = ErrorBody::deserialize(response.body).unwrap_or_default();
-        match problem.detail.or(problem.title) {
-            Some(message) => bail!("{}", sanitize(&message)),
-            None => bail!("the admin API returned {}", response.status),
-        }
+        self.request(method, path, body).await?.into_result()
     }
 
     /// Sends a `GET` request.

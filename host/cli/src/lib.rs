@@ -2,6 +2,7 @@
 //!
 //! Commands write data to stdout and diagnostics to stderr.
 
+mod backup;
 mod bench;
 pub mod client;
 mod cluster;
@@ -13,10 +14,14 @@ mod mock;
 mod output;
 mod paths;
 mod policy;
+mod restore;
 mod serve;
 mod shutdown;
+mod store;
 mod stream;
 mod transport;
+mod upgrade;
+mod verify;
 
 use clap::{Parser, Subcommand};
 use headwater_env::Env;
@@ -37,11 +42,19 @@ enum Command {
     /// Run a local development cluster, with one process per node.
     Dev(dev::DevArgs),
     /// Run a node.
-    Serve(Box<headwater_node_server::config::ServeArgs>),
+    Serve(Box<serve::ServeCommand>),
     #[command(flatten)]
     Stream(stream::StreamCommand),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
+    /// Check and finalize a rolling upgrade.
+    Upgrade(upgrade::UpgradeArgs),
+    /// Rebuild a lost cluster from its store or from a backup.
+    Restore(restore::RestoreArgs),
+    /// Copy a running cluster to another store, incrementally.
+    Backup(backup::BackupArgs),
+    /// Check a cluster's store or a backup, and list the damaged streams.
+    Verify(verify::VerifyArgs),
     /// Develop and manage placement and routing policies.
     Policy(policy::PolicyArgs),
     /// Benchmark a running cluster against this machine's HTTP and fsync baselines.
@@ -81,6 +94,10 @@ async fn run(command: Command) -> Exit {
         Command::Serve(args) => serve::run(*args, env).await,
         Command::Stream(command) => stream::run(command, env).await,
         Command::Cluster(command) => cluster::run(command, env).await,
+        Command::Upgrade(args) => upgrade::run(args, env).await,
+        Command::Restore(args) => restore::run(args, env).await,
+        Command::Backup(args) => backup::run(args, env).await,
+        Command::Verify(args) => verify::run(args, env).await,
         Command::Policy(args) => policy::run(args, env).await,
         Command::Bench(args) => bench::run(args, env).await,
     };

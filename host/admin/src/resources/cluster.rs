@@ -5,7 +5,7 @@ use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::openapi::{Conflict, NotFound};
 use crate::policy_status::{policy_name, without_effect};
-use headwater_metadata::{Digest, NodeId};
+use headwater_metadata::{Digest, NodeId, version};
 use headwater_node_api::cluster::{
     Cluster, Consistency, KeepStateNode, KeepStateOutcome, KeepStateRequest, KeepStateResponse, PolicyStatus,
     StreamCounts,
@@ -35,6 +35,9 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
         quorum: status.quorum,
         term: status.term,
         applied_index: view.index(),
+        archived_index: Some(state.metadata.archived()),
+        cluster_version: Some(view.version()),
+        latest_version: Some(version::LATEST),
         state_digest: format!("{}{}", digests.fencing, digests.placement),
         fencing_digest: digests.fencing.to_string(),
         placement_digest: digests.placement.to_string(),

@@ -3,6 +3,7 @@
 use crate::extract::LocalNode;
 use crate::policy_status::without_effect;
 use crate::{AdminState, Body};
+use headwater_metadata::version;
 use headwater_node_api::Phase;
 use headwater_policy::Cause;
 use http::{HeaderValue, Response, header};
@@ -58,6 +59,11 @@ fn node(text: &mut Text, state: &AdminState) {
     text.gauge("headwater_ready", "1 while registered and serving.", &[("", u64::from(serving))]);
     let memory = headwater_node_control::memory(&state.env);
     text.gauge("process_resident_memory_bytes", "Resident memory in bytes.", &[("", memory)]);
+    text.gauge("headwater_cluster_version", "The cluster version.", &[("", view.version().into())]);
+    let help = "The newest cluster version that this node supports.";
+    text.gauge("headwater_latest_version", help, &[("", version::LATEST.into())]);
+    let help = "Index of the last log entry that this node knows to be archived in the store.";
+    text.gauge("headwater_archived_index", help, &[("", state.metadata.archived())]);
     let totals = view.totals();
     text.gauge(
         "headwater_streams",

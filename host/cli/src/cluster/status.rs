@@ -56,6 +56,15 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(reason) = cluster.behind {
         out!("          {reason}");
     }
+    if let Some(index @ 1..) = cluster.archived_index {
+        out!("archive   up to index {index}");
+    }
+    if let Some((version, latest)) = cluster.cluster_version.zip(cluster.latest_version) {
+        out!("version   {version}");
+        if version < latest {
+            out!("          once every node supports version {latest}, run `headwater upgrade finalize`");
+        }
+    }
     Ok(())
 }
 

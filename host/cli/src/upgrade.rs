@@ -1,0 +1,129 @@
+//! `headwater upgrade status` and `headwater upgrade finalize`.
+
+use crate::client::{AdminArgs, AdminClient, decode};
+use crate::output::format::{cell, sanitize};
+use crate::output::{out, print_json, table};
+use anyhow::ensure;
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use headwater_env::Env;
+use headwater_node_api::Exit;
+use headwater_node_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
+use http::{Method, StatusCode};
+use serde_json::Value;
+use std::time::Duration;
+
+/// Longer than the server waits for the switch and the archive, so that its error is the one reported.
+const FINALIZE_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Args, Clone, Debug)]
+pub struct UpgradeArgs {
+    #[command(subcommand)]
+    command: UpgradeCommand,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum UpgradeCommand {
+    /// Show the cluster version and the versions that each node supports.
+    Status,
+    /// Switch the cluster to the newest version. Nodes cannot be rolled back afterwards.
+    ///
+    /// Every node must be running a build that supports it. Returns once the metadata is archived in the
+    /// store, and is safe to repeat.
+    Finalize,
+}
+
+pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyhow::Result<Exit> {
+    let client = AdminClient::new(env, &admin)?;
+    let body = match command {
+        UpgradeCommand::Status => call(&client, Method::GET, "/admin/upgrade").await?,
+        UpgradeCommand::Finalize => {
+            call(&client.timeout(FINALIZE_TIMEOUT), Method::POST, "/admin/upgrade/finalize").await?
+        }
+    };
+    match command {
+        _ if admin.json => print_json(&body),
+        UpgradeCommand::Status => out!("{}", render_status(&decode(&body)?)),
+        UpgradeCommand::Finalize => {
+            let FinalizeResponse { cluster_version, archived_index } = decode(&body)?;
+            out!("cluster version {cluster_version}; metadata is archived up to index {archived_index}");
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn call(client: &AdminClient, method: Method, path: &str) -> anyhow::Result<Value> {
+    let response = client.request(method, path, Bytes::new()).await?;
+    ensure!(
+        response.status != StatusCode::NOT_FOUND,
+        "this node runs an older build without the upgrade API; restart it with the new binary, or pass an \
+         upgraded node with --admin URL"
+    );
+    response.into_result()
+}
+
+fn render_status(status: &UpgradeStatus) -> String {
+    let (version, latest) = (status.cluster_version, status.latest_version);
+    let rows: Vec<_> = status.nodes.iter().map(|node| node_row(node, latest)).collect();
+    let advice = if version >= latest {
+        "Nothing to finalize.".to_owned()
+    } else if status.nodes.iter().all(|node| node.max_version >= Some(latest)) {
+        format!("Run `headwater upgrade finalize` to switch to version {latest}. This cannot be undone.")
+    } else {
+        format!("Version {latest} can be finalized once every node is running a build that supports it.")
+    };
+    format!("cluster version {version}\n\n{}\n{advice}", table::render(&["ID", "SUPPORTS", "STATUS"], &rows))
+}
+
+fn node_row(node: &NodeVersions, latest: u32) -> Vec<String> {
+    let range = node.min_version.zip(node.max_version);
+    let range = range.map(|(min, max)| if min == max { min.to_string() } else { format!("{min}-{max}") });
+    let status = match &node.error {
+        Some(error) => format!("unreachable: {}", sanitize(error)),
+        None if node.max_version < Some(latest) => "needs upgrade".to_owned(),
+        None => "up to date".to_owned(),
+    };
+    vec![cell(node.id), cell(range), status]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock::MockServer;
+    use serde_json::json;
+
+    #[test]
+    fn status_advises_finalizing_only_when_every_node_is_ready() {
+        for (version, max, error, row, advice) in [
+            (14, Some(14), None, "2   14        needs upgrade", "once every node"),
+            (
+                14,
+                None,
+                Some("refused\u{1b}"),
+                "2   -         unreachable: refused\u{fffd}",
+                "once every node",
+            ),
+            (14, Some(15), None, "2   14-15     up to date", "Run `headwater upgrade finalize`"),
+            (15, Some(15), None, "2   14-15     up to date", "Nothing to finalize"),
+        ] {
+            let nodes = json!([
+                { "id": 1, "min_version": 14, "max_version": 15 },
+                { "id": 2, "min_version": max.and(Some(14)), "max_version": max, "error": error },
+            ]);
+            let status = json!({ "cluster_version": version, "latest_version": 15, "nodes": nodes });
+            let text = render_status(&decode(&status).unwrap());
+            assert!(text.contains(row) && text.contains(advice), "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_missing_route_is_reported_as_an_older_build() {
+        let server = MockServer::start().await;
+        let client = server.admin_client();
+        let (result, _) =
+            tokio::join!(call(&client, Method::GET, "/admin/upgrade"), server.respond("404 Not Found", ""));
+        assert!(result.unwrap_err().to_string().contains("older build"));
+    }
+}
