@@ -47,6 +47,7 @@ macro_rules! path_parameter {
 }
 
 path_parameter!(NodeParam, "node", u64::schema(), "Node id.");
+path_parameter!(PinParam, "pin", String::schema(), "Pin id.");
 path_parameter!(ListenerParam, "listener", one_of(&["clients", "admin"]), "The listener to describe.");
 path_parameter!(
     PolicyParam,

@@ -29,6 +29,8 @@ pub struct AdminState {
     pub policies: Arc<Policies>,
     /// The shared store.
     pub store: Store,
+    /// The configured URL of the store.
+    pub store_url: String,
     /// The node's lifecycle phase.
     pub phase: watch::Receiver<Phase>,
     /// The streams of the current session, if there is one.

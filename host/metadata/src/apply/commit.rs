@@ -34,7 +34,7 @@ impl Apply<'_> {
     fn commit_run(&mut self, commit: &StreamRun) -> Result<(), Rejection> {
         let stream = self.opened(commit.stream, commit.epoch)?;
         self.check_commit(stream, commit)?;
-        self.add_run(commit);
+        self.state.add_run(commit);
         Ok(())
     }
 
@@ -52,19 +52,6 @@ impl Apply<'_> {
         match &commit.checkpoint {
             Some(checkpoint) => self.check_object(checkpoint.object),
             None => Ok(()),
-        }
-    }
-
-    /// Adds what `check_commit` found right.
-    pub(super) fn add_run(&mut self, commit: &StreamRun) {
-        if let Some(run) = commit.run {
-            self.state.push_run(commit.stream, run);
-        }
-        if let Some(checkpoint) = commit.checkpoint {
-            self.state.set_checkpoint(commit.stream, Some(checkpoint));
-        }
-        if commit.eof {
-            self.state.change_stream(commit.stream, |stream| stream.eof = true);
         }
     }
 

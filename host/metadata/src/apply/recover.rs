@@ -63,7 +63,7 @@ impl Apply<'_> {
             return Err(Rejection::NotOpen(session));
         }
         self.check_commit(stream, &found.run)?;
-        self.add_run(&found.run);
+        self.state.add_run(&found.run);
         if more {
             return Ok(());
         }

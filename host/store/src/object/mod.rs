@@ -2,10 +2,13 @@
 //! that needs no parsing.
 
 pub(crate) mod format;
+mod inspect;
 pub(crate) mod reader;
 mod writer;
 
 pub use format::{Entry, Index};
+#[doc(hidden)]
+pub use inspect::Inspection;
 pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
 pub use writer::{Keys, Object, PutError, Writer, put};
 

@@ -14,10 +14,13 @@ pub(crate) mod folder;
 pub(crate) mod format;
 mod log;
 mod objects;
+mod peek;
 pub mod seal;
 mod writer;
 
 pub use counters::WalCounterSnapshot;
+#[doc(hidden)]
+pub use peek::peek;
 pub use writer::{Permit, Ticket, Wal};
 
 use bytes::Bytes;

@@ -8,11 +8,13 @@
 //! The directory is created once, before the session registers. Nothing recreates its path: files are created
 //! through the handle, and no object key shares its prefix.
 
+mod peek;
 mod read;
 mod seal;
 mod segment;
 mod writer;
 
+pub(crate) use peek::peek;
 pub(crate) use read::read;
 pub(crate) use seal::{delete, seal};
 pub(super) use writer::FolderLog;

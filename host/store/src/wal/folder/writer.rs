@@ -140,8 +140,9 @@ impl Log for FolderLog {
         false
     }
 
-    fn pieces(&self, _: u64) -> u64 {
-        self.shared.files.load(Ordering::Relaxed)
+    fn pieces(&self, groups: u64) -> u64 {
+        // Committed segments pile up while deletion is suspended, and must not trigger endless commits.
+        self.shared.files.load(Ordering::Relaxed).min(groups + 1)
     }
 }
 
@@ -327,6 +328,15 @@ mod tests {
         fn is_at(&self, _: &Path) -> io::Result<bool> {
             Ok(true)
         }
+    }
+
+    #[test]
+    fn undeleted_segments_are_not_backlog() {
+        let store = Store::open("memory://", headwater_env::Env::real()).unwrap();
+        let session = Session { node: Default::default(), epoch: Default::default() };
+        let log = FolderLog { store, session, shared: Arc::new(Full::new(false).log()) };
+        log.shared.files.store(2_000, Ordering::Relaxed);
+        assert_eq!([0, 10_000].map(|groups| log.pieces(groups)), [1, 2_000]);
     }
 
     #[test]

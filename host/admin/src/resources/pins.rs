@@ -1,0 +1,67 @@
+//! Pins, which let a backup read the store while the cluster runs.
+
+use crate::body::Json;
+use crate::extract::{LocalNode, PathParam};
+use crate::metadata::propose;
+use crate::openapi::{BadRequest, Conflict, NotFound, PinParam};
+use crate::{AdminState, Problem};
+use headwater_metadata::{Command, PinCommand};
+use headwater_node_api::pins::Pin;
+
+/// Suspend garbage collection for a backup
+///
+/// The pin expires after 60 seconds without a renewal. Requires cluster version 15.
+#[utoipa::path(
+    post,
+    path = "/admin/pins",
+    operation_id = "acquirePin",
+    responses((status = 200, body = Pin, description = "The pin is in the metadata archive."), Conflict),
+)]
+pub async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Problem> {
+    let pin = change(&state, state.env.entropy.u64(), PinCommand::Acquire).await?;
+    tracing::info!(pin = pin.0.id, "suspended garbage collection for a backup");
+    Ok(pin)
+}
+
+/// Renew a pin
+#[utoipa::path(
+    post,
+    path = "/admin/pins/{pin}",
+    operation_id = "renewPin",
+    params(PinParam),
+    responses(
+        (status = 200, body = Pin, description = "The pin has existed since it was acquired."),
+        BadRequest,
+        NotFound,
+        Conflict,
+    ),
+)]
+pub async fn renew(LocalNode(state): LocalNode, PathParam(id): PathParam) -> Result<Json<Pin>, Problem> {
+    change(&state, parse_id(&id)?, PinCommand::Renew).await
+}
+
+/// Release a pin
+#[utoipa::path(
+    delete,
+    path = "/admin/pins/{pin}",
+    operation_id = "releasePin",
+    params(PinParam),
+    responses((status = 200, body = Pin, description = "The pin no longer exists."), BadRequest, Conflict),
+)]
+pub async fn release(LocalNode(state): LocalNode, PathParam(id): PathParam) -> Result<Json<Pin>, Problem> {
+    let pin = change(&state, parse_id(&id)?, PinCommand::Release).await?;
+    tracing::info!(pin = pin.0.id, "released the pin of a backup");
+    Ok(pin)
+}
+
+async fn change(state: &AdminState, id: u64, command: fn(u64) -> PinCommand) -> Result<Json<Pin>, Problem> {
+    propose(state, Command::Pin(command(id))).await?;
+    // A backup reads its metadata from the archive, and a cluster fenced by a restore must not confirm a pin.
+    let index = state.metadata.view().index();
+    state.metadata.archive(index).await.map_err(|error| Problem::unavailable(error.to_string()))?;
+    Ok(Json(Pin { id: format!("{id:016x}"), store: state.store_url.clone() }))
+}
+
+fn parse_id(text: &str) -> Result<u64, Problem> {
+    u64::from_str_radix(text, 16).map_err(|_| Problem::bad(format!("invalid pin id `{text}`")))
+}

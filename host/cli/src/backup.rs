@@ -1,0 +1,122 @@
+//! `headwater backup`.
+
+use crate::client::{AdminArgs, AdminClient, decode};
+use crate::output::format::{byte_size, plural, sanitize};
+use crate::output::{out, print_json};
+use crate::shutdown::stop_signal;
+use crate::store;
+use anyhow::{Context, Result, anyhow};
+use bytes::Bytes;
+use clap::Args;
+use headwater_env::Env;
+use headwater_node_api::{Exit, pins};
+use headwater_node_recovery::backup::{self, Pin};
+use headwater_store::Store;
+use http::{Method, StatusCode};
+
+/// Prefix of the `AWS_*` variables that apply only to the destination.
+const DESTINATION_PREFIX: &str = "HEADWATER_BACKUP_";
+
+/// Arguments of `headwater backup`.
+#[derive(Args, Clone, Debug)]
+pub struct BackupArgs {
+    /// Destination: file:///path or s3://bucket/prefix. Must be empty or hold a backup of this cluster.
+    ///
+    /// If any HEADWATER_BACKUP_AWS_* variable is set, the destination uses those instead of AWS_*.
+    #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
+    to: String,
+    /// The cluster's store, if this machine reaches it under a different URL than the nodes do.
+    #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
+    store: Option<String>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// A pin held through the admin API.
+struct RemotePin {
+    client: AdminClient,
+    id: u64,
+}
+
+impl RemotePin {
+    fn path(&self) -> String {
+        format!("/admin/pins/{:016x}", self.id)
+    }
+}
+
+impl Pin for RemotePin {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    async fn renew(&self) -> Result<bool> {
+        match self.client.request(Method::POST, &self.path(), Bytes::new()).await?.status {
+            StatusCode::OK => Ok(true),
+            StatusCode::NOT_FOUND => Ok(false),
+            status => Err(anyhow!("the admin API returned {status}")),
+        }
+    }
+}
+
+/// Runs a backup.
+pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
+    let client = AdminClient::new(env.clone(), &args.admin)?;
+    let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
+    let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;
+    let pin = RemotePin { client, id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")? };
+    let progress = |message: &str| eprintln!("{}", sanitize(message));
+    let copy = async {
+        let source = store::open_existing(args.store.as_ref().unwrap_or(&acquired.store), &env)
+            .context("cannot open the cluster's store (see --store)")?;
+        let variables = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let destination = Store::open_with(&args.to, env.clone(), destination_settings(variables.collect()))?;
+        backup::create(&source, &destination, &pin, &progress).await
+    };
+    let result = tokio::select! {
+        result = copy => result,
+        () = stop_signal() => Err(anyhow!("backup interrupted; rerun it to resume")),
+    };
+    if let Err(error) = pin.client.delete(&pin.path()).await {
+        progress(&format!("cannot release the pin, which expires in about a minute: {error:#}"));
+    }
+    let summary = result?;
+    if args.admin.json {
+        print_json(&serde_json::to_value(summary)?);
+    } else {
+        out!(
+            "backed up {}: copied {} ({}), reused {}, pruned {}",
+            plural(summary.streams, "stream"),
+            plural(summary.copied_objects, "object"),
+            byte_size(summary.copied_bytes),
+            summary.reused_objects,
+            summary.pruned_objects
+        );
+    }
+    Ok(Exit::Done)
+}
+
+/// The two sets are never merged, so that the source's session token is not sent to another endpoint.
+fn destination_settings(variables: Vec<(String, String)>) -> Vec<(String, String)> {
+    let own = variables.iter().filter_map(|(name, value)| {
+        let name = name.strip_prefix(DESTINATION_PREFIX).filter(|name| name.starts_with("AWS_"))?;
+        Some((name.to_owned(), value.clone()))
+    });
+    let own: Vec<_> = own.collect();
+    if own.is_empty() { variables } else { own }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn destination_variables_replace_those_of_the_source() {
+        let set =
+            |names: &[&str]| Vec::from_iter(names.iter().map(|name| (name.to_string(), "x".to_owned())));
+        let shared = set(&["AWS_SESSION_TOKEN", "HEADWATER_BACKUP_DIR"]);
+        assert_eq!(destination_settings(shared.clone()), shared);
+        let separate = set(&["AWS_SESSION_TOKEN", "HEADWATER_BACKUP_AWS_ENDPOINT"]);
+        assert_eq!(destination_settings(separate), set(&["AWS_ENDPOINT"]));
+    }
+}

@@ -1,0 +1,65 @@
+//! `headwater verify`.
+
+use crate::output::format::{byte_size, plural, sanitize};
+use crate::output::{out, print_json};
+use crate::store;
+use anyhow::{Result, ensure};
+use clap::Args;
+use headwater_env::Env;
+use headwater_node_api::Exit;
+use headwater_node_recovery::verify::{Report, verify};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Arguments of `headwater verify`.
+#[derive(Args, Clone, Debug)]
+pub struct VerifyArgs {
+    /// A cluster's store or a backup: file:///path or s3://bucket/prefix.
+    #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = store::persistent_url)]
+    store: String,
+    /// Print JSON.
+    #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    json: bool,
+}
+
+/// Verifies a store. Fails if it is damaged.
+pub async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
+    let store = store::open_existing(&args.store, &env)?;
+    let report = verify(&store, &|message| eprintln!("{message}")).await?;
+    if args.json {
+        print_json(&serde_json::to_value(&report)?);
+    } else {
+        print(&report);
+    }
+    ensure!(
+        report.is_intact(),
+        "found {} and {}",
+        plural(report.damaged_objects.len() as u64, "damaged object"),
+        plural(report.damaged_streams.len() as u64, "damaged stream")
+    );
+    Ok(Exit::Done)
+}
+
+fn print(report: &Report) {
+    let subject = match report.backup_started_ms {
+        Some(ms) => {
+            format!("backup of {}", humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)))
+        }
+        None => format!("cluster at index {}", report.index),
+    };
+    out!(
+        "{subject}: {}, {} ({}), {}",
+        plural(report.streams, "stream"),
+        plural(report.objects, "intact object"),
+        byte_size(report.bytes),
+        plural(report.wals, "write-ahead log")
+    );
+    for damage in &report.damaged_objects {
+        out!("damaged object {}: {}", damage.object, sanitize(&damage.reason));
+    }
+    for name in &report.damaged_streams {
+        out!("damaged stream {}", sanitize(name));
+    }
+    if report.is_intact() {
+        out!("no damage found");
+    }
+}

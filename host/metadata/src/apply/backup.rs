@@ -1,0 +1,62 @@
+//! Turns a copy of a cluster's state into a backup, and a backup into the state of a new cluster.
+//!
+//! Both run offline and never through the log.
+
+use super::sessions;
+use crate::command::StreamRun;
+use crate::digest::Table;
+use crate::model::*;
+use crate::state::State;
+
+/// More ids than the source of a backup can be expected to use afterwards.
+const MIN_ID_GAP: u64 = 1 << 40;
+
+#[doc(hidden)]
+impl State {
+    /// The approximate size of a referenced object, including its dead bytes.
+    pub fn object_bytes(&self, object: ObjectKey) -> u64 {
+        let live = self.derived.references.get(&object).map_or(0, |references| references.bytes);
+        live.saturating_add(self.dead.get(&object).copied().unwrap_or_default())
+    }
+
+    /// Commits `tails` and removes all sessions, so that the state depends on no WAL. Each run must start at
+    /// the end of its stream.
+    pub fn detach(&mut self, tails: &[StreamRun], now_ms: u64) {
+        tails.iter().for_each(|tail| self.add_run(tail));
+        for session in Vec::from_iter(self.live.map().keys().copied()) {
+            // Evicting a registered session cannot fail.
+            let _ = sessions::evict(self, self.index, session, RetiredBy::Evicted);
+        }
+        for (session, streams) in self.derived.open.clone() {
+            for id in streams {
+                self.change_stream(id, |stream| {
+                    stream.ownership = Ownership::Closed(session.node);
+                    stream.transfer = None;
+                    stream.touched_ms = stream.touched_ms.max(now_ms);
+                });
+            }
+        }
+        for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
+            self.change_subscription(id, &[], |subscription| subscription.wake = None);
+        }
+        self.retired = Table::new();
+        self.derived.unrecovered.clear();
+        self.unlinked = Table::new();
+        self.clear_pins();
+    }
+
+    /// Invalidates the offsets and worker tokens that the source issued after this state. Earlier offsets stay
+    /// valid. `random` separates clusters that are restored from backups of the same source.
+    pub fn branch(&mut self, random: u64) {
+        let gap = MIN_ID_GAP + random % MIN_ID_GAP;
+        self.next_stream.0 += gap;
+        self.next_subscription.0 += gap;
+        let appendable = self.streams.map().values().filter(|stream| !stream.eof && !stream.deleted);
+        for id in Vec::from_iter(appendable.map(|stream| stream.id)) {
+            self.start_lineage(id);
+        }
+        for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
+            self.change_subscription(id, &[], |subscription| subscription.generation += gap);
+        }
+    }
+}

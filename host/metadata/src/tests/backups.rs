@@ -1,0 +1,42 @@
+//! Pins, and the offline changes that backup and restore make to a state.
+
+use super::*;
+
+fn upgraded() -> (Cluster, Session) {
+    let mut cluster = Cluster::default();
+    cluster.entry(&Entry::Upgrade(version::V15));
+    applied(
+        cluster.register(Register { info: NodeInfo { protocol: 2, ..info(1, 1) }, ..registration(1, 10) }),
+    );
+    (cluster, session(1, 10))
+}
+
+#[test]
+fn a_renewal_cancels_a_pending_expiry_but_never_revives_a_pin() {
+    let (mut cluster, by) = upgraded();
+    applied(cluster.propose(by, Command::Pin(PinCommand::Acquire(7))));
+    let stale = cluster.state.pins().next().unwrap();
+    applied(cluster.propose(by, Command::Pin(PinCommand::Renew(7))));
+    redundant(cluster.propose(by, Command::Pin(PinCommand::Expire(stale))));
+    let current = cluster.state.pins().next().unwrap();
+    applied(cluster.propose(by, Command::Pin(PinCommand::Expire(current))));
+    assert_eq!(rejected(cluster.propose(by, Command::Pin(PinCommand::Renew(7)))), Rejection::NoPin(7));
+    assert!(!cluster.state.is_pinned());
+}
+
+#[test]
+fn a_detached_state_has_its_tails_and_no_sessions() {
+    let (mut cluster, by) = upgraded();
+    let id = cluster.opened(by, "/a");
+    applied(cluster.propose(by, Command::Pin(PinCommand::Acquire(7))));
+    let mut state = cluster.state;
+    state.detach(&[stream_run(id, 1, Some(run(session(0, 99), 0, 0, 5)))], 2_000);
+    invariants::check(&state);
+    assert_eq!((state.sessions().count(), state.all_retired().count(), state.totals().opened), (0, 0, 0));
+    assert!(!state.is_pinned());
+
+    state.branch(u64::MAX);
+    invariants::check(&state);
+    let stream = state.stream(id).unwrap();
+    assert_eq!((&stream.losses[..], stream.damaged), (&[(Position(5), id)][..], false));
+}

@@ -1,0 +1,255 @@
+//! One backup run: claim the destination, copy, commit and prune.
+
+use super::inventory::Inventory;
+use super::journal::{self, Entry, Event, Manifest};
+use super::tails::TailWriter;
+use crate::scan::objects::{self, Referenced};
+use crate::scan::{Progress, RECHECK_DELAY, wal};
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use headwater_metadata::{State, snapshot};
+use headwater_node_archive::{self as archive, current_cluster};
+use headwater_store::{Store, layout};
+use object_store::path::Path;
+use serde::Serialize;
+use std::time::Duration;
+
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to retry a renewal that the run cannot continue without.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
+
+const WRONG_SOURCE: &str = "the source is not this cluster's store; pass the store's URL with --store";
+const PIN_EXPIRED: &str =
+    "the backup's pin expired, so the cluster may have deleted data that it needs; rerun the backup";
+const SUPERSEDED: &str = "another backup or a restore has taken over the destination";
+
+/// A pin that the source cluster has acknowledged. The caller acquires and releases it.
+pub trait Pin {
+    /// Its id.
+    fn id(&self) -> u64;
+    /// Renews it. Returns false if it no longer exists.
+    fn renew(&self) -> impl Future<Output = Result<bool>>;
+}
+
+/// Statistics of a complete backup.
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    /// Log index of its metadata.
+    pub index: u64,
+    /// Streams in it.
+    pub streams: u64,
+    /// Data objects written by this run.
+    pub copied_objects: u64,
+    /// Their total size.
+    pub copied_bytes: u64,
+    /// Data objects that the destination already had.
+    pub reused_objects: u64,
+    /// Obsolete data objects deleted from the destination.
+    pub pruned_objects: u64,
+}
+
+/// Backs up everything that was acknowledged before `pin` was acquired. If this fails or is cancelled, the
+/// destination's previous backup remains usable.
+pub async fn create(
+    source: &Store,
+    destination: &Store,
+    pin: &impl Pin,
+    progress: Progress<'_>,
+) -> Result<Summary> {
+    let renewals = async {
+        loop {
+            source.env().clock.sleep(RENEW_INTERVAL).await;
+            // The run confirms the pin where it depends on it.
+            if let Err(error) = pin.renew().await {
+                progress(&format!("cannot renew the pin, will retry: {error:#}"));
+            }
+        }
+    };
+    let run = Run { source, destination, pin, progress };
+    tokio::select! {
+        biased;
+        result = run.execute() => result,
+        never = renewals => never,
+    }
+}
+
+struct Run<'a, P> {
+    source: &'a Store,
+    destination: &'a Store,
+    pin: &'a P,
+    progress: Progress<'a>,
+}
+
+impl<P: Pin> Run<'_, P> {
+    async fn execute(&self) -> Result<Summary> {
+        let Run { source, destination, progress, .. } = *self;
+        let started_ms = source.env().now_ms();
+        let cluster = source.cluster_id().await.context("cannot read the source")?.context(WRONG_SOURCE)?;
+        let started = next_start(destination, cluster).await.context("cannot use the destination")?;
+        // The state is loaded last, so that it is at least as new as that of any earlier run.
+        let inventory = Inventory::list(destination).await?;
+        progress("reading the metadata archive");
+        let state = self.load().await?;
+        ensure!(journal::append(destination, &started).await?, SUPERSEDED);
+
+        let (detached, mut summary) = tokio::select! {
+            biased;
+            result = self.copy(&state, &inventory) => result?,
+            () = self.superseded(&started) => bail!(SUPERSEDED),
+        };
+
+        progress("writing the metadata");
+        let encoded = source.env().blocking(move || snapshot::encode(&detached)).await;
+        self.put(&layout::backup_state(started.number), encoded.into()).await?;
+        inventory.delete_unfinished(destination).await;
+        let manifest = Manifest { run: started.number, index: state.index(), started_ms };
+        let committed = Entry { manifest: Some(manifest), ..started.next(Event::Committed) };
+        ensure!(journal::append(destination, &committed).await?, SUPERSEDED);
+
+        // Keep everything that the source references, because the next run may already rely on it.
+        match inventory.prune(destination, &state, &committed).await {
+            Ok(objects) => summary.pruned_objects = objects,
+            Err(error) => progress(&format!("obsolete objects are left for the next backup: {error:#}")),
+        }
+        Ok(summary)
+    }
+
+    async fn load(&self) -> Result<State> {
+        let cluster = current_cluster(self.source).await?.context(WRONG_SOURCE)?;
+        let state = archive::load(self.source, cluster).await?.state;
+        // Unlike a comparison of cluster ids, this also rejects a stale replica of the store.
+        if !state.pins().any(|pin| pin.id == self.pin.id()) {
+            return Err(self.unless_expired(anyhow!(WRONG_SOURCE)).await);
+        }
+        Ok(state)
+    }
+
+    /// Copies all data and returns the state of the backup.
+    async fn copy(&self, state: &State, inventory: &Inventory) -> Result<(State, Summary)> {
+        let TailWriter { runs, mut sizes, .. } = self.copy_tails(state).await?;
+        let mut detached = state.clone();
+        detached.detach(&runs, self.source.env().now_ms());
+        let (reused, missing): (Vec<_>, Vec<_>) = objects::referenced(&detached, |key| state.refers_to(key))
+            .into_iter()
+            .partition(|object| inventory.objects.contains(&object.key));
+        let copied = objects::process(self.source, &missing, "copied", self.progress, async |object| {
+            self.copy_object(object).await
+        });
+        sizes.extend(copied.await?.into_values());
+        let summary = Summary {
+            index: state.index(),
+            streams: state.totals().total(),
+            copied_objects: sizes.len() as u64,
+            copied_bytes: sizes.iter().sum(),
+            reused_objects: reused.len() as u64,
+            pruned_objects: 0,
+        };
+        Ok((detached, summary))
+    }
+
+    async fn copy_tails(&self, state: &State) -> Result<TailWriter<'_>> {
+        let wals = wal::pending(state);
+        // Fix all ends first, so that no WAL grows while another is copied.
+        let ranges = try_join_all(wals.iter().map(|wal| wal.locate(self.source))).await?;
+        let mut writer = TailWriter::new(self.source, self.destination);
+        for (done, (wal, range)) in wals.iter().zip(ranges).enumerate() {
+            (self.progress)(&format!("copying write-ahead log {} of {}", done + 1, wals.len()));
+            let is_stale = async || Ok(!self.is_pinned().await?);
+            let written = match wal.replay(self.source, &state.view(), range, is_stale).await? {
+                Ok(tails) => writer.write(tails).await,
+                Err(damage) => Err(anyhow!(
+                    "in the source, {damage}; rerun the backup once the cluster has committed or recovered this WAL"
+                )),
+            };
+            if let Err(error) = written {
+                return Err(self.unless_expired(error).await);
+            }
+        }
+        // A trimmed WAL can look like a short one. Data objects need no such check: they cannot vanish unnoticed.
+        ensure!(self.is_pinned().await?, PIN_EXPIRED);
+        Ok(writer)
+    }
+
+    /// Returns the size of the object.
+    async fn copy_object(&self, object: &Referenced<'_>) -> Result<u64> {
+        let mut read = object.read(self.source).await?;
+        if read.is_err() {
+            self.source.env().clock.sleep(RECHECK_DELAY).await;
+            read = object.read(self.source).await?;
+        }
+        match read {
+            Ok(bytes) => {
+                self.put(&layout::data(object.key), bytes.clone()).await.map(|()| bytes.len() as u64)
+            }
+            Err(damage) => {
+                let error = anyhow!("in the source, {damage}; run `headwater verify` on it for a full list");
+                Err(self.unless_expired(error).await)
+            }
+        }
+    }
+
+    async fn put(&self, path: &Path, bytes: Bytes) -> Result<()> {
+        let existing =
+            self.destination.create_object(path, bytes).await.context("cannot write to the destination")?;
+        ensure!(
+            existing.is_none(),
+            "{path} exists in the destination with other contents; delete it and rerun the backup"
+        );
+        Ok(())
+    }
+
+    /// Whether the pin has existed since it was acquired. Retries through a failover.
+    async fn is_pinned(&self) -> Result<bool> {
+        let clock = &self.source.env().clock;
+        let deadline = clock.monotonic() + CONFIRM_TIMEOUT;
+        loop {
+            match self.pin.renew().await {
+                Err(_) if clock.monotonic() < deadline => clock.sleep(RETRY_INTERVAL).await,
+                result => return result.context("cannot renew the backup's pin"),
+            }
+        }
+    }
+
+    /// Replaces an error that garbage collection after the loss of the pin would explain.
+    async fn unless_expired(&self, error: Error) -> Error {
+        match self.is_pinned().await {
+            Ok(true) => error,
+            Ok(false) => anyhow!(PIN_EXPIRED),
+            Err(unreachable) => unreachable,
+        }
+    }
+
+    /// Resolves once the run can no longer commit.
+    async fn superseded(&self, started: &Entry) {
+        while !journal::is_superseded(self.destination, started).await {
+            self.source.env().clock.sleep(RENEW_INTERVAL).await;
+        }
+    }
+}
+
+/// Checks that the destination can take a backup of `cluster`, and returns the entry that would start it.
+async fn next_start(destination: &Store, cluster: u128) -> Result<Entry> {
+    const REMEDY: &str = "choose an empty directory or prefix";
+    match destination.cluster_id().await? {
+        Some(found) if found == cluster => bail!("it is the cluster's own store; {REMEDY}"),
+        Some(found) => bail!("it holds cluster {found:032x}; {REMEDY}"),
+        None => {}
+    }
+    let cluster = format!("{cluster:032x}");
+    let entry = match journal::last(destination).await? {
+        Some(last) if last.cluster != cluster => {
+            bail!("it holds a backup of another cluster, {}; {REMEDY}", last.cluster)
+        }
+        Some(last) if last.event == Event::Sealed => bail!("a restore has started in it; {REMEDY}"),
+        Some(last) => last.next(Event::Started),
+        None => {
+            let objects = destination.list_objects(&layout::all_data()).await?;
+            ensure!(objects.is_empty(), "it holds data that is not part of a backup; {REMEDY}");
+            Entry::first(cluster)
+        }
+    };
+    destination.probe().await?;
+    Ok(Entry { nonce: destination.env().entropy.u64(), ..entry })
+}

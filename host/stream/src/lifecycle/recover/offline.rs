@@ -1,0 +1,60 @@
+//! Applies the replay rules of recovery outside a node, for backups and verification.
+
+use super::{RecoverError, Replay, group_into_runs};
+use crate::Options;
+use crate::write::checkpoint::RecordMeta;
+use bytes::Bytes;
+use headwater_metadata::{Position, Session, Stream, View};
+use headwater_store::recover::Replayed;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Collects the uncommitted records of the streams that a view shows open in one session.
+pub struct TailReplay<'a>(Replay<'a>);
+
+/// The records of a stream after its committed end.
+pub struct WalTail {
+    /// The stream.
+    pub stream: Arc<Stream>,
+    /// The start and the records of each run.
+    pub runs: Vec<(Position, Vec<Bytes>)>,
+    /// The metadata of each record.
+    pub metas: Vec<RecordMeta>,
+    /// The last record closes the stream.
+    pub eof: bool,
+    /// Records are or may be missing.
+    pub damaged: bool,
+}
+
+impl<'a> TailReplay<'a> {
+    /// Starts at the session's trim point in `view`.
+    pub fn new(view: &'a View, session: Session) -> Self {
+        TailReplay(Replay { view, session, found: BTreeMap::new(), unknown: 0 })
+    }
+
+    /// Adds the next WAL group. Records of streams opened after the view are ignored.
+    pub fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
+        let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
+        records.iter().try_for_each(|record| self.0.take(record))?;
+        if let Replayed::Damaged { held, .. } = group {
+            self.0.lost(held.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Returns the tails in stream id order.
+    pub fn finish(self) -> Vec<WalTail> {
+        let Replay { view, found, .. } = self.0;
+        let run_bytes = Options::default().run_bytes;
+        let tails = found.into_iter().filter_map(|(id, found)| {
+            Some(WalTail {
+                stream: view.stream(id)?.clone(),
+                runs: group_into_runs(found.start, found.bytes, run_bytes),
+                metas: found.metas,
+                eof: found.eof,
+                damaged: found.damaged || found.suspect,
+            })
+        });
+        tails.collect()
+    }
+}
