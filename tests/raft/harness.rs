@@ -139,7 +139,8 @@ pub async fn start(world: &World, name: &str, setup: &Setup) -> Node {
     let mut options = Options::new("0.0.0.0:0".parse().unwrap());
     (setup.change)(&mut options);
     let engine = (setup.placement)().engine();
-    let info = NodeInfo { engine, evict_after: options.evict_after, ..info(name) };
+    let info =
+        NodeInfo { engine, protocol: metadata.protocol(), evict_after: options.evict_after, ..info(name) };
     let register = Register { session, nonce, continues: None, info };
     for _ in 0..10 {
         match metadata.register(register.clone()).await {

@@ -13,3 +13,5 @@ mod liveness;
 mod real;
 mod storage;
 mod twins;
+#[cfg(feature = "faults")]
+mod upgrades;

@@ -32,7 +32,7 @@ fn register(node: u64, epoch: u64) -> Register {
         slots: 1,
         labels: BTreeMap::new(),
         engine: Digest([7; 32]),
-        protocol: 1,
+        protocol: version::to_protocol(version::LATEST).into(),
         wal: WalForm::Objects,
         lock,
         evict_after: std::time::Duration::from_secs(5),
@@ -129,7 +129,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
 }
 
 fn benches(c: &mut Criterion) {
-    let state = prepared();
+    let mut state = prepared();
     let mut group = c.benchmark_group("apply");
     group.sample_size(20).warm_up_time(std::time::Duration::from_millis(200));
     group.measurement_time(std::time::Duration::from_millis(600));
@@ -152,6 +152,7 @@ fn benches(c: &mut Criterion) {
     let mut group = c.benchmark_group("state");
     group.sample_size(10).warm_up_time(std::time::Duration::from_millis(200));
     group.measurement_time(std::time::Duration::from_millis(800));
+    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &Native);
     let bytes = snapshot::encode(&state);
     group.bench_function("view", |b| b.iter(|| state.view()));
     group.bench_function("digests", |b| b.iter(|| state.digests()));

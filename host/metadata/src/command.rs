@@ -3,7 +3,9 @@
 //! Commands other than `CreateStream` identify a stream by id and epoch, never by name, so that a delayed
 //! duplicate cannot affect a successor. Timestamps are carried in the command.
 
+use crate::archive::ArchiveFloor;
 use crate::model::*;
+use crate::pin::PinCommand;
 use crate::records::Needs;
 use crate::subscribe::{Subscribe, Subscribed, SubscriptionError};
 use bytes::Bytes;
@@ -21,6 +23,8 @@ pub enum Entry {
     /// Evicts a session whose lease expired after missed heartbeats. Valid only under the leader that decided
     /// it; no other leader appends it.
     Silent(Session),
+    /// Raises the cluster version, unless a registered session does not support it.
+    Upgrade(u32),
 }
 
 /// Commands of one session, numbered so that a retry gets the cached outcomes.
@@ -276,6 +280,25 @@ pub enum Command {
     KeepLog {
         /// The session.
         session: Session,
+    },
+    /// Tells archive writers that lower segment numbers are about to be deleted.
+    PruneArchive(ArchiveFloor),
+    /// Suspends or resumes deletion for a backup.
+    Pin(PinCommand),
+    /// Ends a node's session and rejects its registrations. The leader then removes its Raft members.
+    RemoveNode {
+        /// The node.
+        node: NodeId,
+    },
+    /// Lets a removed node join and register again.
+    ReadmitNode {
+        /// The node.
+        node: NodeId,
+    },
+    /// Drops the records of recovered sessions that have no garbage left in the store.
+    PruneSessions {
+        /// The sessions. Those whose record is still needed are skipped.
+        sessions: Vec<Session>,
     },
 }
 
@@ -558,6 +581,28 @@ pub enum Rejection {
     /// A component has one name.
     #[error("policy {0} already exists as `{1}`: remove it first to rename it")]
     PolicyNamed(Digest, String),
+    /// The command is newer than the cluster version.
+    #[error(
+        "this feature needs cluster version {0}: upgrade every node, then run `headwater upgrade finalize`"
+    )]
+    NeedsVersion(u32),
+    /// A registered session does not support the requested cluster version.
+    #[error("node {node} is registered by a build that does not support cluster version {version}")]
+    OutdatedNode {
+        /// The node.
+        node: NodeId,
+        /// The requested version.
+        version: u32,
+    },
+    /// The pin expired or was released.
+    #[error("pin {0:016x} does not exist")]
+    NoPin(u64),
+    /// An operator removed the node.
+    #[error("node {0} was removed from the cluster: run `headwater readmit {0}` first")]
+    NodeRemoved(NodeId),
+    /// No other node has a session.
+    #[error("cannot remove node {0}: it is the last registered node of the cluster")]
+    LastNode(NodeId),
 }
 
 /// What the state knows of a session.

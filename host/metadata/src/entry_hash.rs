@@ -5,10 +5,12 @@
 //! on which node is placement.
 
 use crate::digest::{EntryHash, Sum, Sums, hash};
+use crate::extension::is_default;
 use crate::model::*;
 use crate::records::*;
 use crate::state::State;
 use crate::subscription::*;
+use crate::version::V14;
 use std::sync::Arc;
 
 impl EntryHash<StreamId> for Arc<Stream> {
@@ -192,5 +194,12 @@ impl EntryHash<u64> for SigningKey {
 /// What is not in a table.
 pub(crate) fn hash_scalars(state: &State) -> Sums {
     let next = (state.next_stream, state.next_subscription, state.interests_index);
-    Sums { fencing: hash("next", &next), placement: hash("active", &state.active) }
+    let mut fencing = hash("next", &next);
+    if state.version > V14 {
+        fencing.add(hash("version", &state.version));
+    }
+    if !is_default(&state.archive_floor) {
+        fencing.add(hash("archive floor", &state.archive_floor));
+    }
+    Sums { fencing, placement: hash("active", &state.active) }
 }

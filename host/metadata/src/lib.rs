@@ -7,18 +7,25 @@
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
 //! - `placement.rs`: the interface to policies
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
+//! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription.rs`, `subscribe.rs`, `follow.rs`: subscription types, commands and indexes
 
 mod apply;
+mod archive;
+#[doc(hidden)]
+pub mod codec;
 pub mod command;
 mod digest;
 mod entry_hash;
+mod extension;
 mod follow;
 pub mod glob;
 pub mod least_ratio;
 pub mod model;
+mod pin;
 pub mod placement;
 mod records;
+mod removal;
 mod retention;
 mod runs;
 pub mod snapshot;
@@ -29,12 +36,17 @@ mod subscription;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod version;
 mod view;
 
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
+#[doc(hidden)]
+pub use archive::ArchiveFloor;
 pub use command::*;
 pub use digest::{Digests, sha256};
 pub use model::*;
+pub use pin::{Pin, PinCommand};
 pub use placement::*;
 pub use records::*;
 pub use runs::Runs;

@@ -260,7 +260,7 @@ pub struct NodeInfo {
     pub labels: BTreeMap<String, String>,
     /// Engine fingerprint: wasmtime's compatibility hash.
     pub engine: Digest,
-    /// Version of the peer protocol.
+    /// The newest peer protocol that the process supports.
     pub protocol: u32,
     /// Format of the session's write-ahead log.
     pub wal: WalFormat,

@@ -2,18 +2,23 @@
 //!
 //! Decoding never panics, and rejects a state whose digests differ from the recorded ones.
 
+use crate::archive::ArchiveFloor;
+use crate::codec::{self, Encoding};
 use crate::digest::Digests;
+use crate::extension::{extension, is_default};
 use crate::model::*;
+use crate::pin::Pin;
 use crate::records::*;
+use crate::removal::Removal;
 use crate::state::State;
 use crate::subscription::{SigningKey, Subscription};
+use crate::version::{self, V14};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 const MAGIC: &[u8; 8] = b"hwstate\n";
-/// Version of the snapshot format, the command format and the apply rules. Nodes with the same version may
-/// share a cluster, so they must compute the same digests from the same log.
-pub const VERSION: u32 = 14;
+/// The newest snapshot format. A snapshot is written in the cluster version of its state.
+pub const VERSION: u32 = version::LATEST;
 const HEADER: usize = MAGIC.len() + 4 + 32;
 
 /// Why bytes are not a state.
@@ -23,7 +28,7 @@ pub enum DecodeError {
     #[error("not a metadata snapshot")]
     NotASnapshot,
     /// Written by another version of this program.
-    #[error("the snapshot has version {found}, this program reads version {VERSION}")]
+    #[error("{}", unsupported(*.found))]
     Version {
         /// Of the snapshot.
         found: u32,
@@ -42,8 +47,6 @@ pub enum DecodeError {
 /// Encodes a state.
 pub fn encode(state: &State) -> Vec<u8> {
     let image = Image {
-        digests: state.digests(),
-        index: state.index,
         next_stream: state.next_stream,
         active: state.active.clone(),
         streams: state.streams.map().values().map(|stream| &**stream).collect(),
@@ -60,11 +63,18 @@ pub fn encode(state: &State) -> Vec<u8> {
         interests_index: state.interests_index,
         subscriptions: state.subscriptions.map().values().map(|subscription| &**subscription).collect(),
         signing_keys: state.signing_keys.map().iter().map(|(number, key)| (*number, key)).collect(),
+        added: Added {
+            removed: state.removed.map().clone().into_iter().collect(),
+            pins: state.pins.map().clone().into_iter().collect(),
+            archive_floor: state.archive_floor,
+        },
     };
     let mut bytes = vec![0; HEADER];
     bytes[..8].copy_from_slice(MAGIC);
-    bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    let mut bytes = postcard::to_extend(&image, bytes).expect("serializing to memory cannot fail");
+    bytes[8..12].copy_from_slice(&state.version.to_le_bytes());
+    let encoding = Encoding::of(state.version);
+    let bytes = encoding.append(&(state.digests(), state.index), bytes);
+    let mut bytes = encoding.append(&image, bytes);
     let checksum = Sha256::digest(&bytes[HEADER..]);
     bytes[12..HEADER].copy_from_slice(&checksum);
     bytes
@@ -72,30 +82,53 @@ pub fn encode(state: &State) -> Vec<u8> {
 
 /// Decodes a state and checks that it is the one that was encoded.
 pub fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
-    let body = body(bytes)?;
+    let (version, body) = body(bytes)?;
     if Sha256::digest(body)[..] != bytes[12..HEADER] {
         return Err(DecodeError::Checksum);
     }
-    let image: OwnedImage = postcard::from_bytes(body).map_err(|e| DecodeError::Malformed(e.to_string()))?;
-    let digests = image.digests;
-    let state = restore(image);
+    let ((digests, index), rest) = summary(version, body)?;
+    let image = Encoding::of(version).decode(rest).map_err(|error| decode_error(version, error))?;
+    let state = restore(version, index, image);
     if state.digests() == digests { Ok(state) } else { Err(DecodeError::Digests) }
 }
 
-/// What is behind the header, if it says that this program can read that.
-fn body(bytes: &[u8]) -> Result<&[u8], DecodeError> {
+/// Checks the header and returns the version and the body.
+fn body(bytes: &[u8]) -> Result<(u32, &[u8]), DecodeError> {
     if bytes.len() < HEADER || &bytes[..8] != MAGIC {
         return Err(DecodeError::NotASnapshot);
     }
     match bytes[8..12].try_into().map(u32::from_le_bytes).unwrap_or_default() {
-        VERSION => Ok(&bytes[HEADER..]),
+        found if version::is_supported(found) => Ok((found, &bytes[HEADER..])),
         found => Err(DecodeError::Version { found }),
     }
 }
 
-fn restore(image: OwnedImage) -> State {
+/// The digests and log index, which precede the image.
+type Summary = (Digests, u64);
+
+fn summary(version: u32, body: &[u8]) -> Result<(Summary, &[u8]), DecodeError> {
+    Encoding::of(version).take(body).map_err(|error| decode_error(version, error))
+}
+
+fn decode_error(found: u32, error: codec::DecodeError) -> DecodeError {
+    match error {
+        codec::DecodeError::UnsupportedVersion(_) => DecodeError::Version { found },
+        codec::DecodeError::Malformed(why) => DecodeError::Malformed(why),
+    }
+}
+
+fn unsupported(found: u32) -> String {
+    if version::is_supported(found) {
+        format!("the snapshot has version {found}, but contains fields or variants of a newer build")
+    } else {
+        format!("the snapshot has version {found}, this program reads versions {V14} to {VERSION}")
+    }
+}
+
+fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     let mut state = State::new();
-    state.index = image.index;
+    state.version = version;
+    state.index = index;
     state.next_stream = image.next_stream;
     state.active = image.active;
     for stream in image.streams {
@@ -125,14 +158,15 @@ fn restore(image: OwnedImage) -> State {
         }
     }
     state.signing_keys = image.signing_keys.into_iter().collect();
+    state.archive_floor = image.added.archive_floor;
+    state.pins = image.added.pins.into_iter().collect();
+    state.removed = image.added.removed.into_iter().collect();
     state
 }
 
-/// The snapshot body. `OwnedImage` must have the same fields in the same order.
+/// The encoded state. `OwnedImage` must have the same fields in the same order.
 #[derive(Serialize)]
 struct Image<'a> {
-    digests: Digests,
-    index: u64,
     next_stream: StreamId,
     active: Active,
     streams: Vec<&'a Stream>,
@@ -149,12 +183,12 @@ struct Image<'a> {
     interests_index: u64,
     subscriptions: Vec<&'a Subscription>,
     signing_keys: Vec<(u64, &'a SigningKey)>,
+    #[serde(skip_serializing_if = "is_default")]
+    added: Added,
 }
 
 #[derive(Deserialize)]
 struct OwnedImage {
-    digests: Digests,
-    index: u64,
     next_stream: StreamId,
     active: Active,
     streams: Vec<Stream>,
@@ -171,12 +205,21 @@ struct OwnedImage {
     interests_index: u64,
     subscriptions: Vec<Subscription>,
     signing_keys: Vec<(u64, SigningKey)>,
+    #[serde(default)]
+    added: Added,
+}
+
+extension! {
+    /// The tables and scalars that version 14 lacks.
+    struct Added {
+        1 => removed: Vec<(NodeId, Removal)>,
+        4 => pins: Vec<(u64, Pin)>,
+        7 => archive_floor: ArchiveFloor,
+    }
 }
 
 /// Digests of a snapshot, read without decoding the rest of it. The checksum is not verified.
 pub fn peek(bytes: &[u8]) -> Result<(Digests, u64), DecodeError> {
-    let malformed = |error: postcard::Error| DecodeError::Malformed(error.to_string());
-    let (digests, rest) = postcard::take_from_bytes(body(bytes)?).map_err(malformed)?;
-    let (index, _) = postcard::take_from_bytes(rest).map_err(malformed)?;
-    Ok((digests, index))
+    let (version, body) = body(bytes)?;
+    Ok(summary(version, body)?.0)
 }

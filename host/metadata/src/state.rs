@@ -3,12 +3,17 @@
 //! The mutators here keep derived data in sync: ownership indexes, names, object references and digests. The
 //! rules are in `apply/` and the queries in `view.rs`.
 
+use crate::archive::ArchiveFloor;
+use crate::command::StreamRun;
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
 use crate::follow::Following;
 use crate::model::*;
+use crate::pin::Pin;
 use crate::records::*;
+use crate::removal::Removal;
 use crate::subscription::{SigningKey, Subscription};
+use crate::version::V14;
 use imbl::{OrdMap, OrdSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,12 +22,14 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct State {
     pub(crate) index: u64,
+    pub(crate) version: u32,
     pub(crate) next_stream: StreamId,
     pub(crate) active: Active,
     pub(crate) streams: Table<StreamId, Arc<Stream>>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) live: Table<Session, Progress>,
     pub(crate) retired: Table<Session, Retired>,
+    pub(crate) removed: Table<NodeId, Removal>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     pub(crate) unlinked: Table<ObjectKey, ()>,
@@ -36,6 +43,8 @@ pub struct State {
     pub(crate) interests_index: u64,
     pub(crate) subscriptions: Table<SubscriptionId, Arc<Subscription>>,
     pub(crate) signing_keys: Table<u64, SigningKey>,
+    pub(crate) pins: Table<u64, Pin>,
+    pub(crate) archive_floor: ArchiveFloor,
     pub(crate) derived: Derived,
 }
 
@@ -108,12 +117,14 @@ impl State {
     pub fn new() -> State {
         State {
             index: 0,
+            version: V14,
             next_stream: StreamId(1),
             active: Active::default(),
             streams: Table::new(),
             nodes: Table::new(),
             live: Table::new(),
             retired: Table::new(),
+            removed: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             unlinked: Table::new(),
@@ -124,6 +135,8 @@ impl State {
             interests_index: 0,
             subscriptions: Table::new(),
             signing_keys: Table::new(),
+            pins: Table::new(),
+            archive_floor: ArchiveFloor::default(),
             derived: Derived::default(),
         }
     }
@@ -139,6 +152,7 @@ impl State {
         sums.add(self.nodes.sums());
         sums.add(self.live.sums());
         sums.add(self.retired.sums());
+        sums.add(self.removed.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());
@@ -147,6 +161,7 @@ impl State {
         sums.add(self.retentions.sums());
         sums.add(self.subscriptions.sums());
         sums.add(self.signing_keys.sums());
+        sums.add(self.pins.sums());
         sums
     }
 
@@ -227,16 +242,21 @@ impl State {
         }
     }
 
-    /// Records that data past the committed end was lost. Readers of the lost records must not skip their
-    /// replacements, so this starts a new offset lineage, rewinds cursors and fences current workers.
-    pub(crate) fn record_loss(&mut self, id: StreamId) {
+    /// Starts a new offset lineage at the committed end.
+    pub(crate) fn start_lineage(&mut self, id: StreamId) {
         let offsets = self.next_stream;
         self.next_stream = StreamId(offsets.0 + 1);
         self.change_stream(id, |stream| {
-            stream.damaged = true;
             stream.losses.push((stream.end, stream.offsets));
             stream.offsets = offsets;
         });
+    }
+
+    /// Records that data past the committed end was lost. Readers of the lost records must not skip their
+    /// replacements, so this starts a new offset lineage, rewinds cursors and fences current workers.
+    pub(crate) fn record_loss(&mut self, id: StreamId) {
+        self.start_lineage(id);
+        self.change_stream(id, |stream| stream.damaged = true);
         let Some(stream) = self.stream(id).cloned() else { return };
         let followers: Vec<SubscriptionId> = self.followers(&stream.name).map(|it| it.id).collect();
         for follower in followers {
@@ -268,6 +288,19 @@ impl State {
         stream.runs.iter().for_each(|run| self.unlink(run.object, run.bytes()));
         stream.checkpoint.iter().for_each(|it| self.unlink(it.object, it.len.into()));
         self.notify_followers(&stream, true);
+    }
+
+    /// Commits a validated run, with its checkpoint and end-of-file mark.
+    pub(crate) fn add_run(&mut self, commit: &StreamRun) {
+        if let Some(run) = commit.run {
+            self.push_run(commit.stream, run);
+        }
+        if let Some(checkpoint) = commit.checkpoint {
+            self.set_checkpoint(commit.stream, Some(checkpoint));
+        }
+        if commit.eof {
+            self.change_stream(commit.stream, |stream| stream.eof = true);
+        }
     }
 
     /// Adds a run at the committed end.

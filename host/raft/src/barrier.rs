@@ -132,7 +132,7 @@ async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
         None => ReadIndexResponse::Rejected("there is no leader".to_owned()),
         Some(leader) if leader == core.me.member => on_leader(core).await,
         Some(leader) => {
-            let message = wire::message(&());
+            let message = core.pool.message(&());
             let call = core.pool.request(leader, Lane::Control, "/barrier", message, REQUEST_TIMEOUT);
             let response = tokio::select! {
                 biased;

@@ -1,11 +1,13 @@
 //! State shared by the components of a Raft member. Constructed in `metadata.rs`.
 
+use crate::archive::ArchiveProgress;
 use crate::consistency::Consistency;
 use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::{ClusterId, Member, Paths};
 use crate::error::Behind;
 use crate::fatal::FatalCell;
+use crate::format_version::FormatVersion;
 use crate::hooks::Hooks;
 use crate::liveness::Leader;
 use crate::log_store::LogStore;
@@ -50,8 +52,12 @@ pub(crate) struct Core {
     pub liveness: Leader,
     pub peers: Arc<StateClient>,
     pub consistency: Consistency,
+    pub archive: ArchiveProgress,
     /// Entries that followers have forwarded to this leader.
     pub forwarded: InFlight,
+    pub format: FormatVersion,
+    /// Shared by membership changes and held exclusively while an upgrade is finalized.
+    pub membership_lock: tokio::sync::RwLock<()>,
     pub env: Env,
     pub paths: Paths,
     pub options: Options,
@@ -63,6 +69,8 @@ pub(crate) struct Core {
     pub lagging: AtomicBool,
     /// This member is stopping, but its vote is needed until it is replaced.
     pub resigning: AtomicBool,
+    /// True once the leader has confirmed that this node was removed and is no longer a member.
+    pub removed: watch::Sender<bool>,
     /// True once the member stops.
     pub stop: watch::Sender<bool>,
     pub cluster: ClusterId,

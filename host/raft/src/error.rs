@@ -54,8 +54,8 @@ pub enum DirError {
         "{path}: {why}. This member has lost Raft state and must not vote. If a majority of voters is \
          running without it, empty the data directory and restart: the node rejoins as a new member under \
          its node id. Otherwise, and always with one or two voters, keep the directory: a cluster needs a \
-         majority of its voters' directories, and only they hold the metadata for the records in the \
-         store",
+         majority of its voters' directories. Without one, `headwater restore` rebuilds a finalized cluster \
+         from the store",
         path = .path.display()
     )]
     Damaged {
@@ -108,6 +108,12 @@ impl From<String> for DecodeError {
 impl From<&str> for DecodeError {
     fn from(why: &str) -> DecodeError {
         DecodeError::Damaged(why.to_owned())
+    }
+}
+
+impl From<DecodeError> for String {
+    fn from(error: DecodeError) -> String {
+        error.to_string()
     }
 }
 
@@ -177,9 +183,9 @@ pub enum StartError {
 #[error(
     "the local metadata log ends at entry {own}, but the store records entry {reached}: the data \
      directory is an older copy, or the nodes with newer entries are down. Nothing is served, recovered \
-     or deleted until you start one of them or restore the newest data directory. If neither exists, the \
-     later entries are lost; delete everything under `reached/` in the store and restart to continue \
-     without them"
+     or deleted until you start one of them or restore the newest data directory. If neither exists, run \
+     `headwater restore`. A cluster that was never finalized has no archive to restore: delete everything \
+     under `reached/` in the store and restart to continue without the later entries"
 )]
 pub struct Behind {
     /// Last local log index.

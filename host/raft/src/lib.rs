@@ -8,10 +8,13 @@
 //! - `state_machine/`: apply, views and snapshots
 //! - `liveness/`: heartbeats, leases and eviction
 //! - `consistency/`: divergence detection and repair
-//! - `peer/`, `membership`: transport, voters and learners
-//! - `dir`, `wire`: the data directory and byte formats
+//! - `peer/`, `membership`, `removal`, `timing`: transport, voters and learners, Raft timeouts
+//! - `archive`, `restore`: the interfaces to the archiver and to `headwater restore`
+//! - `dir`, `wire`, `stored`: the data directory and byte formats
+//! - `upgrade/`, `format_version`: cluster versions
 //! - `options`, `error`, `hooks`, `status`, `counters`: public types
 
+mod archive;
 mod barrier;
 mod consistency;
 mod core;
@@ -19,6 +22,7 @@ mod counters;
 mod dir;
 mod error;
 mod fatal;
+mod format_version;
 mod hooks;
 mod liveness;
 mod log_store;
@@ -28,11 +32,18 @@ mod options;
 mod peer;
 mod propose;
 mod purge;
+mod removal;
+mod restore;
 mod state_machine;
 mod status;
+mod stored;
+mod timing;
 mod types;
+mod upgrade;
 mod wire;
 
+#[doc(hidden)]
+pub use archive::{ArchiveSource, CommittedEntries, NotArchived};
 pub use consistency::ConsistencyStatus;
 pub use consistency::keep::{KeepError, KeepStateAction};
 pub use counters::{CounterSnapshot, Counters};
@@ -43,7 +54,16 @@ pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
 pub use metadata::Metadata;
 pub use options::{Options, raft_heartbeat};
 pub use propose::{as_request, in_request};
+#[doc(hidden)]
+pub use removal::{NODE_REMOVED, RemovalError};
+#[doc(hidden)]
+pub use restore::{PeerProbe, probe_peer};
 pub use status::{Peer, Status};
+#[doc(hidden)]
+pub use upgrade::{
+    finalize::FinalizeError,
+    status::{NodeVersions, UpgradeStatus, VersionRange},
+};
 pub use wire::PROTOCOL;
 
 /// Alias of [`ConsistencyStatus`].

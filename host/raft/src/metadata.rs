@@ -1,5 +1,6 @@
 //! The public handle to the replicated metadata, and member startup and shutdown.
 
+use crate::archive::ArchiveProgress;
 use crate::barrier::Barrier;
 use crate::consistency::keep::{KeepError, KeepStateAction};
 use crate::consistency::rpc::StateClient;
@@ -9,6 +10,7 @@ use crate::counters::Counters;
 use crate::dir::{DataDir, Member};
 use crate::error::*;
 use crate::fatal::FatalCell;
+use crate::format_version::FormatVersion;
 use crate::hooks::{Body, Hooks};
 use crate::liveness::{self, Leader, Lease, UnresponsiveSession};
 use crate::log_store::LogStore;
@@ -22,9 +24,12 @@ use crate::peer::receive::Receiver;
 use crate::peer::{hello, server};
 use crate::propose::{InFlight, Proposer};
 use crate::purge;
+use crate::removal::{self, NODE_REMOVED, RemovalError};
 use crate::state_machine::StateMachine;
 use crate::status::{Peer, Status};
+use crate::timing;
 use crate::types::{MemberInfo, Raft, Runtime, point};
+use crate::upgrade::{self, finalize::FinalizeError, status::UpgradeStatus};
 use headwater_env::{Env, Listener};
 use headwater_metadata::{Command, LogPoint, NodeId, Outcome, Placement, Register, RetiredBy, Session, View};
 use openraft::SnapshotPolicy;
@@ -43,7 +48,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The replicated metadata. Cheap to clone.
 #[derive(Clone)]
 pub struct Metadata {
-    core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
     proposer: Proposer,
     /// The only session that this handle proposes under.
     only: Option<Session>,
@@ -72,13 +77,14 @@ impl Metadata {
         let fatal = FatalCell::new();
         let (theirs, cell) = (counters.clone(), fatal.clone());
         let epoch = dir.begin(epoch).map_err(StartError::Dir)?;
-        let auth = Arc::new(Auth::new(cluster, &options.secret, me.member, epoch));
+        let format = FormatVersion::of_build();
+        let auth =
+            Arc::new(Auth::new(cluster, &options.secret, me.member, epoch).with_format(format.clone()));
         let my_auth = auth.clone();
         let open = move || {
-            let marker = DivergenceMarker::load(&dir.env, &dir.paths)
-                .map_err(|e| DirError::io(dir.paths.divergence_marker(), e))?;
-            let log = LogStore::open(&mut dir, theirs.clone(), cell.clone())?;
-            let book = Arc::new(AddressBook::open(&dir.env, &dir.paths, theirs.clone()));
+            let marker = DivergenceMarker::load(&dir.env, &dir.paths)?;
+            let log = LogStore::open(&mut dir, my_auth.format().clone(), theirs.clone(), cell.clone())?;
+            let book = Arc::new(AddressBook::open(&dir.env, &dir.paths, theirs.clone())?);
             let pool = Arc::new(Pool::new(dir.env.clone(), my_auth, book, theirs.clone(), cell));
             let peers = StateClient { me: me.member, pool, env: dir.env.clone(), counters: theirs };
             let peers = Arc::new(peers);
@@ -99,7 +105,8 @@ impl Metadata {
         let peer = Peer { member: me.member, node: me.node, epoch, address: address.clone() };
         hello::check_not_copy(&pool, &book, &peer).await?;
         let network = Network { pool: pool.clone(), env: env.clone(), counters: counters.clone() };
-        let pristine = log.is_pristine();
+        // A restored directory starts with a snapshot and no log.
+        let pristine = log.is_pristine() && published.applied() == 0;
         let lagging = log.last().map(point) < options.reached;
         let starting = Raft::new(me.member, config(&options, !lagging)?, network, log.clone(), machine);
         let raft = Runtime::scope(env.entropy.u64(), starting)
@@ -121,7 +128,10 @@ impl Metadata {
             liveness: Leader::default(),
             peers,
             consistency: Consistency::new(marker),
+            archive: ArchiveProgress::default(),
             forwarded: InFlight::default(),
+            format,
+            membership_lock: tokio::sync::RwLock::default(),
             env,
             paths: dir.paths.clone(),
             options,
@@ -130,6 +140,7 @@ impl Metadata {
             last_leader_contact: AtomicU64::new(0),
             lagging: AtomicBool::new(lagging),
             resigning: AtomicBool::new(false),
+            removed: watch::Sender::new(false),
             stop,
             cluster,
             me,
@@ -165,11 +176,14 @@ impl Metadata {
         core.book.learn([core.my_peer()]).await;
         tokio::spawn(server::listen(core.clone(), listener));
         tokio::spawn(watch_raft(core.clone()));
+        tokio::spawn(timing::heartbeat_loop(core.clone()));
         tokio::spawn(keep_replays_short(core.clone()));
         tokio::spawn(purge::run(core.clone()));
         tokio::spawn(catch_up(core.clone()));
         let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
         if bootstraps && pristine {
+            // The first flush stamps the log with this version.
+            core.format.raise(core.format.for_new_cluster());
             let members = BTreeMap::from([(core.me.member, MemberInfo { node: core.me.node })]);
             core.raft.initialize(members).await.map_err(|error| StartError::Raft(error.to_string()))?;
         }
@@ -198,6 +212,9 @@ impl Metadata {
             loop {
                 rounds += 1;
                 let round = hello::round(core, &BTreeSet::new(), rounds).await;
+                if *core.removed.borrow() {
+                    return Err(StartError::Refused(NODE_REMOVED.to_owned()));
+                }
                 if let Some(why) = round.rejected_by_all() {
                     return Err(StartError::Refused(why.clone()));
                 }
@@ -319,6 +336,25 @@ impl Metadata {
         consistency::keep::keep(&self.core, node).await
     }
 
+    /// Asks every member and live session which cluster versions it supports. Needs no quorum.
+    #[doc(hidden)]
+    pub async fn upgrade_status(&self) -> UpgradeStatus {
+        upgrade::status::collect(&self.core).await
+    }
+
+    /// Raises the cluster version to this build's newest, and returns it once the local view has it.
+    /// Idempotent. Does not wait for the archive.
+    #[doc(hidden)]
+    pub async fn finalize_upgrade(&self) -> Result<u32, FinalizeError> {
+        upgrade::finalize::run(&self.core).await
+    }
+
+    /// The newest peer protocol of this process, to register with.
+    #[doc(hidden)]
+    pub fn protocol(&self) -> u32 {
+        headwater_metadata::version::to_protocol(self.core.format.max()).into()
+    }
+
     /// Set when the member has stopped for good.
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.core.fatal.subscribe()
@@ -386,6 +422,19 @@ impl Metadata {
         self.core.pool.forward(node, request).await
     }
 
+    /// Checks that the members that respond now form a quorum without `node`.
+    #[doc(hidden)]
+    pub async fn check_removal(&self, node: NodeId) -> Result<(), RemovalError> {
+        removal::check(&self.core, node).await
+    }
+
+    /// Waits until `node` is no longer a Raft member. For this node, waits until the leader confirms its
+    /// removal.
+    #[doc(hidden)]
+    pub async fn wait_removed(&self, node: NodeId) {
+        removal::wait(&self.core, node).await;
+    }
+
     /// Gives up the leadership, if this member leads and another voter has caught up. True when it does
     /// not lead (any more).
     pub async fn hand_over(&self) -> bool {
@@ -420,15 +469,8 @@ impl Metadata {
 
 /// `elect`: whether the member stands for election from the beginning.
 fn config(options: &Options, elect: bool) -> Result<Arc<openraft::Config>, StartError> {
-    let heartbeat = u64::try_from(options.raft_heartbeat.as_millis()).unwrap_or(100).max(10);
     let config = openraft::Config {
         cluster_name: "headwater".to_owned(),
-        heartbeat_interval: heartbeat,
-        // Votes are refused for the longer of these after the leader was heard; then, after a random
-        // time between the two, a voter stands. The shorter one is also how long a vote may take to be
-        // written.
-        election_timeout_min: heartbeat * 6,
-        election_timeout_max: heartbeat * 9,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         // Entries are deleted by `purge.rs`.
         max_in_snapshot_log_to_keep: u64::MAX,
@@ -441,7 +483,7 @@ fn config(options: &Options, elect: bool) -> Result<Arc<openraft::Config>, Start
         // A member restored from an old copy of its directory, or whose disk lost its last flush, is
         // sent again what it once had; otherwise the leader would repeat itself for ever.
         allow_log_reversion: Some(true),
-        ..openraft::Config::default()
+        ..timing::config(options)
     };
     config.validate().map(Arc::new).map_err(|error| StartError::Raft(error.to_string()))
 }

@@ -39,6 +39,7 @@ impl fmt::Display for Proposal {
                 write!(f, "entry {} of {} ({} commands)", batch.number, batch.session, batch.commands.len())
             }
             metadata::Entry::Silent(session) => write!(f, "evict {session} for missed heartbeats"),
+            metadata::Entry::Upgrade(version) => write!(f, "upgrade to version {version}"),
         }
     }
 }

@@ -1,39 +1,40 @@
-//! Byte formats, both based on postcard: small files with a magic number and checksum, and peer messages with
-//! a version byte. Checksum and version are verified before decoding.
+//! Byte formats: small postcard files with a magic number and checksum, and peer messages whose first byte
+//! selects their encoding. Checksum and version are verified before decoding.
 
 use crate::error::DecodeError;
+use headwater_metadata::codec::Encoding;
+use headwater_metadata::version::{self, LATEST};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Peer protocol version. Peers with a different version are rejected.
-pub const PROTOCOL: u8 = 1;
+/// The newest peer protocol of this build. A cluster uses the protocol of its cluster version.
+pub const PROTOCOL: u8 = version::to_protocol(LATEST);
 
-/// Encodes a value for the wire or the disk. Our types always encode.
+/// Encodes a value whose layout is the same in all cluster versions.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("serializing to memory cannot fail")
+    Encoding::Postcard.append(value, Vec::new())
 }
 
 /// Decodes the whole of `bytes`; left-over bytes are an error.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} trailing bytes", rest.len())),
-        Err(error) => Err(error.to_string()),
-    }
+    Encoding::Postcard.decode(bytes).map_err(|error| error.to_string())
 }
 
-/// A message: version byte, then postcard.
-pub(crate) fn message<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![PROTOCOL]).expect("serializing to memory cannot fail")
+/// Encodes a peer message for a cluster version.
+pub(crate) fn message<T: Serialize>(version: u32, value: &T) -> Vec<u8> {
+    Encoding::of(version).append(value, vec![version::to_protocol(version)])
 }
 
-/// Reads a message.
-pub(crate) fn read_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    match bytes.split_first() {
-        Some((&PROTOCOL, rest)) => decode(rest),
-        Some((other, _)) => Err(format!("peer protocol {other}, this node speaks {PROTOCOL}")),
-        None => Err("empty message".to_owned()),
+/// Decodes a peer message of any supported protocol.
+pub(crate) fn read_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (&protocol, body) = bytes.split_first().ok_or("empty message")?;
+    let version = version::from_protocol(protocol.into());
+    if !version::is_supported(version) {
+        let why = format!("peer protocol {protocol}, this node speaks 1 to {PROTOCOL}");
+        return Err(DecodeError::OtherVersion(why));
     }
+    // The transport delivers messages whole, so only another build sends unknown contents.
+    Encoding::of(version).decode(body).map_err(|error| DecodeError::OtherVersion(error.to_string()))
 }
 
 /// A small file: magic, CRC-32C of the rest, postcard.
@@ -80,6 +81,24 @@ mod tests {
 
     const MAGIC: &[u8; 8] = b"hwtests1";
 
+    #[test]
+    fn append_request_layout_is_pinned() {
+        use crate::types::{Config, Entry, Vote};
+        use openraft::entry::RaftEntry;
+        let id = |index| openraft::testing::log_id::<Config>(5, 7, index);
+        let request = openraft::raft::AppendEntriesRequest::<Config> {
+            vote: Vote::new_committed(5, 7),
+            prev_log_id: Some(id(8)),
+            entries: vec![Entry::new_blank(id(9))],
+            leader_commit: None,
+        };
+        assert_eq!(message(version::V14, &request), [1, 5, 7, 1, 1, 5, 7, 8, 1, 5, 7, 9, 0, 0]);
+        assert_eq!(
+            message(version::V15, &request),
+            b"\x02\x94\x92\x92\x05\x07\xc3\x92\x92\x05\x07\x08\x91\x92\x92\x92\x05\x07\x09\xa5Blank\xc0"
+        );
+    }
+
     proptest! {
         #[test]
         fn a_file_reads_back_and_any_damage_is_noticed(
@@ -104,12 +123,15 @@ mod tests {
         }
 
         #[test]
-        fn a_message_reads_back_and_another_version_is_named(value in any::<(u64, Option<String>)>()) {
-            let mut bytes = message(&value);
+        fn a_message_reads_back_and_another_version_is_named(
+            value in any::<(u64, Option<String>)>(),
+            version in version::V14..=LATEST,
+        ) {
+            let mut bytes = message(version, &value);
             prop_assert_eq!(read_message(&bytes), Ok(value));
             bytes[0] = PROTOCOL + 1;
             let refused = read_message::<(u64, Option<String>)>(&bytes).unwrap_err();
-            prop_assert!(refused.contains("protocol"));
+            prop_assert!(matches!(refused, DecodeError::OtherVersion(why) if why.contains("protocol")));
         }
     }
 }

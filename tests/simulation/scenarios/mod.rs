@@ -3,7 +3,9 @@
 //! By default each scenario runs once, on the file WAL. `tests/run long` runs it with several seeds on both
 //! WAL formats. `HEADWATER_SEED` sets the first seed.
 
+mod archive;
 mod clocks;
+mod distance;
 mod expiry;
 mod failover;
 mod helpers;
@@ -11,11 +13,15 @@ mod in_flight;
 mod no_quorum;
 mod operations;
 mod producers;
+mod pruning;
+mod removal;
 mod restarts;
+mod restore;
 mod retention;
 mod slow_clients;
 mod stale_views;
 mod transfers;
+mod versions;
 
 use crate::harness::{Cluster, Wal, run};
 use anyhow::Result;

@@ -5,17 +5,22 @@
 //!
 //! A command is fully validated before it mutates the state, so a rejected command changes nothing.
 
+mod archive;
+mod backup;
 mod commit;
 mod nodes;
 mod open_close;
+mod pins;
 mod place;
 mod policies;
 mod recover;
+mod removal;
 mod sessions;
 mod streams;
 mod subscriptions;
 mod transfer;
 mod trim;
+mod upgrade;
 
 use crate::command::*;
 use crate::digest::digest_of;
@@ -71,6 +76,7 @@ impl State {
             Entry::Register(register) => vec![sessions::register(self, index, register).into()],
             Entry::Batch(batch) => self.apply_batch(index, batch, placement),
             Entry::Silent(session) => vec![sessions::evict(self, index, *session, RetiredBy::Silent).into()],
+            Entry::Upgrade(version) => vec![upgrade::upgrade(self, *version).into()],
         }
     }
 
@@ -187,6 +193,7 @@ impl State {
 impl Apply<'_> {
     fn command(&mut self, command: &Command) -> CommandResult {
         use Command::*;
+        self.require(command.since())?;
         match command {
             SetNode { node, slots, labels, draining } => {
                 self.set_node(*node, *slots, labels.as_ref(), *draining)
@@ -226,6 +233,11 @@ impl Apply<'_> {
             Report { load } => self.report(*load),
             ResetPlacement => self.reset_placement(),
             Leave => self.leave(),
+            PruneArchive(floor) => self.prune_archive(*floor),
+            RemoveNode { node } => self.remove_node(*node),
+            ReadmitNode { node } => self.readmit_node(*node),
+            PruneSessions { sessions } => self.prune_sessions(sessions),
+            Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),
         }
     }

@@ -4,6 +4,8 @@
 //! of rules, plus `attacks.rs` for adversarial interleavings and `properties.rs` for random sequences.
 
 mod attacks;
+mod backups;
+mod encoding;
 mod invariants;
 mod nodes_sessions;
 mod numbering;
@@ -12,11 +14,13 @@ mod policies;
 mod properties;
 mod ranges;
 mod recovery;
+mod removal;
 mod snapshots;
 mod streams;
 mod subscriptions;
 mod transfers;
 mod trims;
+mod upgrades;
 
 use crate::*;
 use std::collections::BTreeMap;

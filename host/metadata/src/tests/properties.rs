@@ -300,8 +300,10 @@ proptest! {
             if n == cut {
                 state = snapshot::decode(&snapshot::encode(&state)).expect("it was just encoded");
             }
+            prop_assert_eq!(codec::decode(&codec::encode(entry)), Ok(entry.clone()));
             state.apply(n as u64 + 1, entry, &cluster.placement);
         }
+        invariants::check(&State { version: version::LATEST, ..state.clone() });
         prop_assert_eq!(state.digests(), cluster.state.digests());
         prop_assert_eq!(snapshot::encode(&state), snapshot::encode(&cluster.state));
     }

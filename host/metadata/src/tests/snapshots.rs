@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::snapshot::{DecodeError, decode, encode, peek};
+use crate::version::{LATEST, V14};
 use proptest::prelude::*;
 
 /// A state with something of everything.
@@ -33,7 +34,7 @@ fn full() -> Cluster {
 }
 
 /// A state that has seen most kinds of commands, always the same ones.
-fn changed_by_most_commands() -> Cluster {
+pub(super) fn changed_by_most_commands() -> Cluster {
     let mut cluster = full();
     let (one, two, four) = (session(1, 100), session(2, 100), session(4, 200));
     let long = trims::long(&mut cluster, four);
@@ -83,8 +84,8 @@ fn the_same_commands_lead_to_the_same_state_in_every_build_of_a_version() {
     assert_eq!(
         [fencing.to_string(), placement.to_string()],
         [FENCING, PLACEMENT],
-        "nodes of this build and of the one before would disagree about one log: if the change is meant, raise \
-         VERSION in snapshot.rs (once for each release) and put the new digests here"
+        "nodes of this build and of the one before would disagree about one log: gate the change on the \
+         cluster version (docs/design/formats.md)"
     );
 }
 
@@ -126,8 +127,8 @@ fn every_damaged_bit_is_noticed() {
 }
 
 /// Gives a body the header that it would have.
-fn sealed(body: &[u8]) -> Vec<u8> {
-    let mut bytes = encode(&State::new())[..12].to_vec();
+pub(super) fn sealed(version: u32, body: &[u8]) -> Vec<u8> {
+    let mut bytes = encode(&State { version, ..State::new() })[..12].to_vec();
     bytes.extend(sha256(body).0);
     bytes.extend(body);
     bytes
@@ -137,23 +138,26 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300), version in V14..=LATEST) {
         prop_assert!(decode(&bytes).is_err());
-        prop_assert!(decode(&sealed(&bytes)).is_err());
+        prop_assert!(decode(&sealed(version, &bytes)).is_err());
         let _ = peek(&bytes);
-        let _ = peek(&sealed(&bytes));
+        let _ = peek(&sealed(version, &bytes));
     }
 
     /// A body that is nearly right, under a checksum that fits it: refused or harmless, never a panic.
     #[test]
-    fn a_changed_body_never_panics(changes in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..6)) {
-        static BYTES: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| encode(&full().state));
-        let mut body = BYTES[44..].to_vec();
+    fn a_changed_body_never_panics(
+        changes in proptest::collection::vec((any::<u16>(), any::<u8>()), 1..6),
+        version in V14..=LATEST,
+    ) {
+        static STATE: std::sync::LazyLock<State> = std::sync::LazyLock::new(|| full().state);
+        let mut body = encode(&State { version, ..STATE.clone() })[44..].to_vec();
         let len = body.len();
         for (at, value) in changes {
             body[usize::from(at) % len] = value;
         }
-        if let Ok(state) = decode(&sealed(&body)) {
+        if let Ok(state) = decode(&sealed(version, &body)) {
             let _ = (encode(&state), state.totals().total(), state.view());
         }
     }

@@ -77,8 +77,13 @@ impl StateClient {
         let mut bytes = Vec::new();
         loop {
             let timeout = if request.of.is_some() { CHUNK_TIMEOUT } else { BUILD_TIMEOUT };
-            let call =
-                self.pool.request(member, Lane::Bulk, "/state/snapshot", wire::message(&request), timeout);
+            let call = self.pool.request(
+                member,
+                Lane::Bulk,
+                "/state/snapshot",
+                self.pool.message(&request),
+                timeout,
+            );
             let response = call.await.map_err(|error| error.to_string())?;
             let chunk = wire::read_message::<Result<SnapshotChunk, String>>(&response)??;
             bytes.extend_from_slice(&chunk.data);

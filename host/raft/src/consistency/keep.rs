@@ -87,8 +87,10 @@ async fn send_keep(core: &Arc<Core>, member: u64, keep: KeepStateRequest) -> Res
     if member == core.me.member {
         return handle_keep(core, keep).await;
     }
-    let response =
-        core.pool.request(member, Lane::Control, "/state/keep", wire::message(&keep), REQUEST_TIMEOUT).await;
+    let response = core
+        .pool
+        .request(member, Lane::Control, "/state/keep", core.pool.message(&keep), REQUEST_TIMEOUT)
+        .await;
     wire::read_message::<Result<KeepStateAction, String>>(&response.map_err(|error| error.to_string())?)?
 }
 

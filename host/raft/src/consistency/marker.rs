@@ -2,6 +2,7 @@
 //! repairs it before registering.
 
 use crate::dir::Paths;
+use crate::error::{DecodeError, DirError};
 use crate::wire;
 use headwater_env::Env;
 use serde::{Deserialize, Serialize};
@@ -26,14 +27,16 @@ impl DivergenceMarker {
     }
 
     /// Reads the marker. A corrupt marker still means that the state has diverged. Blocks.
-    pub(crate) fn load(env: &Env, paths: &Paths) -> io::Result<Option<DivergenceMarker>> {
-        match env.disk.read(&paths.divergence_marker()) {
-            Ok(bytes) => {
-                let unreadable = DivergenceMarker { index: 0, sources: BTreeSet::new() };
-                Ok(Some(wire::decode_file(MAGIC, &bytes).unwrap_or(unreadable)))
+    pub(crate) fn load(env: &Env, paths: &Paths) -> Result<Option<DivergenceMarker>, DirError> {
+        let path = paths.divergence_marker();
+        match env.disk.read(&path).map(|bytes| wire::decode_file(MAGIC, &bytes)) {
+            Ok(Ok(marker)) => Ok(Some(marker)),
+            Ok(Err(DecodeError::Damaged(_))) => {
+                Ok(Some(DivergenceMarker { index: 0, sources: BTreeSet::new() }))
             }
+            Ok(Err(why @ DecodeError::OtherVersion(_))) => Err(DirError::decode(path, why)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
+            Err(error) => Err(DirError::io(path, error)),
         }
     }
 

@@ -8,17 +8,20 @@ use crate::peer::pool::{Lane, Pool};
 use crate::wire;
 use futures_util::future::join_all;
 use headwater_env::Env;
-use headwater_metadata::{Digests, snapshot};
+use headwater_metadata::{Digests, version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Later cluster versions keep this digest scheme, so members on both sides of an upgrade can compare.
+const DIGEST_FORMAT: u32 = version::V14;
+
 /// Requests a member's digests immediately after the entry at `index`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
     pub index: u64,
-    /// Digests of different state format versions are not comparable.
+    /// Digests of different schemes are not comparable.
     format_version: u32,
     /// The sender's digests, if it has a usable state.
     own: Option<Digests>,
@@ -26,7 +29,7 @@ pub(crate) struct DigestRequest {
 
 impl DigestRequest {
     pub(crate) fn new(index: u64, own: Option<Digests>) -> DigestRequest {
-        DigestRequest { index, format_version: snapshot::VERSION, own }
+        DigestRequest { index, format_version: DIGEST_FORMAT, own }
     }
 }
 
@@ -60,7 +63,7 @@ pub(crate) struct StateClient {
 impl StateClient {
     /// Returns `None` if the member does not respond.
     pub(crate) async fn request(&self, member: u64, request: DigestRequest) -> Option<DigestResponse> {
-        let message = wire::message(&request);
+        let message = self.pool.message(&request);
         let response =
             self.pool.request(member, Lane::Control, "/state", message, REQUEST_TIMEOUT).await.ok()?;
         wire::read_message::<Result<DigestResponse, String>>(&response).ok()?.ok()
@@ -86,7 +89,7 @@ pub(crate) async fn handle(core: &Core, request: DigestRequest) -> DigestRespons
     }
     let reached = core.env.timeout(APPLY_TIMEOUT, core.published.wait_applied(request.index)).await;
     let own = reached.and_then(|()| core.published.recent.at(request.index));
-    let Some(own) = own.filter(|_| request.format_version == snapshot::VERSION) else {
+    let Some(own) = own.filter(|_| request.format_version == DIGEST_FORMAT) else {
         return DigestResponse::Unknown { applied: core.published.applied() };
     };
     if request.own.is_some_and(|theirs| theirs != own) {

@@ -166,7 +166,7 @@ impl Lease {
                 self.core.liveness.handle_heartbeat(&self.core, &self.heartbeat(session))
             }
             Some(leader) => {
-                let message = wire::message(&self.heartbeat(session));
+                let message = self.core.pool.message(&self.heartbeat(session));
                 let call = self.core.pool.request(leader, Lane::Control, "/heartbeat", message, interval * 2);
                 let response = call.await.map_err(|error| error.to_string());
                 let response = response

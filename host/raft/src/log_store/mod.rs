@@ -14,6 +14,7 @@ use crate::counters::Counters;
 use crate::dir::DataDir;
 use crate::error::DirError;
 use crate::fatal::FatalCell;
+use crate::format_version::FormatVersion;
 use crate::types::{Config, Entry, LogId, Vote};
 use futures_util::{Stream, TryStreamExt, stream};
 use headwater_env::{Env, count};
@@ -50,6 +51,7 @@ struct Shared {
     /// `None` once closed.
     db: Mutex<Option<Arc<Database>>>,
     memory: Mutex<Memory>,
+    version: FormatVersion,
     env: Env,
     counters: Arc<Counters>,
     fatal: FatalCell,
@@ -116,13 +118,15 @@ impl LogStore {
     /// Opens the log of a data directory. Blocks; run it where that is allowed, inside a runtime.
     pub(crate) fn open(
         dir: &mut DataDir,
+        version: FormatVersion,
         counters: Arc<Counters>,
         fatal: FatalCell,
     ) -> Result<LogStore, DirError> {
-        let (db, memory) = open::open(dir, &counters)?;
+        let (db, memory) = open::open(dir, &version, &counters)?;
         let shared = Arc::new(Shared {
             db: Mutex::new(Some(Arc::new(db))),
             memory: Mutex::new(memory),
+            version,
             env: dir.env.clone(),
             counters,
             fatal,
@@ -156,6 +160,23 @@ impl LogStore {
     pub(crate) fn is_pristine(&self) -> bool {
         let memory = self.shared.memory.lock();
         memory.last.is_none() && memory.vote.is_none()
+    }
+
+    /// The version of new rows. Every flush stamps the log with it.
+    pub(crate) fn version(&self) -> &FormatVersion {
+        &self.shared.version
+    }
+
+    /// Raises the version and waits until the stamp is durable.
+    pub(crate) async fn stamp(&self, version: u32) -> io::Result<()> {
+        self.shared.version.raise(version);
+        let (done, written) = oneshot::channel();
+        self.send(Write::Stamp { done }).await?;
+        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))?
+    }
+
+    pub(crate) fn fatal(&self) -> &FatalCell {
+        &self.shared.fatal
     }
 
     /// Writes what waits and closes the file.
@@ -317,7 +338,7 @@ impl RaftLogStorage<Config> for LogStore {
             let mut memory = self.shared.memory.lock();
             for entry in entries {
                 let id = entry.log_id();
-                let row = format::encode(&format::index_key(id.index), &entry);
+                let row = format::encode_entry(self.shared.version.current(), &entry);
                 memory.insert(entry, row.len());
                 rows.push((id.index, row));
             }
@@ -381,7 +402,8 @@ mod tests {
     async fn entries_that_were_dropped_before_they_were_flushed_do_not_count_as_flushed() {
         let env = World::new(3).env("n1");
         let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
-        let mut log = LogStore::open(&mut dir, Arc::default(), FatalCell::new()).expect("a new log");
+        let mut log = LogStore::open(&mut dir, FormatVersion::default(), Arc::default(), FatalCell::new())
+            .expect("a new log");
         let entries = (0..10).map(|index| Entry::new_blank(log_id::<Config>(1, 1, index)));
         log.append(entries, IOFlushed::noop()).await.expect("to append");
         log.truncate_after(Some(log_id::<Config>(1, 1, 5))).await.expect("to drop");

@@ -7,8 +7,10 @@ use super::format::{self, COMMITTED, LOG, META, OWNER, PURGED, VERSION, VOTE};
 use crate::counters::Counters;
 use crate::dir::DataDir;
 use crate::error::{DecodeError, DirError};
-use crate::types::{Entry, LogId, Vote};
-use headwater_metadata::snapshot::VERSION as METADATA;
+use crate::format_version::FormatVersion;
+use crate::stored::{LogId, Vote};
+use crate::types::Entry;
+use headwater_metadata::version::V14;
 use openraft::entry::RaftEntry;
 use redb::{Database, ReadableDatabase, ReadableTable};
 use std::io;
@@ -17,7 +19,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Opens the log of a data directory, or makes it when the directory never had one.
-pub(super) fn open(dir: &mut DataDir, counters: &Arc<Counters>) -> Result<(Database, Memory), DirError> {
+pub(super) fn open(
+    dir: &mut DataDir,
+    version: &FormatVersion,
+    counters: &Arc<Counters>,
+) -> Result<(Database, Memory), DirError> {
     let path = dir.paths.log();
     let disk = dir.env.disk.clone();
     if !dir.identity.log_created {
@@ -43,7 +49,7 @@ pub(super) fn open(dir: &mut DataDir, counters: &Arc<Counters>) -> Result<(Datab
         if fresh {
             claim(&db, member).map_err(|why| DirError::damaged(&path, why))?;
         }
-        verify(db, member).map_err(|why| DirError::decode(&path, why))
+        verify(db, member, version).map_err(|why| DirError::decode(&path, why))
     }));
     let opened = opened.unwrap_or_else(|_| Err(DirError::damaged(&path, "the raft log is damaged")))?;
     dir.mark_log_created()?;
@@ -61,6 +67,12 @@ fn database(backend: Backend, path: &Path) -> Result<Database, DirError> {
         {
             DirError::io(path, error)
         }
+        // redb reports a newer file format as corruption.
+        redb::DatabaseError::Storage(redb::StorageError::Corrupted(why))
+            if why.contains("file format version") =>
+        {
+            DirError::OtherVersion { path: path.to_owned(), why }
+        }
         error => DirError::damaged(path, error.to_string()),
     })
 }
@@ -72,29 +84,32 @@ fn claim(db: &Database, member: u64) -> Result<(), String> {
         transaction.open_table(LOG).map_err(|e| text(&e))?;
         let mut meta = transaction.open_table(META).map_err(|e| text(&e))?;
         let (owner, version) =
-            (format::encode(OWNER.as_bytes(), &member), format::encode(VERSION.as_bytes(), &METADATA));
+            (format::encode(OWNER.as_bytes(), &member), format::encode(VERSION.as_bytes(), &V14));
         meta.insert(OWNER, owner.as_slice()).map_err(|e| text(&e))?;
         meta.insert(VERSION, version.as_slice()).map_err(|e| text(&e))?;
     }
     transaction.commit().map_err(|e| text(&e))
 }
 
-fn verify(db: Database, member: u64) -> Result<(Database, Memory), DecodeError> {
+fn verify(db: Database, member: u64, version: &FormatVersion) -> Result<(Database, Memory), DecodeError> {
     let text = |e: &dyn std::fmt::Display| e.to_string();
     let transaction = db.begin_read().map_err(|e| text(&e))?;
     let meta = transaction.open_table(META).map_err(|e| text(&e))?;
     // Before anything that another version may write otherwise.
-    if let Some(found) = row::<u32>(&meta, VERSION)?.filter(|found| *found != METADATA) {
-        let both = format!("the raft log has version {found}, this program reads version {METADATA}");
+    let found = row(&meta, VERSION)?.unwrap_or(V14);
+    if !version.supports(found) {
+        let max = version.max();
+        let both = format!("the raft log has version {found}, this program reads versions {V14} to {max}");
         return Err(DecodeError::OtherVersion(both));
     }
+    version.raise(found);
     let owner: u64 = row(&meta, OWNER)?.ok_or("raft log has no member id")?;
     if owner != member {
         return Err("raft log belongs to another member".into());
     }
-    let vote: Option<Vote> = row(&meta, VOTE)?;
-    let purged: Option<LogId> = row(&meta, PURGED)?;
-    let committed = row(&meta, COMMITTED)?;
+    let vote = row(&meta, VOTE)?.map(Vote::load);
+    let purged = row(&meta, PURGED)?.map(LogId::load);
+    let committed = row(&meta, COMMITTED)?.map(LogId::load);
     let log = transaction.open_table(LOG).map_err(|e| text(&e))?;
     let mut memory = Memory { vote, purged, committed, last: purged, ..Memory::default() };
     for (entry, next) in log.iter().map_err(|e| text(&e))?.zip(memory.first()..) {
@@ -106,8 +121,8 @@ fn verify(db: Database, member: u64) -> Result<(Database, Memory), DecodeError> 
         memory.insert(decode(index, value.value())?, value.value().len());
         memory.flushed(index);
     }
-    // Entry 0 bootstraps the cluster and precedes the first vote; the node may have crashed in between.
-    if memory.last.is_some_and(|last| last.index > 0) && vote.is_none() {
+    // Term 0 bootstraps or restores the cluster and precedes the first vote; the node may have crashed in between.
+    if memory.last.is_some_and(|last| last.leader_id.term > 0) && vote.is_none() {
         return Err("the vote is missing".into());
     }
     drop(meta);
@@ -126,8 +141,7 @@ fn row<T: serde::de::DeserializeOwned>(
 
 /// Decodes and verifies an entry.
 pub(super) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
-    let entry: Entry =
-        format::decode(&format::index_key(index), bytes).map_err(|why| why.of(format!("entry {index}")))?;
+    let entry = format::decode_entry(index, bytes).map_err(|why| why.of(format!("entry {index}")))?;
     if entry.log_id().index != index {
         return Err(format!("entry {index} is stored under the wrong index").into());
     }
@@ -140,6 +154,7 @@ mod tests {
     use crate::types::Config;
     use headwater_env::sim::World;
     use headwater_metadata::NodeId;
+    use headwater_metadata::version::LATEST;
     use openraft::testing::log_id;
 
     #[tokio::test]
@@ -147,14 +162,19 @@ mod tests {
         let env = World::new(2).env("n1");
         let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
         for (index, opens) in [(0, true), (1, false)] {
-            let (db, _) = open(&mut dir, &Arc::default()).expect("no vote is missing");
+            let (db, _) =
+                open(&mut dir, &FormatVersion::default(), &Arc::default()).expect("no vote is missing");
             let transaction = db.begin_write().expect("to write");
             let entry = Entry::new_blank(log_id::<Config>(index, 1, index));
-            let row = format::encode(&format::index_key(index), &entry);
+            let row = format::encode_entry(V14, &entry);
             transaction.open_table(LOG).expect("it is there").insert(index, row.as_slice()).expect("a row");
             transaction.commit().expect("to commit");
             drop(db);
-            assert_eq!(open(&mut dir, &Arc::default()).is_ok(), opens, "entry {index}");
+            assert_eq!(
+                open(&mut dir, &FormatVersion::default(), &Arc::default()).is_ok(),
+                opens,
+                "entry {index}"
+            );
         }
     }
 
@@ -162,14 +182,14 @@ mod tests {
     async fn a_log_of_another_version_is_not_called_damaged() {
         let env = World::new(1).env("n1");
         let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
-        let (db, _) = open(&mut dir, &Arc::default()).expect("a new log");
+        let (db, _) = open(&mut dir, &FormatVersion::default(), &Arc::default()).expect("a new log");
         let transaction = db.begin_write().expect("to write");
-        let row = format::encode(VERSION.as_bytes(), &(METADATA + 1));
+        let row = format::encode(VERSION.as_bytes(), &(LATEST + 1));
         transaction.open_table(META).expect("it is there").insert(VERSION, row.as_slice()).expect("a row");
         transaction.commit().expect("to commit");
         drop(db);
-        let refused = open(&mut dir, &Arc::default()).err();
-        let both = format!("version {}, this program reads version {METADATA}", METADATA + 1);
+        let refused = open(&mut dir, &FormatVersion::default(), &Arc::default()).err();
+        let both = format!("version {}, this program reads versions 14 to {LATEST}", LATEST + 1);
         assert!(
             matches!(&refused, Some(DirError::OtherVersion { why, .. }) if why.contains(&both)),
             "{refused:?}"

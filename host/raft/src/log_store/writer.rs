@@ -1,9 +1,10 @@
 //! The log's single writer. Commits all queued writes in one transaction with one fsync, then acknowledges
 //! them. Any failure is reported to Raft and stops the node. Disk latency is counted, and logged when high.
 
-use super::format::{self, COMMITTED, LOG, META, PURGED, VOTE};
+use super::format::{self, COMMITTED, LOG, META, PURGED, VERSION, VOTE};
 use super::{Shared, index_of};
 use crate::error::Fatal;
+use crate::stored;
 use crate::types::{Config, LogId, Vote};
 use headwater_env::{add, count};
 use openraft::storage::IOFlushed;
@@ -31,6 +32,10 @@ pub(super) enum Write {
     /// Drops entries up to this one.
     Purge {
         upto: LogId,
+    },
+    /// Forces a flush, and with it the version stamp.
+    Stamp {
+        done: oneshot::Sender<io::Result<()>>,
     },
     /// Completes when all earlier writes have.
     Close {
@@ -119,7 +124,9 @@ fn contents(batch: &[Write]) -> (usize, usize) {
     batch.iter().fold((0, 0), |(votes, entries), write| match write {
         Write::Vote { .. } => (votes + 1, entries),
         Write::Append { rows, .. } => (votes, entries + rows.len()),
-        Write::Truncate { .. } | Write::Purge { .. } | Write::Close { .. } => (votes, entries),
+        Write::Truncate { .. } | Write::Purge { .. } | Write::Stamp { .. } | Write::Close { .. } => {
+            (votes, entries)
+        }
     })
 }
 
@@ -131,7 +138,7 @@ async fn write(shared: &Arc<Shared>, batch: Vec<Write>) -> (Vec<Write>, io::Resu
         .blocking(move || {
             let db = theirs.db.lock().clone();
             let result = match db {
-                Some(db) => commit(&db, &batch, committed).map_err(|e| match e {
+                Some(db) => commit(&db, &batch, committed, theirs.version.current()).map_err(|e| match e {
                     redb::Error::Io(e) => e,
                     e => io::Error::other(e.to_string()),
                 }),
@@ -142,11 +149,16 @@ async fn write(shared: &Arc<Shared>, batch: Vec<Write>) -> (Vec<Write>, io::Resu
         .await
 }
 
-fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<(), redb::Error> {
+fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32) -> Result<(), redb::Error> {
     let transaction = db.begin_write()?;
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
+        // In the same transaction as the rows, so that no row is newer than the stamp.
+        let stamp = format::encode(VERSION.as_bytes(), &version);
+        if meta.get(VERSION)?.is_none_or(|old| old.value() != stamp) {
+            meta.insert(VERSION, stamp.as_slice())?;
+        }
         for write in batch {
             match write {
                 Write::Append { rows, .. } => {
@@ -155,7 +167,8 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
                     }
                 }
                 Write::Vote { vote, .. } => {
-                    meta.insert(VOTE, format::encode(VOTE.as_bytes(), vote).as_slice())?;
+                    let vote = stored::Vote::from(*vote);
+                    meta.insert(VOTE, format::encode(VOTE.as_bytes(), &vote).as_slice())?;
                 }
                 Write::Truncate { from, .. } => {
                     log.retain_in(*from.., |_, _| false)?;
@@ -163,15 +176,17 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>) -> Result<()
                 Write::Purge { upto } => {
                     headwater_env::fail_point_blocking!("raft.log.purge");
                     log.retain_in(..=upto.index, |_, _| false)?;
-                    meta.insert(PURGED, format::encode(PURGED.as_bytes(), upto).as_slice())?;
+                    let upto = stored::LogId::from(*upto);
+                    meta.insert(PURGED, format::encode(PURGED.as_bytes(), &upto).as_slice())?;
                 }
-                Write::Close { .. } => {}
+                Write::Stamp { .. } | Write::Close { .. } => {}
             }
         }
         if let Some(committed) = committed {
             // Only what the log or the purge point covers: a point beyond both could not be replayed.
             let last = log.last()?.map(|(key, _)| key.value());
             if last >= Some(committed.index) {
+                let committed = stored::LogId::from(committed);
                 meta.insert(COMMITTED, format::encode(COMMITTED.as_bytes(), &committed).as_slice())?;
             }
         }
@@ -196,7 +211,7 @@ fn complete(shared: &Shared, batch: Vec<Write>, result: &io::Result<()>) {
                 }
                 flushed.io_completed(copy());
             }
-            Write::Vote { done, .. } | Write::Truncate { done, .. } => {
+            Write::Vote { done, .. } | Write::Truncate { done, .. } | Write::Stamp { done } => {
                 let _ = done.send(copy());
             }
             Write::Purge { upto } => {

@@ -3,16 +3,22 @@
 //! fence replaced ones. Traffic is not encrypted: the operator must secure the peer network.
 
 use crate::dir::ClusterId;
-use crate::wire::PROTOCOL;
+use crate::format_version::FormatVersion;
+use headwater_metadata::version::{V14, from_protocol, to_protocol};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 const VERSION: &str = "headwater-protocol";
+/// The sender's newest cluster version. Builds that support only version 14 neither send nor read it.
+const MAX_VERSION: &str = "headwater-max-version";
 const CLUSTER: &str = "headwater-cluster";
 const TOKEN: &str = "headwater-token";
 const TO: &str = "headwater-member";
 const FROM: &str = "headwater-from";
+
+/// The rejection of a wrong secret. Restore matches on this text.
+pub(crate) const SECRET_MISMATCH: &str = "cluster secret mismatch";
 
 /// A cluster's credentials.
 pub(crate) struct Auth {
@@ -21,6 +27,7 @@ pub(crate) struct Auth {
     me: u64,
     /// `me` and the number of this process.
     from: String,
+    format: FormatVersion,
 }
 
 /// Who sends a request.
@@ -46,7 +53,16 @@ impl Auth {
         hash.update(secret);
         hash.update(cluster.0.to_le_bytes());
         let token = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-        Auth { cluster, token, me, from: format!("{me}.{process}") }
+        Auth { cluster, token, me, from: format!("{me}.{process}"), format: FormatVersion::default() }
+    }
+
+    /// Shares the format version with the rest of a member.
+    pub(crate) fn with_format(self, format: FormatVersion) -> Auth {
+        Auth { format, ..self }
+    }
+
+    pub(crate) fn format(&self) -> &FormatVersion {
+        &self.format
     }
 
     /// Adds the authentication headers. `to` is the target member, if known.
@@ -56,7 +72,10 @@ impl Auth {
                 headers.insert(name, value);
             }
         };
-        put(VERSION, PROTOCOL.to_string());
+        put(VERSION, to_protocol(self.format.current()).to_string());
+        if self.format.max() > V14 {
+            put(MAX_VERSION, self.format.max().to_string());
+        }
         put(CLUSTER, self.cluster.to_string());
         put(TOKEN, self.token.clone());
         put(FROM, self.from.clone());
@@ -65,7 +84,7 @@ impl Auth {
         }
     }
 
-    /// Verifies and removes the authentication headers, and returns the sender.
+    /// Verifies and removes the authentication headers, and returns the sender. Adopts its protocol if newer.
     pub(crate) fn check(&self, headers: &mut HeaderMap) -> Result<Sender, AuthError> {
         let mut take = |name| {
             let value = headers.remove(name)?;
@@ -74,13 +93,15 @@ impl Auth {
         let reject = |status, text| Err(AuthError { status, text });
         let (version, cluster, token, to) = (take(VERSION), take(CLUSTER), take(TOKEN), take(TO));
         let from = take(FROM).as_deref().and_then(sender);
-        match version {
-            Some(version) if version == PROTOCOL.to_string() => {}
-            Some(version) => {
-                let text = format!("peer protocol {version}, this node speaks {PROTOCOL}");
-                return reject(StatusCode::UPGRADE_REQUIRED, text);
-            }
-            None => return reject(StatusCode::BAD_REQUEST, "this is a peer listener".to_owned()),
+        let max_version = take(MAX_VERSION).and_then(|max| max.parse().ok()).unwrap_or(V14);
+        let Some(protocol) = version else {
+            return reject(StatusCode::BAD_REQUEST, "this is a peer listener".to_owned());
+        };
+        let version = protocol.parse().map(from_protocol).unwrap_or_default();
+        if !self.format.supports(version) {
+            let max = to_protocol(self.format.max());
+            let text = format!("peer protocol {protocol}, this node speaks 1 to {max}");
+            return reject(StatusCode::UPGRADE_REQUIRED, text);
         }
         match cluster {
             Some(cluster) if cluster == self.cluster.to_string() => {}
@@ -92,8 +113,17 @@ impl Auth {
         }
         let token = token.unwrap_or_default();
         if !bool::from(token.as_bytes().ct_eq(self.token.as_bytes())) {
-            return reject(StatusCode::UNAUTHORIZED, "cluster secret mismatch".to_owned());
+            return reject(StatusCode::UNAUTHORIZED, SECRET_MISMATCH.to_owned());
         }
+        let current = self.format.current();
+        if max_version < current {
+            let text = format!(
+                "the cluster is at version {current}, but the connecting node supports only versions up to \
+                 {max_version}: install a newer headwater on it"
+            );
+            return reject(StatusCode::UPGRADE_REQUIRED, text);
+        }
+        self.format.raise(version);
         match to {
             Some(to) if to != self.me.to_string() => {
                 let text = format!("this is member {}, not {to}", self.me);
@@ -120,6 +150,24 @@ mod tests {
         let mut headers = HeaderMap::new();
         from.sign(&mut headers, to);
         at.check(&mut headers).map(drop).map_err(|error| error.status)
+    }
+
+    #[test]
+    fn finalized_member_rejects_old_builds_and_informs_lagging_ones() {
+        let auth = |secret, max| Auth::new(ClusterId(1), secret, 7, 1).with_format(FormatVersion::up_to(max));
+        let (old, lagging, finalized) = (auth(b"a", 14), auth(b"a", 15), auth(b"a", 15));
+        finalized.format.raise(15);
+        for (from, to) in [(&old, &lagging), (&lagging, &old), (&lagging, &finalized)] {
+            assert_eq!(check(from, None, to), Ok(()));
+        }
+        for (from, to) in [(&old, &finalized), (&finalized, &old)] {
+            assert_eq!(check(from, None, to), Err(StatusCode::UPGRADE_REQUIRED));
+        }
+        let stranger = auth(b"b", 15);
+        assert_eq!(check(&finalized, None, &stranger), Err(StatusCode::UNAUTHORIZED));
+        assert_eq!([&old, &lagging, &stranger].map(|auth| auth.format.current()), [14; 3]);
+        assert_eq!(check(&finalized, None, &lagging), Ok(()));
+        assert_eq!(lagging.format.current(), 15);
     }
 
     #[test]

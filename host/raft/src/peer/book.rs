@@ -3,6 +3,7 @@
 
 use crate::counters::Counters;
 use crate::dir::{Paths, check_disk_full};
+use crate::error::{DecodeError, DirError};
 use crate::status::Peer;
 use crate::wire;
 use headwater_env::{Env, count};
@@ -26,11 +27,15 @@ pub(crate) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Reads the book. Blocks. A damaged book is an empty one: it holds hints alone.
-    pub(crate) fn open(env: &Env, paths: &Paths, counters: Arc<Counters>) -> AddressBook {
+    /// Reads the book. Blocks. A damaged book is an empty one: it holds hints alone. A book of another
+    /// version is an error, so that it is not overwritten.
+    pub(crate) fn open(env: &Env, paths: &Paths, counters: Arc<Counters>) -> Result<AddressBook, DirError> {
         let path = paths.book();
         let read = match env.disk.read(&path) {
-            Ok(bytes) => wire::decode_file::<Vec<Peer>>(MAGIC, &bytes).map_err(|why| why.to_string()),
+            Ok(bytes) => match wire::decode_file::<Vec<Peer>>(MAGIC, &bytes) {
+                Err(why @ DecodeError::OtherVersion(_)) => return Err(DirError::decode(path, why)),
+                decoded => decoded.map_err(String::from),
+            },
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error.to_string()),
         };
@@ -42,11 +47,16 @@ impl AddressBook {
             Vec::new()
         });
         let peers = peers.into_iter().map(|peer| (peer.member, peer)).collect();
+        Ok(AddressBook { path, counters, peers: Mutex::new(peers), ..AddressBook::empty(env) })
+    }
+
+    /// A book without a file, for a process that is not a member.
+    pub(crate) fn empty(env: &Env) -> AddressBook {
         AddressBook {
-            path,
+            path: PathBuf::new(),
             env: env.clone(),
-            counters,
-            peers: Mutex::new(peers),
+            counters: Arc::default(),
+            peers: Mutex::default(),
             saving: tokio::sync::Mutex::new(()),
             changed: watch::Sender::new(0),
         }

@@ -5,6 +5,7 @@ use crate::core::Core;
 use crate::error::{Fatal, PeerError, StartError};
 use crate::peer::book::AddressBook;
 use crate::peer::pool::{Lane, Pool};
+use crate::removal::{self, NODE_REMOVED};
 use crate::status::Peer;
 use crate::types::MemberInfo;
 use crate::wire;
@@ -36,6 +37,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(400);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Leaderless rounds that an ordinary election can explain.
 const ELECTION_ROUNDS: u32 = 2;
 
@@ -51,7 +53,7 @@ pub(crate) async fn check_not_copy(pool: &Pool, book: &AddressBook, me: &Peer) -
     let Some(before) = book.get(me.member).filter(|before| before.address != me.address) else {
         return Ok(());
     };
-    let message = wire::message(me);
+    let message = pool.message(me);
     let call = pool.request_at(
         &before.address,
         Some(me.member),
@@ -85,6 +87,8 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
     core.book.learn([hello.me]).await;
     let mut last_error = None;
     if core.is_leader() && !core.has_member(member) {
+        removal::admit(core, node).await?;
+        let _shared = core.membership_lock.try_read().map_err(|_| "an upgrade is being finalized")?;
         tracing::info!(member, %node, "adding new member as a learner");
         match core.raft.add_learner(member, MemberInfo { node }, false).await {
             Ok(_) => headwater_env::count(&core.counters.membership_changes),
@@ -92,6 +96,25 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         }
     }
     Ok(HelloResponse { book: core.book.all(), member: core.has_member(member), last_error })
+}
+
+/// Decodes a response, and records it if it says that this node was removed.
+fn read_response(core: &Core, bytes: &[u8]) -> Result<HelloResponse, String> {
+    let response = wire::read_message::<Result<HelloResponse, String>>(bytes)?;
+    if response.as_ref().is_err_and(|why| why == NODE_REMOVED) {
+        core.removed.send_replace(true);
+    }
+    response
+}
+
+/// Sends a hello to one member and returns whether it was accepted.
+pub(crate) async fn ping(core: &Core, member: u64) -> bool {
+    if member == core.me.member {
+        return true;
+    }
+    let message = core.pool.message(&HelloRequest { me: core.my_peer() });
+    let response = core.pool.request(member, Lane::Control, "/hello", message, PING_TIMEOUT).await;
+    response.is_ok_and(|bytes| read_response(core, &bytes).is_ok())
 }
 
 /// Result of one round of hellos.
@@ -153,7 +176,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         .collect();
     let hello = HelloRequest { me: core.my_peer() };
     let call = addresses.into_iter().map(|address| {
-        let message = wire::message(&hello);
+        let message = core.pool.message(&hello);
         async move {
             let response =
                 core.pool.request_at(&address, None, Lane::Control, "/hello", message, HELLO_TIMEOUT).await;
@@ -163,9 +186,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
     let mut round = Round::default();
     for (address, response) in join_all(call).await {
         let welcome = match response {
-            Ok(bytes) => {
-                wire::read_message::<Result<HelloResponse, String>>(&bytes).and_then(|response| response)
-            }
+            Ok(bytes) => read_response(core, &bytes),
             Err(PeerError::Refused { peer, why }) => {
                 round.rejected = Some(format!("{peer}: {why}"));
                 continue;

@@ -76,7 +76,7 @@ impl Link {
         request: &Q,
         timeout: Duration,
     ) -> Result<A, RPCError<Config>> {
-        let message = wire::message(request);
+        let message = self.pool.message(request);
         let timeout = timeout + size_timeout(message.len());
         let response = self.pool.request(self.target, lane, path, message, timeout).await;
         let response = response.map_err(|error| rpc_error(&error))?;

@@ -95,6 +95,11 @@ impl Pool {
         self.book.clone()
     }
 
+    /// Encodes a message in the cluster's current protocol.
+    pub(crate) fn message<T: serde::Serialize>(&self, value: &T) -> Vec<u8> {
+        crate::wire::message(self.auth.format().current(), value)
+    }
+
     /// Sends a request to a member and buffers the response.
     pub(crate) async fn request(
         &self,
@@ -133,6 +138,27 @@ impl Pool {
         message: Vec<u8>,
         timeout: Duration,
     ) -> Result<Bytes, PeerError> {
+        let (status, body) = self.exchange(address, member, lane, path, message, timeout).await?;
+        if status == StatusCode::OK {
+            return Ok(body);
+        }
+        if status == MEMBER_REPLACED {
+            self.fatal.report(Fatal::PlaceTaken);
+        }
+        count(&self.counters.peer_failures);
+        Err(PeerError::Refused { peer: address.to_owned(), why: String::from_utf8_lossy(&body).into_owned() })
+    }
+
+    /// Like [`Pool::request_at`], but returns the response whatever its status.
+    pub(crate) async fn exchange(
+        &self,
+        address: &str,
+        member: Option<u64>,
+        lane: Lane,
+        path: &str,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(StatusCode, Bytes), PeerError> {
         let slot = self.slot(address, lane);
         let mut guard = RequestGuard { pool: self, slot: &slot, responded: false };
         let whole = async {
@@ -153,18 +179,9 @@ impl Pool {
         };
         let peer = address.to_owned();
         let failure = match outcome {
-            Ok((StatusCode::OK, body)) => {
+            Ok(response) => {
                 guard.responded = true;
-                return Ok(body);
-            }
-            Ok((status, body)) => {
-                guard.responded = true;
-                if status == MEMBER_REPLACED {
-                    self.fatal.report(Fatal::PlaceTaken);
-                }
-                count(&self.counters.peer_failures);
-                let why = String::from_utf8_lossy(&body).into_owned();
-                return Err(PeerError::Refused { peer, why });
+                return Ok(response);
             }
             Err(failure) => failure,
         };
@@ -298,7 +315,7 @@ mod tests {
         let (env, peer) = (world.env("n1"), world.env("n2"));
         let dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("a new directory");
         let counters = Arc::<Counters>::default();
-        let book = Arc::new(AddressBook::open(&env, &dir.paths, counters.clone()));
+        let book = Arc::new(AddressBook::open(&env, &dir.paths, counters.clone()).expect("a new book"));
         let auth = Arc::new(Auth::new(ClusterId(1), b"", 1, 1));
         let pool = Pool::new(env.clone(), auth, book, counters.clone(), FatalCell::new());
         let listener = peer.net.bind("127.0.0.1:7000".parse().expect("an address")).await.expect("listens");

@@ -4,13 +4,16 @@
 use super::auth::{AuthError, Sender};
 use super::hello;
 use super::receive::{self, InstallChunkRequest};
+use crate::archive::{ARCHIVE_PATH, handle_archive};
 use crate::consistency::{fetch, keep, rpc};
 use crate::core::Core;
 use crate::error::{BoxError, Fatal};
 use crate::hooks::Body;
+use crate::upgrade::{finalize, status};
 use crate::{barrier, propose, wire};
 use bytes::Bytes;
 use headwater_env::{Connection, Listener, count};
+use headwater_metadata::version::V14;
 use http::{HeaderName, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -130,45 +133,63 @@ async fn handle(core: Arc<Core>, sender: Sender, mut request: Request<Incoming>)
             core.record_leader_contact();
             let unreadable = |why: String| core.fatal.report(Fatal::Version(why));
             let append = async |rpc| core.raft.append_entries(rpc).await.map_err(|e| e.to_string());
-            respond_or(request, append, unreadable).await
+            respond_or(&core, request, append, unreadable).await
         }
         "/raft/vote" => {
-            respond(request, async |rpc| core.raft.vote(rpc).await.map_err(|e| e.to_string())).await
+            respond(&core, request, async |rpc| core.raft.vote(rpc).await.map_err(|e| e.to_string())).await
         }
         "/raft/prevote" => {
-            respond(request, async |rpc| core.raft.pre_vote(rpc).await.map_err(|e| e.to_string())).await
+            respond(&core, request, async |rpc| core.raft.pre_vote(rpc).await.map_err(|e| e.to_string()))
+                .await
         }
         "/raft/snapshot" => {
             core.record_leader_contact();
-            respond(request, async |chunk: InstallChunkRequest| receive::handle_chunk(core, chunk).await)
-                .await
+            respond(&core, request, async |chunk: InstallChunkRequest| {
+                receive::handle_chunk(core.clone(), chunk).await
+            })
+            .await
         }
         "/raft/transfer" => {
             let handler = async |rpc| core.raft.handle_transfer_leader(rpc).await.map_err(|e| e.to_string());
-            respond(request, handler).await
+            respond(&core, request, handler).await
         }
         "/propose" => {
             let handler = async |forwarded: propose::ForwardedEntry| {
                 count(&core.counters.forwards_served);
                 Ok::<_, String>(propose::on_leader(&core, forwarded).await)
             };
-            respond(request, handler).await
+            respond(&core, request, handler).await
         }
         "/barrier" => {
-            respond(request, async |()| Ok::<_, String>(barrier::handle_read_index(&core).await)).await
+            respond(&core, request, async |()| Ok::<_, String>(barrier::handle_read_index(&core).await)).await
         }
+        ARCHIVE_PATH => respond(&core, request, async |index| handle_archive(&core, index).await).await,
         "/heartbeat" => {
-            respond(request, async |beat| Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat))).await
+            respond(&core, request, async |beat| {
+                Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat))
+            })
+            .await
         }
         "/state" => {
-            respond(request, async |message| Ok::<_, String>(rpc::handle(&core, message).await)).await
+            respond(&core, request, async |message| Ok::<_, String>(rpc::handle(&core, message).await)).await
         }
-        "/state/snapshot" => respond(request, async |message| fetch::serve_chunk(&core, message).await).await,
-        "/state/keep" => respond(request, async |message| keep::handle_keep(&core, message).await).await,
+        "/state/snapshot" => {
+            respond(&core, request, async |message| fetch::serve_chunk(&core, message).await).await
+        }
+        "/state/keep" => {
+            respond(&core, request, async |message| keep::handle_keep(&core, message).await).await
+        }
+        status::PATH if core.format.max() > V14 => {
+            respond(&core, request, async |()| Ok(status::supported(&core))).await
+        }
+        finalize::PATH => {
+            respond(&core, request, async |version| Ok(finalize::on_leader(core.clone(), version).await))
+                .await
+        }
         hello::DUPLICATE_PROBE_PATH => {
-            respond(request, async |me| hello::handle_duplicate_probe(&core, &me)).await
+            respond(&core, request, async |me| hello::handle_duplicate_probe(&core, &me)).await
         }
-        "/hello" => respond(request, async |hello| hello::handle_hello(&core, hello).await).await,
+        "/hello" => respond(&core, request, async |hello| hello::handle_hello(&core, hello).await).await,
         path if path.starts_with("/forward/") => match client_uri(request.uri()) {
             Some(uri) => {
                 count(&core.counters.requests_forwarded);
@@ -186,17 +207,22 @@ fn client_uri(uri: &Uri) -> Option<Uri> {
     uri.path_and_query()?.as_str().strip_prefix("/forward")?.parse().ok()
 }
 
-async fn respond<Q, A, F>(request: Request<Incoming>, handler: impl FnOnce(Q) -> F) -> Response<Body>
+async fn respond<Q, A, F>(
+    core: &Core,
+    request: Request<Incoming>,
+    handler: impl FnOnce(Q) -> F,
+) -> Response<Body>
 where
     Q: DeserializeOwned,
     A: Serialize,
     F: Future<Output = Result<A, String>>,
 {
-    respond_or(request, handler, |_| ()).await
+    respond_or(core, request, handler, |_| ()).await
 }
 
-/// Serves an RPC. Calls `unreadable` if a message with this protocol version cannot be decoded.
+/// Serves an RPC. Calls `unreadable` if a message in a supported protocol cannot be decoded.
 async fn respond_or<Q, A, F>(
+    core: &Core,
     request: Request<Incoming>,
     handler: impl FnOnce(Q) -> F,
     unreadable: impl FnOnce(String),
@@ -213,11 +239,11 @@ where
     match read(&body).await {
         Ok(message) => {
             let result: Result<A, String> = handler(message).await;
-            Response::new(full(wire::message(&result).into()))
+            Response::new(full(core.pool.message(&result).into()))
         }
         Err(why) => {
             // Within one protocol version, only a newer build sends unknown contents.
-            if body.first() == Some(&wire::PROTOCOL) {
+            if body.first().is_some_and(|protocol| (1..=wire::PROTOCOL).contains(protocol)) {
                 unreadable(why.clone());
             }
             reject(StatusCode::BAD_REQUEST, format!("cannot decode message: {why}"))
@@ -229,7 +255,7 @@ async fn read<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, String> {
     headwater_env::fail_point!("raft.peer.read", {
         return Err("fail point raft.peer.read".to_owned());
     });
-    wire::read_message(body)
+    Ok(wire::read_message(body)?)
 }
 
 fn full(bytes: Bytes) -> Body {

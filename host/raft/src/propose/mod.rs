@@ -17,7 +17,7 @@ use crate::consistency::{ConsistencyStatus, NO_MAJORITY};
 use crate::core::Core;
 use crate::error::{ProposeError, RegisterError};
 use flusher::QueuedCommand;
-use headwater_metadata::{Command, Outcome, Register, RetiredBy, Session};
+use headwater_metadata::{Command, Outcome, Register, Rejection, RetiredBy, Session};
 use session::Sessions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -74,7 +74,12 @@ impl Proposer {
         only: Option<Session>,
         command: Command,
     ) -> Result<Outcome, ProposeError> {
+        if command.since() > self.core.format.current() {
+            // Older builds could not decode the entry.
+            return Ok(Outcome::Rejected(Rejection::NeedsVersion(command.since())));
+        }
         let limit = self.core.options.entry_limit;
+        // Measured in postcard at every version, so that an upgrade cannot make a command too large.
         let size = postcard::experimental::serialized_size(&command).unwrap_or(usize::MAX);
         if size.saturating_add(FRAME_BYTES) > limit {
             return Err(ProposeError::TooLarge { size, limit });

@@ -7,6 +7,7 @@ use crate::core::Core;
 use crate::peer::network::size_timeout;
 use crate::peer::pool::Lane;
 use crate::types::Proposal;
+use crate::upgrade::finalize;
 use crate::wire;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -66,7 +67,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> At
         return locally(core, entry.clone()).await;
     }
     count(&core.counters.forwards_sent);
-    let message = wire::message(&(&**entry, requests));
+    let message = core.pool.message(&(&**entry, requests));
     let limit = FORWARD_TIMEOUT + 2 * size_timeout(message.len());
     let call = core.pool.request(leader, Lane::Control, "/propose", message, limit);
     let response = tokio::select! {
@@ -148,6 +149,16 @@ fn write(core: Arc<Core>, session: Session, entry: Arc<Entry>) -> Writing {
 }
 
 async fn locally(core: &Arc<Core>, entry: Arc<Entry>) -> Attempt {
+    if let Some(upgrade) = finalize::initial_entry(core) {
+        let attempt = append(core, Arc::new(upgrade)).await;
+        if !matches!(attempt, Attempt::Applied { .. }) {
+            return attempt;
+        }
+    }
+    append(core, entry).await
+}
+
+async fn append(core: &Core, entry: Arc<Entry>) -> Attempt {
     match core.raft.client_write(Proposal(entry)).await {
         Ok(written) => {
             Attempt::Applied { index: written.log_id.index, outcomes: written.data.outcomes, state: None }

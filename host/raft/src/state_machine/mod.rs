@@ -12,7 +12,7 @@ pub(crate) mod snapshot;
 use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::{DataDir, Paths};
-use crate::error::DirError;
+use crate::error::{DecodeError, DirError, Fatal};
 use crate::log_store::LogStore;
 use crate::membership::Members;
 use crate::types::{Applied, Config, Entry, LogId, SnapshotMeta, StoredMembership};
@@ -83,6 +83,7 @@ impl StateMachine {
             None => (None, State::new()),
         };
         let meta = current.as_ref().map(|file| file.meta.clone()).unwrap_or_default();
+        log.version().raise(state.version());
         let published = Published::new(&state, meta.last_log_id);
         Ok(StateMachine {
             env: dir.env.clone(),
@@ -129,6 +130,7 @@ impl StateMachine {
     }
 
     fn replace(&mut self, state: State) {
+        self.log.version().raise(state.version());
         for policy in state.policies() {
             self.placement.arrived(policy.digest, &policy.component);
         }
@@ -138,6 +140,7 @@ impl StateMachine {
             self.published.policy_changed();
         }
         self.generation += 1;
+        self.published.record_observable(self.state.index());
         self.published.recent.clear();
         self.published.recent.record(&self.state);
     }
@@ -146,6 +149,13 @@ impl StateMachine {
         headwater_env::fail_point!("raft.apply", {
             return Err(io::Error::other("fail point raft.apply"));
         });
+        if let metadata::Entry::Upgrade(version) = *entry
+            && version > self.log.version().max()
+        {
+            let fatal = Fatal::Version(format!("upgrade to cluster version {version}"));
+            self.log.fatal().report(fatal.clone());
+            return Err(io::Error::other(fatal));
+        }
         let policy_engine = self.state.asks_policy(&entry);
         if policy_engine.is_some_and(|engine| engine != self.placement.engine()) {
             count(&self.counters.foreign_engine_entries);
@@ -177,6 +187,12 @@ impl StateMachine {
         };
         let (state, outcomes) =
             result.map_err(|_| io::Error::other(format!("applying entry {index} panicked")))?;
+        if state.version() > self.state.version() {
+            headwater_env::fail_point!("raft.upgrade.committed");
+            self.log.stamp(state.version()).await?;
+            headwater_env::fail_point!("raft.upgrade.stamped");
+            tracing::info!(index, version = state.version(), "raised the cluster version");
+        }
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
         self.state = state;
         self.keep_replay_short(index, replaced);
@@ -246,7 +262,10 @@ impl StateMachine {
         }
         let puts = matches!(&*proposal.0, metadata::Entry::Batch(batch)
             if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
-        let outcomes = self.apply_entry(id.index, proposal.0).await?;
+        let outcomes = self.apply_entry(id.index, proposal.0.clone()).await?;
+        if proposal.0.is_observable(&outcomes) {
+            self.published.record_observable(id.index);
+        }
         self.published.recent.record(&self.state);
         Ok((Applied { outcomes }, puts))
     }
@@ -313,9 +332,14 @@ impl RaftStateMachine<Config> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, received: SnapshotFile) -> io::Result<()> {
         headwater_env::fail_point!(&format!("raft.snapshot.install.{}", self.node));
-        let (env, paths) = (self.env.clone(), self.paths.clone());
+        let (env, paths, fatal) = (self.env.clone(), self.paths.clone(), self.log.fatal().clone());
         let work = move || {
-            let (file, state) = snapshot::load(&env, &received.path).map_err(io::Error::other)?;
+            let (file, state) = snapshot::load(&env, &received.path).map_err(|error| {
+                if let DecodeError::OtherVersion(why) = &error {
+                    fatal.report(Fatal::Version(why.clone()));
+                }
+                io::Error::other(error)
+            })?;
             let file = snapshot::adopt(&env, &paths, &file)?;
             headwater_env::fail_point_blocking!("raft.snapshot.installed");
             snapshot::remove_older(&env, &paths, &file.path)?;

@@ -24,6 +24,8 @@ pub(crate) struct Published {
     pub(crate) snapshot_due: watch::Sender<u64>,
     /// All calls to previously active policies are at or below this index.
     superseded: AtomicU64,
+    /// All changes that a client could observe are at or below this index.
+    observable: AtomicU64,
     /// Digests after the last entries.
     pub(crate) recent: Recent,
 }
@@ -40,6 +42,7 @@ impl Published {
             policies: Notify::new(),
             snapshot_due: watch::Sender::new(0),
             superseded: AtomicU64::new(0),
+            observable: AtomicU64::new(state.index()),
         }
     }
 
@@ -57,6 +60,16 @@ impl Published {
     /// A start from a snapshot that reaches this entry asks the active policy alone.
     pub(crate) fn superseded(&self) -> u64 {
         self.superseded.load(Ordering::Acquire)
+    }
+
+    /// Called before an observable change is published.
+    pub(super) fn record_observable(&self, index: u64) {
+        self.observable.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// The index of the last observable change. May be slightly ahead of the view.
+    pub(crate) fn observable(&self) -> u64 {
+        self.observable.load(Ordering::Acquire)
     }
 
     /// Index of the last log entry in the view.

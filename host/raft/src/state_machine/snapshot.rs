@@ -5,7 +5,7 @@
 use crate::dir::{Paths, check_disk_full};
 use crate::error::{DecodeError, DirError};
 use crate::types::SnapshotMeta;
-use crate::wire;
+use crate::{stored, wire};
 use headwater_env::{DiskFile, Env};
 use headwater_metadata::{Digests, State, snapshot};
 use serde::{Deserialize, Serialize};
@@ -19,9 +19,9 @@ const FIXED: usize = 16;
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The snapshot file header.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Header {
-    meta: SnapshotMeta,
+    meta: stored::SnapshotMeta,
     body_len: u64,
     body_crc: u32,
 }
@@ -47,7 +47,8 @@ fn name(meta: &SnapshotMeta) -> String {
 /// Encodes a state and writes it as the current snapshot. Blocks.
 pub(crate) fn build(env: &Env, paths: &Paths, meta: SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
     let body = snapshot::encode(state);
-    let header = Header { meta: meta.clone(), body_len: body.len() as u64, body_crc: crc32c::crc32c(&body) };
+    let header =
+        Header { meta: (&meta).into(), body_len: body.len() as u64, body_crc: crc32c::crc32c(&body) };
     let header = wire::encode(&header);
     let mut bytes = Vec::with_capacity(FIXED + header.len());
     bytes.extend_from_slice(MAGIC);
@@ -102,7 +103,7 @@ fn read(env: &Env, path: &Path) -> Result<(SnapshotFile, Vec<u8>), DecodeError> 
         path: path.to_owned(),
         file: file.into(),
         len,
-        meta: header.meta,
+        meta: header.meta.load()?,
         digests,
         generation: 0,
     };
@@ -159,13 +160,15 @@ pub(crate) fn open_current(env: &Env, paths: &Paths) -> Result<Option<(SnapshotF
     let folder = paths.snapshots();
     env.disk.create_dir_all(&folder).map_err(|e| DirError::io(&folder, e))?;
     let files = env.disk.list(&folder).map_err(|e| DirError::io(&folder, e))?;
+    let newest = files.iter().rfind(|path| path.extension().is_some_and(|e| e == "snap"));
+    // Load first, so that nothing is removed from the directory of another version.
+    let loaded = newest.map(|path| load(env, path).map_err(|why| DirError::decode(path, why))).transpose()?;
     for left in files.iter().filter(|path| path.extension().is_some_and(|e| e == "tmp")) {
         env.disk.remove(left).map_err(|e| DirError::io(left, e))?;
     }
-    let Some(newest) = files.iter().rfind(|path| path.extension().is_some_and(|e| e == "snap")) else {
+    let Some((newest, (file, state))) = newest.zip(loaded) else {
         return Ok(None);
     };
-    let (file, state) = load(env, newest).map_err(|why| DirError::decode(newest, why))?;
     if newest.file_name() != Some(name(&file.meta).as_ref()) {
         return Err(DirError::damaged(newest, "snapshot does not match its file name"));
     }

@@ -1,0 +1,24 @@
+//! Raises the cluster version and gates commands on it.
+
+use super::{Apply, CommandResult, Done};
+use crate::command::{Answer, Rejection};
+use crate::state::State;
+
+/// Checks the sessions again, because an older build may have registered since the leader's check.
+pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
+    if version <= state.version {
+        return Ok(Done::Redundant(Answer::Done));
+    }
+    if let Some(live) = state.sessions().find(|live| live.info.max_version() < version) {
+        return Err(Rejection::OutdatedNode { node: live.session.node, version });
+    }
+    state.version = version;
+    Ok(Done::Applied(Answer::Done))
+}
+
+impl Apply<'_> {
+    /// Fails unless the cluster has reached `version`.
+    pub(super) fn require(&self, version: u32) -> Result<(), Rejection> {
+        if self.state.version < version { Err(Rejection::NeedsVersion(version)) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,87 @@
+//! The cluster version, which selects the encoding, the available commands and the apply rules.
+
+use crate::command::Command;
+use crate::model::NodeInfo;
+use crate::state::State;
+
+/// The version of a log without an [`Entry::Upgrade`](crate::Entry::Upgrade). Its formats are frozen.
+pub const V14: u32 = 14;
+/// The first version with an extensible encoding.
+pub const V15: u32 = 15;
+/// The newest version that this build supports.
+pub const LATEST: u32 = V15;
+
+/// Whether this build can read and write `version`.
+pub const fn is_supported(version: u32) -> bool {
+    V14 <= version && version <= LATEST
+}
+
+/// The peer protocol of a supported cluster version.
+pub const fn to_protocol(version: u32) -> u8 {
+    (version - V14 + 1) as u8
+}
+
+/// The cluster version of a peer protocol.
+pub const fn from_protocol(protocol: u32) -> u32 {
+    protocol.saturating_add(V14 - 1)
+}
+
+impl State {
+    /// The cluster version.
+    #[doc(hidden)]
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+}
+
+impl NodeInfo {
+    /// The newest cluster version that the registered process supports.
+    #[doc(hidden)]
+    pub fn max_version(&self) -> u32 {
+        from_protocol(self.protocol)
+    }
+}
+
+impl Command {
+    /// The oldest cluster version whose log may contain this command, given the fields that it sets.
+    #[doc(hidden)]
+    pub fn since(&self) -> u32 {
+        use Command::*;
+        // No wildcard, so that a new command does not compile until it has a version.
+        match self {
+            SetNode { .. }
+            | Evict { .. }
+            | Disown { .. }
+            | DeleteStream { .. }
+            | Place { .. }
+            | Open { .. }
+            | Close { .. }
+            | Commit { .. }
+            | Transfer { .. }
+            | CompleteTransfer { .. }
+            | CancelTransfer { .. }
+            | RecoverSession { .. }
+            | Replace { .. }
+            | Relocate { .. }
+            | Trim { .. }
+            | SetRetention { .. }
+            | Forget { .. }
+            | AcceptLoss { .. }
+            | PutPolicy { .. }
+            | ActivatePolicy { .. }
+            | LimitFaults { .. }
+            | RollBackPolicy { .. }
+            | ShadowPolicy { .. }
+            | RemovePolicy { .. }
+            | Report { .. }
+            | RefusePolicy { .. }
+            | GiveUp { .. }
+            | KeepLog { .. }
+            | CreateStream(_)
+            | Subscribe(_)
+            | ResetPlacement
+            | Leave => V14,
+            PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
+        }
+    }
+}

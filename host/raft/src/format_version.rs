@@ -1,0 +1,63 @@
+//! The cluster version in which this process writes log entries and peer messages.
+//!
+//! It can be ahead of the applied state, because a lagging member stores and relays entries that follow the
+//! upgrade. It is raised before any such data enters the process: by the log's stamp, by a state that is
+//! loaded or applied, and by a peer request in a newer protocol.
+
+use headwater_metadata::version::{LATEST, V14};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// A shared version that only increases.
+#[derive(Clone)]
+pub(crate) struct FormatVersion {
+    current: Arc<AtomicU32>,
+    max: u32,
+}
+
+impl Default for FormatVersion {
+    fn default() -> FormatVersion {
+        FormatVersion::up_to(LATEST)
+    }
+}
+
+impl FormatVersion {
+    /// Starts at version 14 and supports versions up to `max`.
+    pub(crate) fn up_to(max: u32) -> FormatVersion {
+        FormatVersion { current: Arc::new(AtomicU32::new(V14)), max }
+    }
+
+    /// The initial value for a starting member.
+    pub(crate) fn of_build() -> FormatVersion {
+        headwater_env::fail_point_blocking!("raft.build.v14", {
+            return FormatVersion::up_to(V14);
+        });
+        FormatVersion::default()
+    }
+
+    /// The version of a cluster that this process bootstraps.
+    pub(crate) fn for_new_cluster(&self) -> u32 {
+        headwater_env::fail_point_blocking!("raft.bootstrap.v14", {
+            return V14;
+        });
+        self.max
+    }
+
+    pub(crate) fn current(&self) -> u32 {
+        self.current.load(Ordering::Acquire)
+    }
+
+    /// The newest supported version.
+    pub(crate) fn max(&self) -> u32 {
+        self.max
+    }
+
+    pub(crate) fn supports(&self, version: u32) -> bool {
+        (V14..=self.max).contains(&version)
+    }
+
+    /// Records that the cluster has irrevocably reached `version`.
+    pub(crate) fn raise(&self, version: u32) {
+        self.current.fetch_max(version, Ordering::AcqRel);
+    }
+}
