@@ -7,6 +7,7 @@
     reason = "the tests stand around the nodes: they own real files, processes and sockets"
 )]
 
+mod backup;
 mod client;
 mod commands;
 mod common;
@@ -16,7 +17,9 @@ mod members;
 mod placement;
 mod quickstart;
 mod redirects;
+mod removal;
 mod request_ids;
+mod restore;
 mod snapshots;
 mod store;
 mod tls;

@@ -14,7 +14,7 @@ pub enum Exit {
     Usage = 2,
     /// A newer process registered with the same node id.
     Replaced = 3,
-    /// The session was evicted or sealed, and may not register again.
+    /// The session was evicted or sealed, or the node was removed, and it may not register again, or the cluster was restored.
     Fenced = 4,
     /// The node's state has diverged from the cluster's.
     Differs = 5,

@@ -53,6 +53,8 @@ string_enum! {
         Unresponsive = "silent",
         /// It has no session.
         Evicted = "evicted",
+        /// An operator removed it. It cannot join until it is readmitted.
+        Removed = "removed",
     }
 }
 

@@ -35,6 +35,7 @@ pub async fn run(controller: Arc<Controller>) {
         }
         // One session per round: the remains of interrupted recoveries and late uploads are not urgent.
         let view = controller.metadata.view();
+        sessions.clean.retain(|session| view.retired(*session).is_some());
         let ended = view.all_retired().filter(|ended| ended.recovered).map(|ended| ended.session);
         if let Some(session) = sessions.next(ended)
             && delete_orphans(&controller, session).await
@@ -92,10 +93,13 @@ async fn collect(controller: &Controller, seen: &mut BTreeMap<ObjectKey, Duratio
 /// Waits until an earlier session of this process is recovered, then deletes its orphans. An upload delayed
 /// by a process pause may land after other nodes found the session clean.
 pub async fn after(controller: Arc<Controller>, session: Session) {
-    let recovered = |ended: &Retired| ended.recovered;
-    controller.metadata.wait_for(|view| view.retired(session).is_some_and(recovered)).await;
+    controller.metadata.wait_for(|view| is_recovered(view, session)).await;
     controller.env.clock.sleep(INTERVAL).await;
     delete_orphans(&controller, session).await;
+}
+
+fn is_recovered(view: &View, session: Session) -> bool {
+    view.is_pruned(session) || view.retired(session).is_some_and(|ended| ended.recovered)
 }
 
 /// Visits retired sessions round-robin until each is clean.
@@ -122,12 +126,15 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         return false;
     }
     let view = controller.metadata.view();
-    let Some(ended) = view.retired(session).filter(|ended| ended.recovered) else { return false };
-    if !note_reached(controller).await {
+    if !is_recovered(&view, session) || !note_reached(controller).await {
         return false;
     }
     store::delete_unfinished(&controller.store, session).await;
-    let log = delete_log(controller, &view, ended).await;
+    let log = match view.retired(session) {
+        Some(ended) => delete_log(controller, &view, ended).await,
+        // Without a record there is no proof that a WAL was replayed.
+        None => true,
+    };
     match store::orphans(&controller.store, session, |object| view.accounts_for(object)).await {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {

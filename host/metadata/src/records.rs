@@ -98,7 +98,7 @@ impl CachedOutcome {
     }
 }
 
-/// A session that ended. Kept for ever: it is never registered again.
+/// A session that ended. It is never registered again, even after this record is pruned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
     /// The session.

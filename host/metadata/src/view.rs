@@ -139,6 +139,9 @@ impl State {
         if self.session_of(session.node) == Some(session) {
             return SessionState::Registered;
         }
+        if self.is_pruned(session) {
+            return SessionState::Retired(RetiredBy::Replaced);
+        }
         self.retired.get(&session).map_or(SessionState::Unknown, |retired| SessionState::Retired(retired.why))
     }
 
@@ -152,7 +155,7 @@ impl State {
         self.retired.get(&session)
     }
 
-    /// Every session that ever ended, by node and epoch.
+    /// Ended sessions that have not been pruned, by node and epoch.
     pub fn all_retired(&self) -> impl Iterator<Item = &Retired> {
         self.retired.map().values()
     }

@@ -1,5 +1,5 @@
 //! Membership reconciliation on the leader. Promotes caught-up learners, replaces the old member of a node
-//! that lost its disk once the successor is ready, and removes long-dead learners.
+//! that lost its disk once the successor is ready, and drops long-dead learners and removed nodes.
 //!
 //! Changes are idempotent and made one at a time. `plan` is pure; `reconcile_loop` applies its result.
 
@@ -53,6 +53,8 @@ pub(crate) struct MemberState {
     /// Its session has ended, and the node has no other or one of a later process. For the leader itself: it
     /// is stopping and needs a replacement voter.
     pub left: bool,
+    /// How long this leader has known that an operator removed its node. Implies `left`.
+    pub removed: Option<Duration>,
 }
 
 /// A change of the membership.
@@ -66,9 +68,10 @@ pub(crate) enum Change {
     Swap { out: u64, into: u64 },
     /// Promotes the successor of a lost member and removes the old member.
     Replace { old: u64, new: u64 },
-    /// Makes a voter a learner: there are too many, one of two is leaving, or its successor already votes.
+    /// Makes a voter a learner: there are too many, one of two is leaving, its node was removed, or its
+    /// successor already votes.
     Demote(u64),
-    /// Removes a dead or replaced learner. It rejoins if it comes back.
+    /// Removes a learner. It rejoins if it comes back, unless its node was removed.
     Remove(u64),
 }
 
@@ -82,6 +85,8 @@ const REPLACED_RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PROMOTION_LAG: u64 = 128;
 /// A learner is removed after this many eviction timeouts without a response.
 const LEARNER_REMOVAL_FACTOR: u32 = 12;
+/// Replication to a removed node continues this long, so that it can apply its own removal.
+const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
 /// Chooses the next change, if one is due. Never changes `me`.
 pub(crate) fn plan(
@@ -103,6 +108,9 @@ pub(crate) fn plan(
         });
     if heard * 2 <= voting {
         return None;
+    }
+    if let Some(change) = plan_removal(members, me) {
+        return Some(change);
     }
     // A node with two members lost its disk. The registered member replaces the other once that has been
     // unresponsive for the eviction timeout.
@@ -156,6 +164,24 @@ pub(crate) fn plan(
     gone.map(|(id, _)| Change::Remove(*id))
 }
 
+/// The next step for a member of a removed node. It keeps its vote while the other voters need it, because a
+/// change that they cannot commit would block the log.
+fn plan_removal(members: &BTreeMap<u64, MemberState>, me: u64) -> Option<Change> {
+    let responds = |state: &MemberState| state.unresponsive.is_some_and(|time| time < TRANSFER_TIMEOUT);
+    let has_quorum_without = |out: u64| {
+        let voters = members.iter().filter(|(id, state)| state.votes && **id != out);
+        voters.clone().filter(|(_, state)| state.caught_up && responds(state)).count() * 2 > voters.count()
+    };
+    members.iter().filter(|(id, _)| **id != me).find_map(|(id, state)| {
+        let removed_for = state.removed?;
+        if state.votes {
+            has_quorum_without(*id).then_some(Change::Demote(*id))
+        } else {
+            (removed_for >= REMOVAL_GRACE).then_some(Change::Remove(*id))
+        }
+    })
+}
+
 /// Reconciles the membership while this member is the leader.
 pub(crate) async fn reconcile_loop(core: Arc<Core>) {
     let mut stop = core.stop.subscribe();
@@ -163,22 +189,32 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
     let pause = core.options.raft_heartbeat;
     // When this leader first saw each member. Stands in for the last response if there was none.
     let mut since: BTreeMap<u64, Duration> = BTreeMap::new();
+    let mut removed_since: BTreeMap<u64, Duration> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
             () = core.env.clock.sleep(pause) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
+        // A leader never demotes itself.
+        if core.published.view().is_removed(core.me.node) && !is_joint(&core) {
+            transfer_leadership(&core).await;
+        }
         if !core.is_leader() {
             since.clear();
+            removed_since.clear();
             continue;
         }
         let now = core.env.clock.monotonic();
         let mut members = member_states(&core);
         since.retain(|id, _| members.contains_key(id));
+        removed_since.retain(|id, _| members.get(id).is_some_and(|state| state.removed.is_some()));
         for (id, state) in &mut members {
             let since = *since.entry(*id).or_insert(now);
             state.unresponsive.get_or_insert(now.saturating_sub(since));
+            if let Some(removed) = &mut state.removed {
+                *removed = now.saturating_sub(*removed_since.entry(*id).or_insert(now));
+            }
         }
         let due = if is_joint(&core) {
             Some(Change::Finish)
@@ -215,7 +251,10 @@ fn member_states(core: &Core) -> BTreeMap<u64, MemberState> {
             unresponsive: if me { Some(Duration::ZERO) } else { heard.map(|heard| heard.elapsed()) },
             reachable: me || core.is_reachable(*id),
             registered: session.is_some_and(|session| registered_by(core, *id, session)),
-            left: if me {
+            removed: view.is_removed(info.node).then_some(Duration::ZERO),
+            left: if view.is_removed(info.node) {
+                true
+            } else if me {
                 core.resigning.load(Ordering::Relaxed)
             } else {
                 has_left(core, &view, *id, info.node)
@@ -248,6 +287,8 @@ fn has_left(core: &Core, view: &View, member: u64, node: NodeId) -> bool {
 }
 
 async fn apply_change(core: &Core, change: Change) {
+    // The next round plans again after an upgrade.
+    let Ok(_shared) = core.membership_lock.try_read() else { return };
     tracing::info!(?change, "changing the membership");
     let one = |id: u64| BTreeSet::from([id]);
     let (changes, retain) = match change {
@@ -285,8 +326,9 @@ pub(crate) async fn transfer_leadership(core: &Core) -> bool {
     let members = member_states(core);
     let metrics = core.metrics();
     let log = |id: &u64| metrics.replication.as_ref().and_then(|all| all.get(id)).copied().flatten();
+    let timeout = TRANSFER_TIMEOUT.max(core.options.raft_heartbeat * 10);
     let is_alive =
-        |state: &MemberState| state.unresponsive.is_some_and(|unresponsive| unresponsive < TRANSFER_TIMEOUT);
+        |state: &MemberState| state.unresponsive.is_some_and(|unresponsive| unresponsive < timeout);
     // Of two that leave, each would hand over to the other for ever.
     let is_able = |it: &MemberState| it.votes && !it.left && it.caught_up && is_alive(it);
     let able = members.iter().filter(|(id, it)| **id != me && is_able(it));
@@ -297,7 +339,7 @@ pub(crate) async fn transfer_leadership(core: &Core) -> bool {
         tracing::warn!(%error, "leadership transfer failed");
         return false;
     }
-    core.env.timeout(TRANSFER_TIMEOUT, core.leader_changes(Some(me))).await.is_some()
+    core.env.timeout(timeout, core.leader_changes(Some(me))).await.is_some()
 }
 
 /// Whether the remaining members need this vote: it is one of at most two, or a joint configuration still
@@ -317,7 +359,7 @@ fn is_needed(core: &Core) -> bool {
 /// to be over, even if the local view lags.
 pub(crate) async fn resign(core: &Core, ended: bool) {
     let (me, view) = (core.me, core.published.view());
-    if !is_needed(core) || !(ended || has_left(core, &view, me.member, me.node)) {
+    if *core.removed.borrow() || !is_needed(core) || !(ended || has_left(core, &view, me.member, me.node)) {
         return;
     }
     core.resigning.store(true, Ordering::Relaxed);
@@ -365,6 +407,7 @@ mod tests {
             reachable,
             registered: true,
             left: false,
+            removed: None,
         }
     }
 
@@ -383,6 +426,19 @@ mod tests {
         assert_eq!(next(&[(1, member(1, true)), (2, member(2, false))]), Some(Change::Promote(2)));
         let full = [(1, member(1, true)), (2, member(2, true)), (3, member(3, true))];
         assert_eq!(next(&[&full[..], &[(4, member(4, false))]].concat()), None);
+    }
+
+    #[test]
+    fn a_removed_node_loses_its_vote_only_if_the_quorum_survives() {
+        let step = |second, votes, seconds| {
+            let removed = Some(Duration::from_secs(seconds));
+            let third = MemberState { removed, left: true, registered: false, ..member(3, votes) };
+            next(&[(1, member(1, true)), (2, second), (3, third)])
+        };
+        assert_eq!(step(member(2, true), true, 0), Some(Change::Demote(3)));
+        assert_eq!(step(unresponsive(member(2, true), 2), true, 60), None);
+        assert_eq!(step(member(2, true), false, 0), None, "it is not promoted again");
+        assert_eq!(step(member(2, true), false, 1), Some(Change::Remove(3)));
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub struct Options {
     /// Size limit of one entry in bytes, checked before it gets a number.
     pub entry_limit: usize,
     /// Interval of the leader's raft heartbeats. A voter stands for election when it has heard nothing
-    /// for 15 to 18 of them.
+    /// for 15 to 18 of them. The round trip between members should not exceed one and a half.
     pub raft_heartbeat: Duration,
     /// Watermark: an entry known to have been committed. A member behind it does not lead, because it was
     /// restored from an old copy or is still catching up.

@@ -70,6 +70,8 @@ pub async fn register(
     let mut info = who.info.clone();
     let mut prepared = None;
     loop {
+        // A removed node keeps voting until the leader lets it exit, or it is readmitted.
+        metadata.wait_for(|view| !view.is_removed(who.node)).await;
         let session = Session { node: who.node, epoch };
         if prepared != Some(session) {
             // The WAL directory must exist before recovery can look for it.
@@ -98,6 +100,7 @@ pub async fn register(
                 }
                 epoch = Epoch(taken.0 + 1);
             }
+            Err(RegisterError::Rejected(Rejection::NodeRemoved(_))) => {}
             Err(RegisterError::Rejected(why)) => return Err(registration_error(who.node, why, env.now_ms())),
             Err(RegisterError::Stopped(why)) => return Err(SessionError::Stopped(why)),
             Err(RegisterError::Unavailable(why)) => {

@@ -4,7 +4,7 @@
 
 use crate::layout;
 use crate::{Store, StoreError};
-use headwater_metadata::{ObjectKey, Session};
+use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use std::time::Duration;
 const BATCH_SIZE: usize = 200;
 /// Delay between batches.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Deletes data objects that an applied command has unlinked. Returns the deleted keys; the caller retries
 /// the rest later.
@@ -45,6 +46,19 @@ pub async fn orphans(
     let listed = store.list(layout::data_of(session)).await?;
     let keys = listed.iter().filter_map(layout::parse_data).filter(|key| key.session == session);
     Ok(keys.filter(|key| !referenced(*key)).collect())
+}
+
+/// Lists the node's sessions that have data objects, without listing the objects. Does not retry.
+#[doc(hidden)]
+pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, StoreError> {
+    let prefix = layout::data_of_node(node);
+    let failed = |reason| StoreError::Failed { what: format!("list {prefix}"), reason };
+    store.wait_for_throttle().await;
+    let listed = store.env().timeout(LIST_TIMEOUT, store.objects().list_with_delimiter(Some(&prefix))).await;
+    let listed = listed.ok_or_else(|| failed("request timed out".to_owned()))?;
+    let prefixes = listed.map_err(|error| failed(error.to_string()))?.common_prefixes;
+    let epochs = prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok());
+    Ok(epochs.map(|epoch| Session { node, epoch: Epoch(epoch) }).collect())
 }
 
 /// Deletes temporary files left by the killed process of a recovered session. Only file stores have any.

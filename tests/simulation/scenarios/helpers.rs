@@ -188,6 +188,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Appends to a stream from [`Cluster::open_stream`], retrying during a failover.
+    pub(super) async fn append_with_retry(&self, node: u64, stream: &str, body: &'static str) -> Result<()> {
+        retry(self.client().post(url(node, stream)).content_type(BINARY).body(body)).await?.expect(204)?;
+        Ok(())
+    }
+
     pub(super) async fn read_text(&self, node: u64, stream: &str) -> Result<String> {
         Ok(String::from_utf8(self.client().read_all(&url(node, stream)).await?.into())?)
     }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
     get,
     path = "/admin/nodes",
     operation_id = "nodes",
-    responses((status = 200, body = Vec<Node>, description = "All nodes by id, including evicted ones.")),
+    responses((status = 200, body = Vec<Node>, description = "All nodes by id, even evicted or removed ones.")),
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     let view = state.metadata.view();
@@ -62,7 +62,7 @@ pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Res
     operation_id = "setNode",
     params(NodeParam),
     request_body = UpdateNodeRequest,
-    responses((status = 200, body = Node, description = "The updated node."), NotFound),
+    responses((status = 200, body = Node, description = "The updated node."), NotFound, Conflict),
 )]
 pub async fn update(
     LocalNode(state): LocalNode,
@@ -140,6 +140,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node) -> Node {
         labels: (*node.labels).clone(),
         draining: node.draining,
         state: match &node.live {
+            None if view.is_removed(node.id) => NodeState::Removed,
             None => NodeState::Evicted,
             Some(live) if live.leaving => NodeState::Stopping,
             Some(_) if node.draining => NodeState::Draining,

@@ -84,6 +84,27 @@ pub enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Drain a node, take its vote and keep it out of the cluster.
+    ///
+    /// The node exits with code 4, and its ID is rejected until `headwater readmit`. Fails if the other nodes
+    /// would have no quorum. Safe to repeat after an interruption.
+    Remove {
+        /// Node ID.
+        id: u64,
+        /// Skip the drain, for a node that is dead or cannot be drained. Other nodes recover its streams, and
+        /// no acknowledged data is lost.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Let a removed node join the cluster again at its next start.
+    Readmit {
+        /// Node ID.
+        id: u64,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Transfer a stream to another node.
     Transfer {
         /// Stream name (its URL path).

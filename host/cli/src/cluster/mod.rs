@@ -3,6 +3,7 @@
 mod args;
 mod nodes;
 mod rebalance;
+mod removal;
 mod status;
 mod streams;
 mod wait;
@@ -44,6 +45,12 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
         }
         ClusterCommand::Evict { id, force, admin } => {
             show(&nodes::evict(&client(&admin)?, id, force).await?, admin.json);
+        }
+        ClusterCommand::Remove { id, force, admin } => {
+            show(&removal::remove(&client(&admin)?, &env, id, force).await?, admin.json);
+        }
+        ClusterCommand::Readmit { id, admin } => {
+            show(&removal::readmit(&client(&admin)?, id).await?, admin.json);
         }
         ClusterCommand::KeepState { id, admin } => {
             nodes::keep_state(&client(&admin)?, id, admin.json).await?

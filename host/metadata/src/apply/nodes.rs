@@ -15,6 +15,9 @@ impl Apply<'_> {
         labels: Option<&BTreeMap<String, String>>,
         draining: Option<bool>,
     ) -> CommandResult {
+        if self.state.is_removed(id) {
+            return Err(Rejection::NodeRemoved(id));
+        }
         let old = self.state.node(id).ok_or(Rejection::NoNode(id))?;
         let mut node = old.clone();
         node.slots = slots.unwrap_or(node.slots);

@@ -16,6 +16,9 @@ use std::sync::Arc;
 pub(super) fn register(state: &mut State, index: u64, register: &Register) -> CommandResult {
     let registration = digest_of("register", register);
     let session = register.session;
+    if state.is_removed(session.node) {
+        return Err(Rejection::NodeRemoved(session.node));
+    }
     let known = state.node(session.node).cloned();
     let highest = known.as_ref().map(|node| node.highest);
     if highest == Some(session.epoch) {

@@ -12,6 +12,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.nodes.recomputed());
     sums.add(state.live.recomputed());
     sums.add(state.retired.recomputed());
+    sums.add(state.removed.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
     sums.add(state.unlinked.recomputed());
@@ -20,6 +21,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.retentions.recomputed());
     sums.add(state.subscriptions.recomputed());
     sums.add(state.signing_keys.recomputed());
+    sums.add(state.pins.recomputed());
     assert_eq!(state.digests(), sums.digests(), "digests are kept as computed from scratch");
 
     let again = snapshot::decode(&snapshot::encode(state)).expect("a state that was encoded");
@@ -37,6 +39,7 @@ pub(crate) fn check(state: &State) {
     for node in state.nodes() {
         if let Some(live) = &node.live {
             assert_eq!(live.session.epoch, node.highest);
+            assert!(!state.is_removed(node.id), "a removed node has no session");
             assert!(state.live.get(&live.session).is_some());
             assert!(state.retired(live.session).is_none(), "an ended session is never registered");
         }
@@ -164,7 +167,11 @@ pub(crate) fn check_step(before: &State, after: &State) {
         assert!(now.highest >= node.highest, "epochs only grow");
     }
     for old in before.all_retired() {
-        let new = after.retired(old.session).expect("ended sessions are never forgotten");
+        let Some(new) = after.retired(old.session) else {
+            assert!(old.recovered && !after.keeps_log(old), "pruned a session that is still needed");
+            assert_eq!(after.session_state(old.session), SessionState::Retired(RetiredBy::Replaced));
+            continue;
+        };
         assert_eq!(new.progress.trim, old.progress.trim, "the trim point of an ended session stays");
         assert!(new.recovered || !old.recovered);
     }

@@ -1,0 +1,90 @@
+//! Drops the records of recovered sessions from the metadata, and deletes data that they upload afterwards.
+
+use crate::Controller;
+use crate::gc::delete_orphans;
+use headwater_metadata::version::V15;
+use headwater_metadata::{Command, NodeId, Session};
+use headwater_store::collect;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// How long a record is kept after it becomes prunable, so that uploads in flight land before the last check.
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// Maximum sessions checked and pruned per round.
+const BATCH_SIZE: usize = 32;
+
+/// Prunes sessions while this node is the leader, until cancelled.
+pub async fn run(controller: Arc<Controller>) {
+    let mut prunable_since = BTreeMap::new();
+    let mut sweep = None;
+    loop {
+        controller.env.clock.sleep(INTERVAL).await;
+        let view = controller.metadata.view();
+        if !controller.metadata.status().is_leader || view.version() < V15 {
+            sweep = None;
+            continue;
+        }
+        let nodes = || view.nodes().map(|node| node.id).collect();
+        sweep
+            .get_or_insert_with(|| Sweep { nodes: nodes(), sessions: VecDeque::new() })
+            .step(&controller)
+            .await;
+        prune(&controller, &mut prunable_since).await;
+    }
+}
+
+/// Prunes one batch of sessions that are past their grace period and have no garbage in the store.
+async fn prune(controller: &Controller, since: &mut BTreeMap<Session, Duration>) {
+    let (view, now) = (controller.metadata.view(), controller.env.clock.monotonic());
+    let prunable = view.all_retired().filter(|ended| view.is_prunable(ended)).map(|ended| ended.session);
+    *since = prunable.map(|session| (session, since.get(&session).copied().unwrap_or(now))).collect();
+    let due = since.iter().filter(|(_, since)| now.saturating_sub(**since) >= GRACE_PERIOD);
+    let due: Vec<Session> = due.map(|(session, _)| *session).take(BATCH_SIZE).collect();
+    let mut sessions = Vec::new();
+    for session in due {
+        if delete_orphans(controller, session).await {
+            sessions.push(session);
+        } else {
+            since.remove(&session);
+        }
+    }
+    if !sessions.is_empty()
+        && let Err(why) = controller.metadata.propose(Command::PruneSessions { sessions }).await
+    {
+        tracing::debug!(%why, "failed to prune recovered sessions");
+    }
+}
+
+/// A new leader's pass over the pruned sessions that have data in the store. A paused process can finish an
+/// upload at any time.
+struct Sweep {
+    /// Nodes whose sessions are not listed yet.
+    nodes: VecDeque<NodeId>,
+    /// Sessions that are not known to be clean yet.
+    sessions: VecDeque<Session>,
+}
+
+impl Sweep {
+    /// Lists one node and cleans one session.
+    async fn step(&mut self, controller: &Controller) {
+        if let Some(node) = self.nodes.pop_front() {
+            match collect::sessions(&controller.store, node).await {
+                Ok(sessions) => {
+                    let view = controller.metadata.view();
+                    self.sessions.extend(sessions.into_iter().filter(|session| view.is_pruned(*session)));
+                }
+                Err(why) => {
+                    tracing::debug!(%node, %why, "failed to list the sessions of a node; will retry");
+                    self.nodes.push_back(node);
+                }
+            }
+        }
+        if let Some(session) = self.sessions.pop_front()
+            && !delete_orphans(controller, session).await
+        {
+            self.sessions.push_back(session);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Stops a node that was removed from the cluster.
+
+use crate::{NodeError, Parts};
+use headwater_metadata::NodeId;
+use headwater_node_api::Exit;
+use headwater_raft::{NODE_REMOVED, StartError};
+use std::pin::pin;
+use std::time::Duration;
+
+/// Time for the admin API to respond, in case this node received the request for its own removal.
+const LINGER: Duration = Duration::from_secs(1);
+/// How long a node with `--no-rejoin` keeps voting after its removal has ended its session.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Runs `serving` until it ends or the leader confirms that this node was removed.
+pub(crate) async fn exit_when_removed(
+    parts: &Parts,
+    serving: impl Future<Output = Result<Exit, NodeError>>,
+) -> Result<Exit, NodeError> {
+    let node = parts.config.node;
+    let mut removed = pin!(async {
+        parts.metadata.wait_removed(node).await;
+        parts.env.clock.sleep(LINGER).await;
+    });
+    tokio::select! {
+        biased;
+        () = &mut removed => {}
+        ended = serving => {
+            if !matches!(ended, Ok(Exit::Fenced)) || !parts.metadata.view().is_removed(node) {
+                return ended;
+            }
+            parts.env.timeout(HANDOVER_TIMEOUT, removed).await;
+        }
+    }
+    Ok(exit(node))
+}
+
+/// Turns the startup error of a removed node into the exit of a node that is removed while it runs.
+pub fn exit_if_removed(node: NodeId, error: NodeError) -> Result<Exit, NodeError> {
+    match error {
+        NodeError::Start(StartError::Refused(why)) if why == NODE_REMOVED => Ok(exit(node)),
+        error => Err(error),
+    }
+}
+
+fn exit(node: NodeId) -> Exit {
+    tracing::error!(
+        "exiting: node {node} was removed from the cluster; to use it again, run `headwater readmit {node}` \
+         and restart it"
+    );
+    Exit::Fenced
+}
