@@ -39,6 +39,7 @@ pub struct LocalCluster {
     pub children: Vec<Child>,
     /// Kept outside `children`, because `Child::wait` closes stdin.
     pipes: Vec<Option<ChildStdin>>,
+    program: PathBuf,
     slots: Vec<u32>,
     serve_args: Vec<String>,
     env: Env,
@@ -54,6 +55,7 @@ impl LocalCluster {
             nodes,
             children: Vec::new(),
             pipes: Vec::new(),
+            program: std::env::current_exe().context("cannot locate the current executable")?,
             slots: Vec::new(),
             serve_args: Vec::new(),
             env: env.clone(),
@@ -63,6 +65,11 @@ impl LocalCluster {
     /// Sets each node's slots. The last value applies to the remaining nodes; the default is 1.
     pub fn slots(self, slots: Vec<u32>) -> LocalCluster {
         LocalCluster { slots, ..self }
+    }
+
+    /// Runs another `headwater` executable instead of this one.
+    pub fn program(self, program: PathBuf) -> LocalCluster {
+        LocalCluster { program, ..self }
     }
 
     /// Sets extra flags for every node.
@@ -131,23 +138,33 @@ impl LocalCluster {
         }
     }
 
-    fn spawn(&self, node: &LocalNode) -> anyhow::Result<(Child, Option<ChildStdin>)> {
-        let program = std::env::current_exe().context("cannot locate the current executable")?;
+    /// The data directory of a node.
+    pub fn data_dir(&self, node: &LocalNode) -> PathBuf {
+        self.dir.join(format!("node-{}", node.id))
+    }
+
+    /// A subcommand with the node's ID, data directory, store and cluster secret.
+    pub fn command(&self, subcommand: &str, node: &LocalNode) -> anyhow::Result<Command> {
         let store = url::Url::from_directory_path(self.dir.join("store"))
             .map_err(|()| anyhow!("invalid store path"))?;
-        let slots = self.slots.get(usize::from(node.id - 1)).or(self.slots.last()).copied().unwrap_or(1);
-        let mut command = Command::new(program);
+        let mut command = Command::new(&self.program);
         command
-            .arg("serve")
-            .args(["--node-id", &node.id.to_string(), "--slots", &slots.to_string()])
+            .args([subcommand, "--node-id", &node.id.to_string(), "--store", store.as_str()])
             .arg("--data")
-            .arg(self.dir.join(format!("node-{}", node.id)))
-            .args(["--store", store.as_str()])
+            .arg(self.data_dir(node))
+            .arg("--cluster-secret-file")
+            .arg(self.dir.join("secret"));
+        Ok(command)
+    }
+
+    fn spawn(&self, node: &LocalNode) -> anyhow::Result<(Child, Option<ChildStdin>)> {
+        let slots = self.slots.get(usize::from(node.id - 1)).or(self.slots.last()).copied().unwrap_or(1);
+        let mut command = self.command("serve", node)?;
+        command
+            .args(["--slots", &slots.to_string()])
             .args(["--listen", &node.client.to_string()])
             .args(["--admin", &node.admin.to_string()])
             .args(["--peer", &node.peer.to_string()])
-            .arg("--cluster-secret-file")
-            .arg(self.dir.join("secret"))
             .arg("--allow-loopback-webhooks")
             .arg("--exit-with-stdin");
         if node.id > 1 {

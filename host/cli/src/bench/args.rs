@@ -1,6 +1,6 @@
 //! Arguments of the benchmarks.
 
-use super::{failover, readers, routing};
+use super::{archive, failover, readers, restore, routing};
 use clap::{Args, Subcommand};
 use headwater_node_api::values::duration;
 use std::path::PathBuf;
@@ -46,4 +46,8 @@ pub enum BenchCommand {
     Readers(readers::ReadersArgs),
     /// Compare component and native routing throughput on a dedicated two-node local cluster.
     Routing(routing::RoutingArgs),
+    /// Compare appends and creates with and without the metadata archive, on dedicated local clusters.
+    Archive(archive::ArchiveArgs),
+    /// Measure the time to restore a dedicated local node from its store.
+    Restore(restore::RestoreArgs),
 }

@@ -1,9 +1,14 @@
-//! Collects latencies and errors from concurrent workers.
+//! Collects latencies and errors from concurrent workers, and CPU time from nodes.
 
 use super::histogram::Histogram;
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use headwater_env::Env;
+use std::path::PathBuf;
 use std::time::Duration;
+use tokio::process::Child;
+
+/// The unit of CPU times in /proc (`USER_HZ`).
+const TICK: Duration = Duration::from_millis(10);
 
 /// The results of one workload.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +50,17 @@ impl Measurement {
         }
     }
 
+    /// Fails if any operation did.
+    pub fn without_errors(self) -> anyhow::Result<Measurement> {
+        ensure!(
+            self.errors == 0,
+            "{} requests failed, the first: {}",
+            self.errors,
+            self.error.unwrap_or_default()
+        );
+        Ok(self)
+    }
+
     pub fn rate(&self) -> f64 {
         self.latencies.count() as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
@@ -72,4 +88,15 @@ where
     sum.elapsed = env.clock.monotonic() - start;
     ensure!(sum.latencies.count() > 0, "no request succeeded: {}", sum.error.unwrap_or_default());
     Ok(sum)
+}
+
+/// User plus system CPU time of a process.
+pub fn cpu_time(env: &Env, child: &Child) -> anyhow::Result<Duration> {
+    let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has exited")?));
+    let text = String::from_utf8(env.disk.read(&stat)?)?;
+    // The parenthesized command name can contain spaces.
+    let (_, fields) = text.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
+    let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
+    let ticks = ticks.sum::<Result<u64, _>>()?;
+    Ok(TICK * u32::try_from(ticks)?)
 }

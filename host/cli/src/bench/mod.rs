@@ -1,5 +1,6 @@
-//! `headwater bench`: throughput, failover, live reader and routing benchmarks.
+//! `headwater bench`: throughput, failover, live reader, routing, archive and restore benchmarks.
 
+mod archive;
 mod args;
 mod baseline;
 mod client;
@@ -8,8 +9,10 @@ mod histogram;
 mod measurement;
 mod readers;
 mod report;
+mod restore;
 mod routing;
 mod throughput;
+mod workload;
 
 pub use args::BenchArgs;
 
@@ -17,12 +20,21 @@ use args::BenchCommand;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 
+/// Refuses a directory with data from an earlier run, which would distort the results.
+fn require_empty(env: &Env, dir: &std::path::Path) -> anyhow::Result<()> {
+    let used = env.disk.list(dir).is_ok_and(|entries| !entries.is_empty());
+    anyhow::ensure!(!used, "{} is not empty; remove it or choose another --dir", dir.display());
+    Ok(())
+}
+
 /// Runs the selected benchmark.
 pub async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
     match args.command.take() {
         Some(BenchCommand::Failover(args)) => failover::run(args, env).await,
         Some(BenchCommand::Readers(args)) => readers::run(args, env).await,
         Some(BenchCommand::Routing(args)) => routing::run(args, env).await,
+        Some(BenchCommand::Archive(args)) => archive::run(args, env).await,
+        Some(BenchCommand::Restore(args)) => restore::run(args, env).await,
         None => throughput::run(args, env).await,
     }
 }

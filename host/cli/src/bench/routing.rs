@@ -4,10 +4,10 @@
 //! background noise affects both equally.
 
 use super::client::Connection;
-use super::measurement::{Measurement, run_workers};
+use super::measurement::{Measurement, cpu_time, run_workers};
 use crate::local_cluster::{LocalCluster, LocalNode};
 use crate::output::{print_json, print_table};
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use bytes::Bytes;
 use clap::Args;
 use headwater_env::Env;
@@ -42,8 +42,6 @@ pub struct RoutingArgs {
 
 const ROUND: Duration = Duration::from_millis(500);
 const STREAMS: usize = 64;
-/// The unit of CPU times in /proc (`USER_HZ`).
-const TICK: Duration = Duration::from_millis(10);
 /// The same rule as a component and as native code.
 const RULES: [&str; 2] = ["least-ratio", "native"];
 
@@ -95,7 +93,6 @@ async fn measure(
     child: &Child,
 ) -> anyhow::Result<Vec<Workload>> {
     let admin = node.admin_client(env)?;
-    let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has exited")?));
     let (own, others) = streams(env, node).await?;
     let workload = |name, method, status, urls| {
         let (urls, totals) = (Arc::new(urls), Default::default());
@@ -111,10 +108,10 @@ async fn measure(
         let request = ActivateRequest { digest: RULES[rule].to_owned(), rollback_after: None };
         admin.submit("/admin/policies/activate", &request).await?;
         for workload in &mut workloads {
-            let before = cpu_time(env, &stat)?;
+            let before = cpu_time(env, child)?;
             let row = load(args, env, workload).await?;
             let totals = &mut workload.totals[rule];
-            totals.cpu_time += cpu_time(env, &stat)?.saturating_sub(before);
+            totals.cpu_time += cpu_time(env, child)?.saturating_sub(before);
             totals.elapsed += row.elapsed;
             totals.requests += row.latencies.count();
         }
@@ -165,16 +162,6 @@ async fn load(args: &RoutingArgs, env: &Env, workload: &Workload) -> anyhow::Res
     .await?;
     ensure!(row.errors == 0, "{}: {}", workload.name, row.error.unwrap_or_default());
     Ok(row)
-}
-
-/// User plus system CPU time of a process.
-fn cpu_time(env: &Env, stat: &std::path::Path) -> anyhow::Result<Duration> {
-    let text = String::from_utf8(env.disk.read(stat)?)?;
-    // The parenthesized command name can contain spaces.
-    let (_, fields) = text.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
-    let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
-    let ticks = ticks.sum::<Result<u64, _>>()?;
-    Ok(TICK * u32::try_from(ticks)?)
 }
 
 fn report(workloads: &[Workload], as_json: bool) {

@@ -7,6 +7,7 @@ use super::baseline;
 use super::client::Connection;
 use super::measurement::{Measurement, run_workers};
 use super::report::Report;
+use super::workload;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use headwater_env::Env;
@@ -25,71 +26,19 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
         report.add(name, row);
     }
     let prefix = format!("/bench/{}", env.now_ms());
+    let base = format!("{}{prefix}", args.url.trim_end_matches('/'));
     if args.register > 0 {
-        report.add("create", create(&args, &env, &prefix).await?);
+        report.add(
+            "create",
+            workload::create(&env, args.connections, &format!("{base}/0"), args.register).await?,
+        );
     }
-    let urls = prepare(&args, &env, &prefix).await?;
-    report.add("append", append(&args, &env, &urls).await?);
+    let urls = workload::open(&env, &base, args.streams).await?;
+    report.add("append", workload::append(&env, args.connections, &urls, args.size, args.duration).await?);
     report.add("catch-up read", read(&args, &env, &urls).await?);
     report.print(args.json);
     eprintln!("to remove the benchmark's streams, run `headwater ls {prefix} | xargs -n1 headwater delete`");
     Ok(Exit::Done)
-}
-
-/// Creates the streams, appends once to place them, and returns their URLs on their owners.
-async fn prepare(args: &BenchArgs, env: &Env, prefix: &str) -> anyhow::Result<Vec<String>> {
-    let mut connection = Connection::new(env);
-    let mut urls = Vec::new();
-    for number in 0..args.streams {
-        let url = format!("{}{prefix}/{number}", args.url.trim_end_matches('/'));
-        connection.call(Method::PUT, &url, Bytes::new()).await?.expect(&[201])?;
-        let first = connection.call(Method::POST, &url, Bytes::from_static(b"first")).await?;
-        urls.push(first.expect(&[200, 204])?.url);
-    }
-    Ok(urls)
-}
-
-async fn create(args: &Arc<BenchArgs>, env: &Env, prefix: &str) -> anyhow::Result<Measurement> {
-    let base = args.url.trim_end_matches('/').to_owned();
-    let urls: Vec<String> = (0..args.register).map(|number| format!("{base}{prefix}/0/{number}")).collect();
-    let urls = Arc::new(urls);
-    let connections = args.connections;
-    run_workers(args.connections, env, move |worker, env| {
-        let urls = urls.clone();
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            for url in urls.iter().skip(worker).step_by(connections) {
-                let start = env.clock.monotonic();
-                let response = connection.call(Method::PUT, url, Bytes::new()).await;
-                row.record(response.and_then(|r| r.expect(&[201])), env.clock.monotonic() - start, 0);
-            }
-            row
-        }
-    })
-    .await
-}
-
-async fn append(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Result<Measurement> {
-    let (urls, body) = (Arc::new(urls.to_vec()), Bytes::from(vec![b'x'; args.size]));
-    let (duration, connections) = (args.duration, args.connections);
-    run_workers(args.connections, env, move |worker, env| {
-        let (urls, body) = (urls.clone(), body.clone());
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            let end = env.clock.monotonic() + duration;
-            for number in (worker..).step_by(connections) {
-                let start = env.clock.monotonic();
-                if start >= end {
-                    break;
-                }
-                let response = connection.call(Method::POST, &urls[number % urls.len()], body.clone()).await;
-                let time = env.clock.monotonic() - start;
-                row.record(response.and_then(|r| r.expect(&[200, 204])), time, body.len());
-            }
-            row
-        }
-    })
-    .await
 }
 
 async fn read(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Result<Measurement> {
