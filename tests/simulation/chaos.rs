@@ -65,14 +65,23 @@ pub fn wal_of(seed: u64) -> Wal {
 
 /// Runs one seed.
 pub fn simulate(seed: u64, options: Options) -> Report {
+    report_of(seed, options, async |cluster| Simulation::new(seed, cluster, options.bug).run().await)
+}
+
+/// Runs a workload on the seed's empty cluster.
+pub fn report_of(
+    seed: u64,
+    options: Options,
+    workload: impl AsyncFnOnce(Cluster) -> Result<()> + Send,
+) -> Report {
     // Outlives a panic, so that the trace up to it is kept.
     let mut world = None;
     let result = run_isolated(async || {
-        let simulation = Simulation::new(seed, options.bug);
+        let cluster = Cluster::with_wal(seed, wal_of(seed));
         if options.trace {
-            world.insert(simulation.cluster.world.clone()).start_trace();
+            world.insert(cluster.world.clone()).start_trace();
         }
-        simulation.run().await
+        workload(cluster).await
     });
     Report {
         result: result.unwrap_or_else(|_| Err(anyhow!("the simulation panicked"))),
@@ -90,8 +99,8 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(seed: u64, bug: Option<&'static str>) -> Simulation {
-        let (mut cluster, mut random) = (Cluster::with_wal(seed, wal_of(seed)), Random::new(seed));
+    fn new(seed: u64, mut cluster: Cluster, bug: Option<&'static str>) -> Simulation {
+        let mut random = Random::new(seed);
         // In most runs one node has a longer eviction timeout than the others.
         let slow_to_evict = NodeId(random.below(4));
         cluster.configure(move |config| {

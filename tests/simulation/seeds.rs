@@ -1,4 +1,4 @@
-//! Runs the chaos workload over ranges of seeds, and checks that a seed is reproducible.
+//! Runs the chaos and disaster workloads over ranges of seeds, and checks that a seed is reproducible.
 //!
 //! | Variable | Meaning |
 //! | --- | --- |
@@ -7,7 +7,8 @@
 //! | `HEADWATER_TRACE_DIR` | A directory to write `<seed>.trace` files to |
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
-use crate::chaos::{Options, simulate, wal_of};
+use crate::chaos::{Options, Report, simulate, wal_of};
+use crate::disaster;
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -19,24 +20,35 @@ use std::sync::Mutex;
 /// memory when it is dropped.
 const BATCH: usize = 10;
 
+/// A seeded workload and the test that runs its seeds in one process.
+#[derive(Clone, Copy)]
+pub struct Workload {
+    pub simulate: fn(u64, Options) -> Report,
+    test: &'static str,
+}
+
+pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
+pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
+
 fn seeds(first: u64, count: u64) -> Range<u64> {
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
     let first = variable("HEADWATER_SEED", first);
     first..first + variable("HEADWATER_SIMULATIONS", count)
 }
 
-fn replay_command(seeds: &Range<u64>) -> String {
+fn replay_command(workload: Workload, seeds: &Range<u64>) -> String {
     format!(
-        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} cargo test --features faults --test simulation a_few_seeds_pass",
+        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} cargo test --features faults --test simulation {}",
         seeds.start,
-        seeds.end - seeds.start
+        seeds.end - seeds.start,
+        workload.test
     )
 }
 
-/// Runs [`a_few_seeds_pass`] in a child process. The error is its output.
-fn run_in_child(seeds: Range<u64>, trace_dir: Option<&Path>) -> Result<(), String> {
+/// Runs seeds in a child process. The error is its output.
+fn run_in_child(workload: Workload, seeds: Range<u64>, trace_dir: Option<&Path>) -> Result<(), String> {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "seeds::a_few_seeds_pass", "--nocapture"])
+        .args(["--exact", &format!("seeds::{}", workload.test), "--nocapture"])
         .env("HEADWATER_SEED", seeds.start.to_string())
         .env("HEADWATER_SIMULATIONS", (seeds.end - seeds.start).to_string())
         .envs(trace_dir.map(|dir| ("HEADWATER_TRACE_DIR", dir)))
@@ -46,15 +58,24 @@ fn run_in_child(seeds: Range<u64>, trace_dir: Option<&Path>) -> Result<(), Strin
     if output.status.success() && seeds.clone().all(|seed| stdout.contains(&format!("seed {seed} passed"))) {
         return Ok(());
     }
-    Err(format!("`{}` failed ({}):\n{stderr}", replay_command(&seeds), output.status))
+    Err(format!("`{}` failed ({}):\n{stderr}", replay_command(workload, &seeds), output.status))
 }
 
 #[test]
 fn a_few_seeds_pass() {
+    run_here(CHAOS, seeds(2, 2));
+}
+
+#[test]
+fn a_few_disasters_pass() {
+    run_here(DISASTER, seeds(6, 2));
+}
+
+fn run_here(workload: Workload, seeds: Range<u64>) {
     let trace_dir = std::env::var_os("HEADWATER_TRACE_DIR");
     let mut failed = Vec::new();
-    for seed in seeds(2, 2) {
-        let report = simulate(seed, Options { trace: trace_dir.is_some(), bug: None });
+    for seed in seeds {
+        let report = (workload.simulate)(seed, Options { trace: trace_dir.is_some(), bug: None });
         if let Some(dir) = &trace_dir {
             std::fs::create_dir_all(dir).unwrap();
             std::fs::write(Path::new(dir).join(format!("{seed}.trace")), report.trace.join("\n")).unwrap();
@@ -62,7 +83,10 @@ fn a_few_seeds_pass() {
         match report.result {
             Ok(()) => println!("seed {seed} passed"),
             Err(error) => {
-                eprintln!("seed {seed} failed: {error:#}\nreplay: {}", replay_command(&(seed..seed + 1)));
+                eprintln!(
+                    "seed {seed} failed: {error:#}\nreplay: {}",
+                    replay_command(workload, &(seed..seed + 1))
+                );
                 failed.push(seed);
             }
         }
@@ -73,7 +97,16 @@ fn a_few_seeds_pass() {
 #[test]
 #[ignore = "long"]
 fn many_seeds_pass() {
-    let seeds = seeds(1, 1_000);
+    run_in_parallel(CHAOS, seeds(1, 1_000));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_disasters_pass() {
+    run_in_parallel(DISASTER, seeds(1, 500));
+}
+
+fn run_in_parallel(workload: Workload, seeds: Range<u64>) {
     let batches = seeds.clone().step_by(BATCH).map(|first| first..seeds.end.min(first + BATCH as u64));
     let (batches, failed) = (Mutex::new(batches), Mutex::new(Vec::new()));
     let next_batch = || batches.lock().unwrap().next();
@@ -81,7 +114,7 @@ fn many_seeds_pass() {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(batch) = next_batch() {
-                    match run_in_child(batch.clone(), None) {
+                    match run_in_child(workload, batch.clone(), None) {
                         Ok(()) => println!("seeds {batch:?} passed"),
                         Err(output) => {
                             eprintln!("{output}");
@@ -100,7 +133,7 @@ fn many_seeds_pass() {
 /// can depend neither on the process nor on what ran before it.
 fn assert_reproducible(seeds: Range<u64>) {
     let dir = tempfile::tempdir().unwrap();
-    run_in_child(seeds.clone(), Some(dir.path())).unwrap_or_else(|output| panic!("{output}"));
+    run_in_child(CHAOS, seeds.clone(), Some(dir.path())).unwrap_or_else(|output| panic!("{output}"));
     for seed in seeds.rev() {
         let ours = simulate(seed, Options { trace: true, bug: None }).trace;
         let theirs = std::fs::read_to_string(dir.path().join(format!("{seed}.trace"))).unwrap();

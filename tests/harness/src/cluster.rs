@@ -277,6 +277,7 @@ impl Cluster {
         };
         let mut settings = Settings {
             id,
+            binary: None,
             port: ports::reserve(),
             admin_port: ports::reserve(),
             peer_port,

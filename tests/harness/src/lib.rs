@@ -16,6 +16,7 @@
 pub mod admin;
 pub mod chaos;
 pub mod checker;
+pub mod churn;
 pub mod cluster;
 pub mod history;
 pub mod http;

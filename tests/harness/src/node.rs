@@ -22,11 +22,23 @@ use std::time::{Duration, Instant};
 /// A command may wait for many streams to move; one that takes longer hangs.
 const COMMAND: Duration = Duration::from_secs(300);
 
+/// Runs a program with a pseudoterminal as stdin, on which the first argument has been typed.
+const ON_TERMINAL: &str = "
+import os, sys
+keyboard, terminal = os.openpty()
+os.write(keyboard, sys.argv[1].encode())
+os.set_inheritable(keyboard, True)
+os.dup2(terminal, 0)
+os.execv(sys.argv[2], sys.argv[2:])
+";
+
 /// What a node is started with. Changed between starts with [`Node::configure`].
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Its id.
     pub id: u64,
+    /// The binary that serves, if not the cluster's. Commands always use the cluster's.
+    pub binary: Option<PathBuf>,
     /// Port of the clients' listener.
     pub port: u16,
     /// Port of the admin listener.
@@ -143,6 +155,27 @@ impl Node {
         Ok(output.with_context(|| format!("{args:?} goes on after {COMMAND:?}"))??)
     }
 
+    /// Runs `headwater restore` into its data directory. Any `input` is typed on a terminal.
+    pub async fn restore(&self, args: &[&str], input: &str) -> Result<Output> {
+        let settings = self.settings();
+        let mut command = tokio::process::Command::new(&self.binary);
+        if !input.is_empty() {
+            command = tokio::process::Command::new("python3");
+            command.args(["-c", ON_TERMINAL, input]).arg(&self.binary);
+        }
+        command
+            .args(["restore", "--store", &settings.store, "--node-id", &settings.id.to_string()])
+            .arg("--data")
+            .arg(&settings.data)
+            .arg("--cluster-secret-file")
+            .arg(&self.secret)
+            .args(args)
+            .envs(&settings.env)
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        Ok(command.output().await?)
+    }
+
     /// A command that must succeed; what it wrote to stdout.
     pub async fn command(&self, args: &[&str]) -> Result<String> {
         let output = self.operate(args).await?;
@@ -180,7 +213,8 @@ impl Node {
         let settings = held(&self.settings).clone();
         let mut log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         writeln!(log, "--- start")?;
-        let mut command = Command::new(&self.binary);
+        let binary = settings.binary.as_ref().unwrap_or(&self.binary);
+        let mut command = Command::new(binary);
         command
             .arg("serve")
             .args(["--node-id", &settings.id.to_string()])
@@ -201,7 +235,7 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
-        let child = command.spawn().with_context(|| format!("start {}", self.binary.display()))?;
+        let child = command.spawn().with_context(|| format!("start {}", binary.display()))?;
         self.sources.add(child.id(), self.id);
         *running = Some(Running { _watchdog: Watchdog::start(&child)?, child });
         Ok(())

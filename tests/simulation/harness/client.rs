@@ -1,7 +1,7 @@
 //! HTTP clients on the simulated network.
 
 use super::{ADMIN_PORT, CLIENT_PORT, Cluster};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use headwater_env::sim::World;
 use headwater_harness::Client;
@@ -75,10 +75,17 @@ impl Response {
 impl Cluster {
     /// A client with a connection pool, on the machine `client`.
     pub fn client(&self) -> Client {
+        self.client_where(|_| true)
+    }
+
+    /// Like [`Cluster::client`], but requests fail at once unless their host `is_reachable`.
+    pub fn client_where(&self, is_reachable: impl Fn(&str) -> bool + Send + Sync + 'static) -> Client {
         let (world, pool) = (self.world.clone(), Pool::default());
         Client::over(move |mut request| {
             let (world, pool) = (world.clone(), pool.clone());
+            let is_reachable = request.uri().host().is_some_and(&is_reachable);
             Box::pin(async move {
+                ensure!(is_reachable, "no route to host");
                 let authority = request.uri().authority().context("missing authority")?.to_string();
                 let mut sender = match pool.take(&authority) {
                     Some(sender) => sender,

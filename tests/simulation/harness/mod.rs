@@ -4,11 +4,15 @@ mod client;
 mod drift;
 mod executor;
 mod remote_store;
+mod restore;
 mod system_clock;
+mod webhooks;
 mod writer;
 
 pub use client::{Response, admin_url, client_url};
 pub use executor::{run, run_isolated};
+pub use restore::CrashPoint;
+pub use webhooks::WEBHOOK_ADDRESS;
 pub use writer::Writer;
 
 use drift::DriftingClock;
@@ -30,6 +34,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use webhooks::PortForward;
 
 pub const CLIENT_PORT: u16 = 4437;
 pub const PEER_PORT: u16 = 4637;
@@ -50,6 +55,8 @@ pub struct Cluster {
     pub faults: Faults,
     /// Each store request of a node started from now on takes a random time up to this.
     pub max_store_latency_ms: u64,
+    /// `--peer-rtt` of the nodes started from now on.
+    pub peer_rtt: Option<Duration>,
     wal: Wal,
     configure: Box<dyn Fn(&mut ServeConfig)>,
     node_faults: BTreeMap<u64, Faults>,
@@ -72,7 +79,13 @@ pub struct Running {
 }
 
 impl Running {
-    async fn wait(&mut self) -> Result<Exit, NodeError> {
+    /// SIGCONT.
+    pub fn resume(&self) {
+        self.process.state.set_paused(false);
+    }
+
+    /// Waits until the process exits.
+    pub async fn wait(&mut self) -> Result<Exit, NodeError> {
         (&mut self.exit).await.expect("a fail point aborted the node")
     }
 }
@@ -97,6 +110,7 @@ impl Cluster {
             objects: Arc::default(),
             faults: Faults::default(),
             max_store_latency_ms: 0,
+            peer_rtt: None,
             wal,
             configure: Box::new(|_| {}),
             node_faults: BTreeMap::new(),
@@ -179,31 +193,11 @@ impl Cluster {
         config: ServeConfig,
     ) -> impl Future<Output = Result<Running, NodeError>> + use<> {
         let (node, machine) = (config.node.0, machine.to_owned());
-        self.machines.insert(machine.clone());
-        let mut env = self.world.env(&machine);
-        if let Some(per_mille) = self.clock_rates.get(&node) {
-            env.clock = Arc::new(DriftingClock::new(env.clock, *per_mille));
-        }
-        let (world, aborted) = (self.world.clone(), machine.clone());
-        let process = Process::new(env.entropy.u64(), move || world.kill(&aborted));
-        for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
-            arm(&process, &name, &action);
-        }
-        let store = self.store(&env).wrapped(|objects| {
-            Arc::new(RemoteStore {
-                inner: self.node_faults.entry(node).or_default().wrap(objects),
-                world: self.world.clone(),
-                machine: machine.clone(),
-                process: process.state.clone(),
-                main_runtime: Handle::current(),
-                max_latency_ms: self.max_store_latency_ms,
-                random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
-            })
-        });
+        let (process, env, store) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
-        let (stopped, state) = (stop.clone(), process.state.clone());
+        let (stopped, state, peer_rtt) = (stop.clone(), process.state.clone(), self.peer_rtt);
         let started = process.spawn(async move {
-            let node = Node::start(config, env, Some(store)).await?;
+            let node = Node::start_with_peer_rtt(config, peer_rtt, env, Some(store)).await?;
             let parts = node.parts().clone();
             let exit = tokio::spawn(async move {
                 let exit = node.run(stopped.notified_owned()).await;
@@ -216,6 +210,38 @@ impl Cluster {
             let (parts, exit) = started.await.expect("a fail point aborted the node")?;
             Ok(Running { machine, process, parts, stop, exit })
         }
+    }
+
+    /// Creates a process with its environment and its connection to the store.
+    fn process(&mut self, machine: &str, node: u64) -> (Process, Env, Store) {
+        self.machines.insert(machine.to_owned());
+        let mut env = self.world.env(machine);
+        env.net = Arc::new(PortForward(env.net));
+        if let Some(per_mille) = self.clock_rates.get(&node) {
+            env.clock = Arc::new(DriftingClock::new(env.clock, *per_mille));
+        }
+        let (world, aborted) = (self.world.clone(), machine.to_owned());
+        let process = Process::new(env.entropy.u64(), move || world.kill(&aborted));
+        for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
+            arm(&process, &name, &action);
+        }
+        let store = self.store(&env).wrapped(|objects| {
+            Arc::new(RemoteStore {
+                inner: self.node_faults.entry(node).or_default().wrap(objects),
+                world: self.world.clone(),
+                machine: machine.to_owned(),
+                process: process.state.clone(),
+                main_runtime: Handle::current(),
+                max_latency_ms: self.max_store_latency_ms,
+                random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
+            })
+        });
+        (process, env, store)
+    }
+
+    /// Takes a process out of the cluster. It keeps running until it is dropped.
+    pub fn detach(&mut self, node: u64) -> Running {
+        self.running.remove(&node).unwrap()
     }
 
     /// Adds a process to the cluster. An earlier one with the same node id is displaced, and keeps running.
@@ -261,7 +287,7 @@ impl Cluster {
 
     /// SIGCONT.
     pub fn resume(&self, node: u64) {
-        self.running[&node].process.state.set_paused(false);
+        self.running[&node].resume();
     }
 
     /// Shuts the node down gracefully and returns its exit code.

@@ -1,0 +1,97 @@
+//! `headwater restore` on real processes. The simulation covers survivors, crashes and damage.
+
+use anyhow::{Result, ensure};
+use headwater_harness::churn::Churn;
+use headwater_harness::load::{Load, Shape};
+use headwater_harness::{
+    Cluster, Node, Store, eventually, files_below, placed_stream, reads_everywhere, run,
+};
+use std::path::PathBuf;
+use std::process::Output;
+use std::time::Duration;
+
+/// Checks the exit code and returns everything that the command printed.
+fn expect_exit(output: Output, code: i32) -> Result<String> {
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{}: {text}", output.status);
+    Ok(text)
+}
+
+fn store_contents(cluster: &Cluster) -> Result<Vec<(Vec<u8>, PathBuf)>> {
+    files_below(&cluster.store_dir()).into_iter().map(|path| Ok((std::fs::read(&path)?, path))).collect()
+}
+
+async fn restore_under_load(store: Store) -> Result<()> {
+    let cluster = headwater_harness::cluster!().store(store).start().await?;
+    let pause = Duration::from_millis(20);
+    let load = Load::start(&cluster, Shape { streams: 3, writers: 1, pause, ..Shape::default() }).await?;
+    let mut churn =
+        Churn::start(cluster.client(), cluster.nodes().iter().map(Node::base).collect(), "/churn", pause);
+    churn.wait_for_deletes(10).await?;
+    load.progress(30).await?;
+    cluster.kill_all().await?;
+    churn.stop();
+    cluster.nodes().iter().try_for_each(Node::wipe)?;
+
+    expect_exit(cluster.node(2).restore(&["--yes"], "").await?, 0)?;
+    cluster.node(2).start().await?;
+    churn.verify(&cluster.node(2).base()).await?;
+    cluster.start_all().await?;
+    eventually("three voters", || async {
+        let status = cluster.node(1).admin().cluster().await?;
+        ensure!(status["voters"].as_array().map(Vec::len) == Some(3), "{status}");
+        Ok(())
+    })
+    .await?;
+    load.progress(30).await?;
+    load.judge(&cluster).await
+}
+
+#[test]
+fn a_killed_and_erased_cluster_is_restored_from_a_directory() {
+    run(restore_under_load(Store::File));
+}
+
+#[test]
+fn a_killed_and_erased_cluster_is_restored_from_s3() {
+    run(restore_under_load(Store::S3));
+}
+
+#[test]
+fn an_empty_node_names_the_command_which_changes_nothing_until_confirmed() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).start().await?;
+        let node = cluster.node(1);
+        placed_stream(&cluster, node, "/a").await?;
+        let refusal = expect_exit(cluster.twin(1).await?.restore(&["--yes"], "").await?, 1)?;
+        ensure!(refusal.contains("quorum"), "{refusal}");
+        cluster.kill_all().await?;
+        cluster.nodes().iter().try_for_each(Node::wipe)?;
+
+        // A supervisor restarts the nodes with empty directories.
+        cluster.nodes().iter().try_for_each(Node::spawn)?;
+        eventually("the logs to name the command", || async {
+            ensure!(cluster.nodes().iter().all(|it| it.log_of_this_start().contains("headwater restore")));
+            Ok(())
+        })
+        .await?;
+        cluster.kill_all().await?;
+        // Node 1 keeps what its failed start left.
+        cluster.node(2).wipe()?;
+
+        let (before, empty) = (store_contents(&cluster)?, cluster.node(2));
+        for (typed, expected) in [("", "--yes"), ("\n", "cancelled"), ("no\n", "cancelled")] {
+            let refusal = expect_exit(empty.restore(&[], typed).await?, 1)?;
+            ensure!(refusal.contains(expected), "{refusal}");
+        }
+        let plan = expect_exit(empty.restore(&["--dry-run"], "").await?, 0)?;
+        ensure!(plan.lines().any(|line| line.split_whitespace().eq(["streams", "1"])), "{plan}");
+        ensure!(store_contents(&cluster)? == before, "the store was changed");
+        ensure!(!empty.settings().data.exists(), "the data directory was created");
+
+        let report = expect_exit(node.restore(&[], "y\n").await?, 0)?;
+        ensure!(report.contains("headwater serve"), "{report}");
+        cluster.start_all().await?;
+        reads_everywhere(&cluster, "/a", b"first of /a\n").await
+    });
+}

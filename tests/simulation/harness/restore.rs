@@ -1,0 +1,110 @@
+//! Runs `headwater restore` as a simulated process, and inspects the store.
+
+use super::executor::Process;
+use super::{Cluster, machine};
+use anyhow::Result;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use headwater_metadata::NodeId;
+use headwater_node_recovery::{Restore, RestoreOptions};
+use headwater_store::testing::Op;
+use object_store::{ObjectStore, ObjectStoreExt};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A restore that has been planned. Dropping it makes it a dry run.
+pub struct PlannedRestore {
+    machine: String,
+    node: u64,
+    restore: Restore,
+    process: Process,
+}
+
+/// Where a restore loses power.
+#[derive(Clone, Copy, Debug)]
+pub enum CrashPoint {
+    /// After this many store requests. Those in flight still arrive.
+    StoreRequest(u64),
+    /// After this many syncs of the data directory.
+    Sync(u64),
+}
+
+impl Cluster {
+    /// Kills every node and erases its disk.
+    pub fn destroy(&mut self) {
+        for running in std::mem::take(&mut self.running).into_values() {
+            self.erase(&running.machine);
+        }
+    }
+
+    /// Erases a machine's disk and cuts off its process.
+    pub fn erase(&self, machine: &str) {
+        self.world.kill(machine);
+        self.world.disk(machine).wipe();
+    }
+
+    /// Restores the cluster into the data directory on the node's machine.
+    pub async fn restore(&mut self, node: u64) -> Result<()> {
+        let plan = self.plan_restore(&machine(node), node).await?;
+        self.run_restore(plan).await
+    }
+
+    pub async fn plan_restore(&mut self, machine: &str, node: u64) -> Result<PlannedRestore> {
+        let (process, env, store) = self.process(machine, node);
+        let options = RestoreOptions { data: self.config(node).data, node: NodeId(node), secret: Vec::new() };
+        let restore = process.spawn(async { Restore::plan(env, store, options, &|_| {}).await }).await??;
+        Ok(PlannedRestore { machine: machine.to_owned(), node, restore, process })
+    }
+
+    pub async fn run_restore(&self, plan: PlannedRestore) -> Result<()> {
+        let PlannedRestore { machine, restore, process, .. } = plan;
+        let result = process.spawn(async move { restore.run(&|_| {}).await }).await?;
+        self.world.crash(&machine);
+        result
+    }
+
+    /// Runs a restore up to `point`, or to its end, and cuts the power. Returns whether it was interrupted.
+    pub async fn crash_restore(&self, plan: PlannedRestore, point: CrashPoint) -> bool {
+        let (machine, faults) = (plan.machine.clone(), self.faults_of(plan.node));
+        let requests =
+            || [Op::Put, Op::Get, Op::List, Op::Delete].map(|op| faults.asked(op)).iter().sum::<u64>();
+        let limit = match point {
+            CrashPoint::StoreRequest(count) => requests() + count,
+            CrashPoint::Sync(count) => {
+                self.world.disk(&machine).fail_sync("", count);
+                return self.run_restore(plan).await.is_err();
+            }
+        };
+        let reached = async {
+            while requests() < limit {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let interrupted = tokio::select! {
+            biased;
+            result = self.run_restore(plan) => result.map(|()| false).expect("restore failed before its crash"),
+            () = reached => true,
+        };
+        self.world.crash(&machine);
+        // The machine takes longer to reboot than its requests take to arrive.
+        tokio::time::sleep(Duration::from_millis(self.max_store_latency_ms + 1)).await;
+        interrupted
+    }
+
+    /// The objects and WAL files whose key starts with `prefix`.
+    pub async fn stored(&self, prefix: &str) -> BTreeMap<String, Bytes> {
+        let mut stored = BTreeMap::new();
+        // Nodes must not run between the listing and the reads.
+        tokio::task::unconstrained(async {
+            for object in self.objects.list(None).try_collect::<Vec<_>>().await.unwrap() {
+                let bytes = self.objects.get(&object.location).await.unwrap().bytes().await.unwrap();
+                stored.insert(object.location.to_string(), bytes);
+            }
+        })
+        .await;
+        let files = self.world.shared_disk().image().into_iter();
+        stored.extend(files.map(|(path, bytes)| (path.display().to_string(), bytes.into())));
+        stored.retain(|key, _| key.starts_with(prefix));
+        stored
+    }
+}
