@@ -53,12 +53,12 @@ fn finds_producer_state_dropped_on_transfer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn finds_a_create_acknowledged_before_it_is_archived() {
-    assert_found(DISASTER, "bug.skip_archive", Wal::Objects, 1, "acknowledged and lost: the stream");
+    assert_found(DISASTER, "bug.skip_archive", Wal::Objects, 15, "acknowledged and lost: the stream");
 }
 
 #[test]
-#[ignore = "long"]
 fn finds_a_delete_acknowledged_before_it_is_archived() {
     assert_found(DISASTER, "bug.skip_archive", Wal::Files, 8, "deleted and back");
 }
