@@ -577,8 +577,10 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     let cluster = cluster.arg("--voters", "1").slow_eviction().prepare().await?;
     cluster.start_all().await?;
     cluster.node(2).kill().await?;
-    coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
-    coverage.call(cluster.node(1), 409, "POST", "/admin/upgrade/finalize", Value::Null).await?;
+    let problem = coverage.call(cluster.node(1), 409, "POST", "/admin/upgrade/finalize", Value::Null).await?;
+    ensure!(problem["detail"].to_string().contains("node 2 is unreachable"), "{problem}");
+    let status = coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
+    ensure!(status["cluster_version"] == 14 && status["nodes"][1]["error"].is_string(), "{status}");
     coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;

@@ -7,9 +7,11 @@ mod fixtures;
 mod flags;
 mod interfaces;
 mod peers;
+mod rolling;
 mod sandbox;
 mod storage;
 mod transcript;
+mod upgrade;
 
 #[rustfmt::skip]
 #[allow(unused, deprecated, non_snake_case, clippy::all, reason = "generated code that only has to compile")]

@@ -13,7 +13,7 @@ use headwater_node::config::{LogFormat, ServeConfig};
 use headwater_node::node::{Node, Parts};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, future, io};
@@ -56,6 +56,10 @@ impl Sandbox {
         self.root.path()
     }
 
+    pub fn store_url(&self) -> String {
+        format!("file://{}/store", self.root().display())
+    }
+
     /// The current binary, with an empty environment.
     pub fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
@@ -84,7 +88,7 @@ impl Sandbox {
 
     /// Starts a node's Raft member and listeners without registering a session.
     pub async fn start(&self, id: u16, configure: impl FnOnce(&mut ServeConfig)) -> Result<Server> {
-        let store = format!("file://{}/store", self.root().display());
+        let store = self.store_url();
         let mut config = ServeConfig::local(NodeId(id.into()), self.root().join(format!("data-{id}")), store);
         let ports = [1, 2, 3].map(|listener| 10 * id + listener);
         [config.listen, config.admin, config.peer] = ports.map(|port| ([127, 0, 0, 1], port).into());
@@ -93,11 +97,12 @@ impl Sandbox {
         config.evict_after = Duration::from_secs(60);
         config.voters = 1;
         configure(&mut config);
+        let lock = config.data.join("lock");
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         match runtime.spawn(Node::start(config, self.env.clone(), None)).await? {
             Ok(node) => {
                 let (parts, net) = (node.parts().clone(), self.net.clone());
-                Ok(Server { parts, node: Some(node), runtime: Some(runtime), net, ports })
+                Ok(Server { parts, node: Some(node), runtime: Some(runtime), net, ports, lock })
             }
             Err(error) => {
                 runtime.shutdown_background();
@@ -114,6 +119,7 @@ pub struct Server {
     runtime: Option<Runtime>,
     net: Arc<PrivateNet>,
     ports: [u16; 3],
+    lock: PathBuf,
 }
 
 impl Server {
@@ -136,6 +142,8 @@ impl Drop for Server {
         let runtime = self.runtime.take();
         // Dropping a runtime waits for its tasks to stop, which tokio forbids in async code.
         let _ = std::thread::spawn(move || drop(runtime)).join();
+        // Unlike a killed process, a dropped node may leave its files open and locked.
+        let _ = fs::remove_file(&self.lock);
     }
 }
 

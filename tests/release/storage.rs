@@ -6,7 +6,7 @@ use anyhow::Result;
 use headwater_node::config::WalForm;
 
 /// Messages, and values that belong to the new process. Data, offsets and signing keys must match exactly.
-const VOLATILE: &[&str] = &[
+pub const VOLATILE: &[&str] = &[
     "detail", "message", "address", "jwks_url", "epoch", "load", "token", "wake_id", "assigned", "placed",
     "opened", "end",
 ];

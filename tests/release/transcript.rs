@@ -39,8 +39,17 @@ pub struct Replay<'a> {
 impl Replay<'_> {
     /// Runs every step of a transcript and reports all that differ.
     pub async fn run(&self, name: &str) -> Result<()> {
+        self.run_while(name, |_| true).await
+    }
+
+    /// Runs the steps before the first one that may change state.
+    pub async fn run_reads(&self, name: &str) -> Result<()> {
+        self.run_while(name, |step| step.http.starts_with("GET ") || step.http.starts_with("HEAD ")).await
+    }
+
+    async fn run_while(&self, name: &str, include: fn(&Step) -> bool) -> Result<()> {
         let mut failures = Vec::new();
-        for (line, step) in (1..).zip(fixtures::jsonl::<Step>(name)?) {
+        for (line, step) in (1..).zip(fixtures::jsonl::<Step>(name)?.into_iter().take_while(include)) {
             let result = match step.poll {
                 true => eventually("the recorded state", || self.check(&step)).await,
                 false => self.check(&step).await,

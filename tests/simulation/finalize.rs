@@ -11,9 +11,9 @@ fn finalize_succeeds_only_once_the_switch_is_archived() {
     run(async {
         let mut cluster = Cluster::new(61);
         cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        cluster.bootstrap(3).await;
-        let view = || cluster.parts(2).metadata.view();
-        let finalize = || cluster.admin(2, Method::POST, "/admin/upgrade/finalize", "");
+        cluster.bootstrap(1).await;
+        let view = || cluster.parts(1).metadata.view();
+        let finalize = || cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "");
         assert_eq!(view().version(), V14);
 
         cluster.faults.one_in(1, Op::Put, "meta/", Fault::Unavailable);

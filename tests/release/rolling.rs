@@ -1,0 +1,237 @@
+//! Rolls three processes of the released binary to the current build under load: `tests/run long upgrade`.
+
+use anyhow::{Context, Result, ensure};
+use headwater_harness::load::{Load, Shape};
+use headwater_harness::node::Ended;
+use headwater_harness::wait::SOON;
+use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
+use headwater_metadata::version::{LATEST, V14};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const SNAPSHOT_EVERY: u64 = 40;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Build {
+    Previous,
+    Current,
+}
+
+struct Rollout {
+    cluster: Cluster,
+    load: Load,
+    previous: PathBuf,
+    /// Number of completed steps. Each keeps one new stream and deletes another.
+    steps: Cell<u32>,
+}
+
+impl Rollout {
+    async fn new(wal_form: &str) -> Result<Rollout> {
+        let previous = std::env::var_os("HEADWATER_TEST_PREVIOUS_BINARY");
+        let previous = PathBuf::from(previous.context("no released binary: use `tests/run long upgrade`")?);
+        let binary = previous.clone();
+        let cluster = headwater_harness::cluster!()
+            .each(move |settings| settings.binary = Some(binary.clone()))
+            .arg("--wal-form", wal_form)
+            .arg("--snapshot-every", &SNAPSHOT_EVERY.to_string())
+            .start()
+            .await?;
+        let shape = Shape { streams: 6, pause: Duration::from_millis(50), ..Shape::default() };
+        let load = Load::start(&cluster, shape).await?;
+        Ok(Rollout { cluster, load, previous, steps: Cell::new(0) })
+    }
+
+    fn install(&self, node: &Node, build: Build) {
+        node.configure(|settings| {
+            settings.binary = (build == Build::Previous).then(|| self.previous.clone())
+        });
+    }
+
+    /// Starts a node, changes the metadata through it and compares the replicas.
+    async fn start(&self, node: &Node, build: Build) -> Result<()> {
+        self.install(node, build);
+        node.start().await?;
+        let step = self.steps.replace(self.steps.get() + 1);
+        for kind in ["kept", "deleted"] {
+            placed_stream(&self.cluster, node, &format!("/{kind}/{step}")).await?;
+        }
+        self.cluster.client().delete(node.url(&format!("/deleted/{step}"))).follow().await?.expect(204)?;
+        self.load.progress(200).await?;
+        self.check_replicas().await
+    }
+
+    async fn stop(&self, node: &Node) -> Result<()> {
+        self.check_replicas().await?;
+        assert_eq!(node.terminate().await?, Ended::Code(0), "node {}", node.id());
+        self.load.progress(50).await
+    }
+
+    async fn restart(&self, node: &Node, build: Build) -> Result<()> {
+        self.stop(node).await?;
+        self.start(node, build).await
+    }
+
+    /// Nodes repair differences, so equal digests alone prove too little.
+    async fn check_replicas(&self) -> Result<()> {
+        self.cluster.same_state().await?;
+        for node in self.cluster.running() {
+            let differences = node.admin().metric("headwater_raft_state_differences_total").await?;
+            ensure!(differences == 0.0, "node {} found {differences} digest differences", node.id());
+        }
+        Ok(())
+    }
+
+    async fn leader(&self) -> Result<&Node> {
+        eventually("a running leader", || async {
+            let id = self.cluster.leader().await?;
+            self.cluster.running().find(|node| node.id() == id).context("the leader is down")
+        })
+        .await
+    }
+
+    /// Leaves the cluster with one node on the previous build, and returns that node.
+    async fn upgrade_and_roll_back(&self) -> Result<&Node> {
+        let last = self.leader().await?;
+        ensure!(last.command(&["cluster"]).await?.contains("voters    1,2,3"));
+        expect_failure(last, &["upgrade", "status"], "older build").await?;
+        for node in self.cluster.nodes().iter().filter(|node| node.id() != last.id()) {
+            self.stop(node).await?;
+            compact_log(self.leader().await?).await?;
+            self.start(node, Build::Current).await?;
+            expect_installed_snapshot(node).await?;
+            expect_finalize_blocked(node, last, json!(V14)).await?;
+        }
+
+        // The current build takes the lead, recovers the release's WAL and sends it a snapshot.
+        last.kill().await?;
+        let leader = self.leader().await?;
+        eventually("the killed node's streams to be recovered", || async {
+            let status = leader.admin().cluster().await?;
+            ensure!(status["nodes"] == 2 && status["recoveries"] == json!([]), "{status}");
+            Ok(())
+        })
+        .await?;
+        expect_finalize_blocked(leader, last, Value::Null).await?;
+        compact_log(leader).await?;
+        self.start(last, Build::Previous).await?;
+        expect_installed_snapshot(last).await?;
+
+        // The release starts from the snapshot, log and WAL of a crashed leader of the current build.
+        leader.kill().await?;
+        self.start(leader, Build::Previous).await?;
+        self.restart(last, Build::Current).await?;
+        expect_finalize_blocked(last, leader, json!(V14)).await?;
+        Ok(leader)
+    }
+
+    async fn finalize(&self) -> Result<()> {
+        let follower = self.cluster.other_than(self.leader().await?.id())?;
+        follower.command(&["upgrade", "finalize"]).await?;
+        self.load.progress(200).await?;
+        for node in self.cluster.nodes() {
+            assert_eq!(upgrade_status(node).await?["cluster_version"], LATEST, "node {}", node.id());
+        }
+        self.check_replicas().await
+    }
+
+    async fn expect_previous_build_refused(&self, node: &Node) -> Result<()> {
+        for wipe in [false, true] {
+            self.stop(node).await?;
+            if wipe {
+                node.wipe()?;
+            }
+            self.install(node, Build::Previous);
+            node.spawn()?;
+            // Longer than a node tries to join.
+            assert_eq!(node.wait_exit(2 * SOON).await?, Ended::Code(1));
+            let error = node.last_lines(1);
+            println!("the release exits with: {error}");
+            ensure!(error.contains(&format!("version {LATEST}")), "{error}");
+            self.start(node, Build::Current).await?;
+        }
+        Ok(())
+    }
+
+    async fn verify(self) -> Result<()> {
+        let Rollout { cluster, load, steps, .. } = self;
+        load.judge(&cluster).await?;
+        for stream in (0..steps.get()).map(|step| format!("/kept/{step}")) {
+            reads_everywhere(&cluster, &stream, format!("first of {stream}\n").as_bytes()).await?;
+        }
+        let deleted = cluster.node(1).admin().streams("/deleted/").await?;
+        ensure!(deleted.is_empty(), "deleted streams exist: {deleted:?}");
+        Ok(())
+    }
+}
+
+/// Writes entries until the leader has purged the part of its log that a stopped node needs.
+async fn compact_log(leader: &Node) -> Result<()> {
+    let admin = leader.admin();
+    let built = || admin.metric("headwater_raft_snapshots_built_total");
+    let goal = built().await? + 3.0;
+    eventually("three snapshots", || async {
+        for round in 0..SNAPSHOT_EVERY / 4 {
+            admin.set_node(leader.id(), &json!({ "labels": { "round": round.to_string() } })).await?;
+        }
+        ensure!(built().await? >= goal, "too few snapshots");
+        Ok(())
+    })
+    .await
+}
+
+async fn expect_installed_snapshot(node: &Node) -> Result<()> {
+    let installed = node.admin().metric("headwater_raft_snapshots_installed_total").await?;
+    // A node with another policy engine may fetch a snapshot before the leader sends one.
+    let fetched = node.admin().metric("headwater_raft_states_taken_total").await?;
+    ensure!(installed + fetched > 0.0, "node {} caught up without a snapshot", node.id());
+    Ok(())
+}
+
+async fn upgrade_status(node: &Node) -> Result<Value> {
+    Ok(node.command(&["upgrade", "status", "--json"]).await?.parse()?)
+}
+
+async fn expect_failure(node: &Node, args: &[&str], message: &str) -> Result<()> {
+    let output = node.operate(args).await?;
+    let error = String::from_utf8(output.stderr)?;
+    print!("{error}");
+    ensure!(
+        output.status.code() == Some(1) && error.contains(message),
+        "{args:?}: {}: {error}",
+        output.status
+    );
+    Ok(())
+}
+
+async fn expect_finalize_blocked(through: &Node, blocker: &Node, max_version: Value) -> Result<()> {
+    expect_failure(through, &["upgrade", "finalize"], &format!("node {}", blocker.id())).await?;
+    let status = upgrade_status(through).await?;
+    let listed = &status["nodes"][blocker.id() as usize - 1];
+    ensure!(listed["id"] == blocker.id() && listed["max_version"] == max_version, "{status}");
+    ensure!(status["cluster_version"] == V14, "{status}");
+    Ok(())
+}
+
+async fn roll(wal_form: &str) -> Result<()> {
+    let rollout = Rollout::new(wal_form).await?;
+    rollout.load.progress(200).await?;
+    let rolled_back = rollout.upgrade_and_roll_back().await?;
+    rollout.restart(rolled_back, Build::Current).await?;
+    rollout.finalize().await?;
+    rollout.expect_previous_build_refused(rollout.cluster.node(3)).await?;
+    rollout.verify().await
+}
+
+#[test]
+#[ignore = "long"]
+fn upgrades_a_cluster_with_file_wals() {
+    run(roll("files"));
+}
+
+#[test]
+#[ignore = "long"]
+fn upgrades_a_cluster_with_object_wals() {
+    run(roll("objects"));
+}
