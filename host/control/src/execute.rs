@@ -4,7 +4,7 @@
 
 use super::maintenance::Job;
 use super::plan::{Action, Facts, MAX_CONCURRENT_TRANSFERS, plan};
-use super::{assignment, gc, movement, report, rollback, shadow};
+use super::{assignment, gc, movement, prune, report, rollback, shadow};
 use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::count;
@@ -32,10 +32,12 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
     let mut views = controller.metadata.views();
     let mut background = JoinSet::new();
     background.spawn(gc::run(controller.clone()));
+    background.spawn(prune::run(controller.clone()));
     background.spawn(gc::relocate(controller.clone(), streams.clone()));
     for work in [Job::Sweep, Job::Trim] {
         background.spawn(work.run(controller.clone(), streams.clone()));
     }
+    background.spawn(crate::pins::expire(controller.clone()));
     background.spawn(rollback::run(controller.clone()));
     background.spawn(shadow::run(controller.clone()));
     background.spawn(report::run(controller.clone(), streams.clone(), me.node));

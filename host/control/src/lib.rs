@@ -5,7 +5,8 @@
 //! - `plan`, `assignment`: pure decisions
 //! - `execute`, `rebalance`: run planned actions and operator-requested rebalances
 //! - `movement`: transfer proposals, progress and counters
-//! - `gc`, `maintenance`: garbage collection, expiry and retention
+//! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
+//! - `prune`: drops recovered sessions from the metadata
 //! - `health`, `report`: store health and load reports
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
@@ -15,7 +16,9 @@ mod gc;
 mod health;
 mod maintenance;
 pub mod movement;
+mod pins;
 mod plan;
+mod prune;
 pub mod rebalance;
 mod report;
 mod rollback;

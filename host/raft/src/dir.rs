@@ -162,7 +162,7 @@ impl DataDir {
         Ok(())
     }
 
-    fn save(&self) -> Result<(), DirError> {
+    pub(crate) fn save(&self) -> Result<(), DirError> {
         let file = self.paths.identity();
         let bytes = crate::wire::encode_file(MAGIC, &self.identity);
         let saved = check_disk_full().and_then(|()| self.env.disk.write_atomic(&file, &bytes));

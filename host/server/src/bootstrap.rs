@@ -5,8 +5,9 @@
 
 use super::store_probe::retry;
 use headwater_env::Env;
+use headwater_node_archive::current_cluster;
 use headwater_raft::{ClusterId, DataDir, DirError};
-use headwater_store::{Kind, Store, StoreError};
+use headwater_store::{Kind, Store, StoreError, layout};
 use std::time::Duration;
 
 /// How long to wait for the first node to bootstrap the cluster.
@@ -26,7 +27,7 @@ pub enum BootstrapError {
     #[error(
         "cluster id mismatch: the data directory belongs to cluster {directory}, the store to cluster \
          {store}. Set --store to this node's store, or use an empty --data directory to join the \
-         store's cluster"
+         store's cluster. `headwater restore` changes the cluster id; rerun it if it was interrupted"
     )]
     TwoClusters {
         /// In the data directory.
@@ -55,20 +56,23 @@ pub enum BootstrapError {
     /// The store has a cluster but no peer addresses.
     #[error(
         "cannot join cluster {0}: the store lists no peer address; pass one with --join. If this was \
-         the only node, start it with its original data directory, which holds the only copy of the \
-         metadata"
+         the only node, start it with its original data directory, or run `headwater restore` if that is \
+         lost"
     )]
     NobodyToAsk(ClusterId),
 }
 
-/// Determines the node's cluster, bootstrapping one if needed, and returns the peer addresses to contact.
+/// Determines the node's cluster, bootstrapping one if needed.
 pub async fn resolve_cluster(
     env: &Env,
     dir: &mut DataDir,
     store: &Store,
     join: &[String],
-) -> Result<Vec<String>, BootstrapError> {
-    let in_store = retry(env, || store.cluster_id()).await?.map(ClusterId);
+) -> Result<(), BootstrapError> {
+    let in_store = retry(env, || current_cluster(store)).await?;
+    if in_store.is_none() {
+        refuse_backup(env, store).await?;
+    }
     match (dir.cluster(), in_store) {
         (Some(own), Some(found)) if own == found => {}
         (Some(_), Some(found)) if dir.is_founder() && !dir.has_log() => join_instead(dir, found)?,
@@ -80,7 +84,17 @@ pub async fn resolve_cluster(
         (None, None) if join.is_empty() => bootstrap(env, dir, store).await?,
         (None, None) => dir.belong(wait_for_bootstrap(env, store).await?)?,
     }
-    peers(env, dir, store, join).await
+    Ok(())
+}
+
+/// A backup has no cluster id, but bootstrapping an empty cluster in it would make it unrestorable.
+async fn refuse_backup(env: &Env, store: &Store) -> Result<(), StoreError> {
+    let marker = layout::backup_entry(0);
+    if retry(env, || store.read_object(&marker)).await?.is_none() {
+        return Ok(());
+    }
+    let reason = "it holds a backup; run `headwater restore` on it first".into();
+    Err(StoreError::Failed { what: "open".into(), reason })
 }
 
 /// Bootstraps a cluster, or joins the one that won the race.
@@ -109,8 +123,8 @@ async fn wait_for_bootstrap(env: &Env, store: &Store) -> Result<ClusterId, Boots
     let started = env.clock.monotonic();
     tracing::info!("waiting for the first node to bootstrap the cluster");
     loop {
-        if let Some(id) = retry(env, || store.cluster_id()).await? {
-            return Ok(ClusterId(id));
+        if let Some(id) = retry(env, || current_cluster(store)).await? {
+            return Ok(id);
         }
         if env.clock.monotonic().saturating_sub(started) > BOOTSTRAP_TIMEOUT {
             return Err(BootstrapError::NobodyFounded);
@@ -120,13 +134,13 @@ async fn wait_for_bootstrap(env: &Env, store: &Store) -> Result<ClusterId, Boots
 }
 
 /// Peer addresses from `--join` and the store. Waits for one if the node needs it.
-async fn peers(
+pub async fn peers(
     env: &Env,
     dir: &DataDir,
     store: &Store,
     join: &[String],
 ) -> Result<Vec<String>, BootstrapError> {
-    let alone = !dir.is_founder() && !dir.has_log();
+    let alone = !dir.is_founder() && !dir.has_log() && !dir.has_snapshot();
     let started = env.clock.monotonic();
     loop {
         let stored = retry(env, || store.peers()).await?;

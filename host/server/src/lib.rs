@@ -4,12 +4,15 @@
 //! and the peer listener, register a session (`session.rs`), then serve (`serving.rs`). The admin listener
 //! starts first so that operators can see what a node is waiting for.
 
+mod archive;
 mod bootstrap;
 pub mod config;
 mod hooks;
 mod parts;
+mod peer_rtt;
 mod peer_service;
 mod policy_sync;
+mod removal;
 pub mod secret;
 mod serving;
 mod session;
@@ -17,6 +20,8 @@ mod store_probe;
 
 pub use bootstrap::BootstrapError;
 pub use parts::{Parts, controller, peer_client};
+pub use peer_rtt::raft_heartbeat;
+pub use removal::exit_if_removed;
 pub use session::SessionError;
 
 use crate::config::{ConfigError, ServeConfig};
@@ -25,6 +30,7 @@ use headwater_env::{Env, Listener};
 use headwater_metadata::{Command, Digest, Epoch, NodeInfo};
 use headwater_node_admin::Admin;
 use headwater_node_api::{Exit, Phase};
+use headwater_node_archive::{Archive, archiver};
 use headwater_node_control::{Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::Watermarks;
@@ -39,6 +45,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use store_probe::{probe, publish, retry};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -104,7 +111,19 @@ pub struct Addresses {
 impl Node {
     /// Starts everything up to and including Raft. `store` overrides the configured store.
     pub async fn start(config: ServeConfig, env: Env, store: Option<Store>) -> Result<Node, NodeError> {
+        Node::start_with_peer_rtt(config, None, env, store).await
+    }
+
+    /// Like [`Node::start`], with the value of `--peer-rtt`.
+    #[doc(hidden)]
+    pub async fn start_with_peer_rtt(
+        config: ServeConfig,
+        peer_rtt: Option<Duration>,
+        env: Env,
+        store: Option<Store>,
+    ) -> Result<Node, NodeError> {
         config.check()?;
+        let raft_heartbeat = raft_heartbeat(config.evict_after, peer_rtt)?;
         let epoch = Epoch(env.now_ms());
         let secret = match &config.cluster_secret_file {
             Some(file) => read_file(&env, file)?.into_bytes(),
@@ -126,8 +145,13 @@ impl Node {
             None => Store::open(&config.store, env.clone())?,
         };
         let has_space = probe(&env, &store, dir.has_log()).await?;
-        let peers = bootstrap::resolve_cluster(&env, &mut dir, &store, &config.join).await?;
-        let reached = retry(&env, || store.reached()).await?;
+        bootstrap::resolve_cluster(&env, &mut dir, &store, &config.join).await?;
+        let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
+        let store = store.scoped_to(cluster.0);
+        let peers =
+            archive::with_restore_hint(&env, bootstrap::peers(&env, &dir, &store, &config.join)).await?;
+        let archive = Archive::new(&store, cluster);
+        let reached = archive::committed(&env, &store, &archive).await?;
         let policies = Arc::new(policies(&env, &config.data)?);
         let streams = Arc::new(ArcSwapOption::empty());
         let watermarks = Arc::new(Watermarks::default());
@@ -140,9 +164,14 @@ impl Node {
         };
         let hooks = Arc::new(NodeHooks::new(service, watermarks.clone(), store.clone(), env.clone()));
         let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
-        let options = headwater_raft::Options { reached, ..raft_options(&config, peers, secret.clone()) };
-        let metadata =
-            Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone()).await?;
+        let options = headwater_raft::Options {
+            reached,
+            raft_heartbeat,
+            ..raft_options(&config, peers, secret.clone())
+        };
+        let starting = Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone());
+        let metadata = archive::with_restore_hint(&env, starting).await?;
+        tasks.spawn(archiver(archive, metadata.clone()));
         let peer_address = config.advertise_peer_for(metadata.listening())?;
         if has_space {
             retry(&env, || store.put_peer(config.node, &peer_address)).await?;
@@ -206,7 +235,17 @@ impl Node {
     /// Serves until `stop` resolves or the node may not serve any more.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<Exit, NodeError> {
         let Node { parts, client, epoch, bootstrapped, mut tasks } = self;
-        let ended = serving::serve(&parts, client, epoch, bootstrapped, stop).await.or_else(|why| {
+        let serving = Box::pin(serving::serve(&parts, client, epoch, bootstrapped, stop));
+        let ended = tokio::select! {
+            biased;
+            ended = removal::exit_when_removed(&parts, serving) => ended,
+            () = archive::superseded(&parts) => Ok(Exit::Fenced),
+        };
+        // A node that was removed or replaced by a restore may not have seen its session end.
+        if matches!(ended, Ok(Exit::Fenced)) {
+            serving::abandon_streams(&parts).await;
+        }
+        let ended = ended.or_else(|why| {
             let exit = match &why {
                 NodeError::Fatal(Fatal::PlaceTaken) | NodeError::Session(SessionError::Replaced { .. }) => {
                     Exit::Replaced
@@ -236,7 +275,7 @@ impl Parts {
             slots: config.slots,
             labels: config.labels.clone(),
             engine: headwater_metadata::Placement::engine(&*self.policies),
-            protocol: u32::from(headwater_raft::PROTOCOL),
+            protocol: self.metadata.protocol(),
             wal: config.wal_form.into(),
             lock: self.lock.clone(),
             evict_after: config.evict_after,
@@ -377,7 +416,6 @@ fn raft_options(config: &ServeConfig, join: Vec<String>, secret: Vec<u8>) -> hea
         evict: true,
         snapshot_every: config.snapshot_every,
         keep_entries: (config.snapshot_every / 5).min(1_000),
-        raft_heartbeat: headwater_raft::raft_heartbeat(config.evict_after),
         ..headwater_raft::Options::new(config.peer)
     }
 }

@@ -84,6 +84,7 @@ impl AdminSource for Parts {
             metadata: self.metadata.clone(),
             policies: self.policies.clone(),
             store: self.store.clone(),
+            store_url: self.config.store.clone(),
             phase: self.phase.subscribe(),
             streams: self.streams.clone(),
             peers: peer_client(self),

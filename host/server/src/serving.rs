@@ -111,15 +111,21 @@ pub async fn serve(
             return Ok(Exit::Done);
         };
         tasks.shutdown().await;
-        parts.frontend.set_streams(None);
-        parts.streams.store(None);
         parts.phase.send_replace(Phase::Registering);
-        streams.shutdown(Duration::ZERO).await;
-        if let Some(exit) = exit_code(end, session, parts.config.no_rejoin)? {
+        abandon_streams(parts).await;
+        if let Some(exit) = exit_code(parts, end, session)? {
             return Ok(exit);
         }
         continues = Some(session.epoch);
         epoch = Epoch(parts.env.now_ms().max(session.epoch.0 + 1));
+    }
+}
+
+/// Stops serving the current session's streams without flushing them.
+pub async fn abandon_streams(parts: &Parts) {
+    parts.frontend.set_streams(None);
+    if let Some(streams) = parts.streams.swap(None) {
+        streams.shutdown(Duration::ZERO).await;
     }
 }
 
@@ -161,16 +167,20 @@ async fn start_serving(
 }
 
 /// The exit code after a session ends, or `None` to register again.
-fn exit_code(end: End, session: Session, no_rejoin: bool) -> Result<Option<Exit>, NodeError> {
+fn exit_code(parts: &Parts, end: End, session: Session) -> Result<Option<Exit>, NodeError> {
     let why = match end {
         End::Fatal(why) => return Err(NodeError::Fatal(why)),
         End::Over(Some(RetiredBy::Replaced)) => {
             tracing::error!(%session, "replaced by a later process of this node; exiting");
             return Ok(Some(Exit::Replaced));
         }
-        End::Over(_) if no_rejoin => {
+        End::Over(_) if parts.config.no_rejoin => {
             tracing::error!(%session, "session was evicted or sealed and --no-rejoin is set; exiting");
             return Ok(Some(Exit::Fenced));
+        }
+        End::Over(_) if parts.metadata.view().is_removed(session.node) => {
+            tracing::info!(%session, "this node is being removed; waiting to leave the Raft membership");
+            return Ok(None);
         }
         End::Over(why) => why,
         End::Diverged => None,
@@ -210,7 +220,10 @@ async fn catch_up(parts: &Parts) {
     let mut logged = false;
     while let Err(why) = parts.metadata.barrier().await {
         if !std::mem::replace(&mut logged, true) {
-            tracing::warn!(%why, "cannot register yet: waiting for the metadata log");
+            tracing::warn!(%why,
+                "cannot register yet: waiting for the metadata log. If a majority of the voters' data \
+                 directories is lost, run `headwater restore`"
+            );
         }
         parts.env.clock.sleep(RETRY_INTERVAL / 2).await;
     }

@@ -10,6 +10,22 @@ pub fn cluster() -> Path {
     Path::from("cluster")
 }
 
+/// The object that holds the Raft cluster id after the `number`-th restore.
+pub(crate) fn generation(number: u64) -> Path {
+    Path::from(format!("generations/{number}"))
+}
+
+/// Prefix of all metadata archives.
+pub(crate) fn archives() -> Path {
+    Path::from("meta")
+}
+
+/// Prefix of one generation's metadata archive.
+#[doc(hidden)]
+pub fn archive(cluster: u128) -> Path {
+    Path::from(format!("{}/{cluster:032x}", archives()))
+}
+
 /// The peer addresses of one node.
 pub fn peer(node: NodeId) -> Path {
     Path::from(format!("peers/{node}"))
@@ -28,6 +44,36 @@ pub fn reached(point: LogPoint) -> Path {
 /// Prefix of the GC watermarks.
 pub fn all_reached() -> Path {
     Path::from("reached")
+}
+
+/// An entry of a backup's journal. Entry 0 exists in every store that a backup was written to.
+#[doc(hidden)]
+pub fn backup_entry(number: u64) -> Path {
+    backup_journal().join(format!("{number:020}"))
+}
+
+/// Prefix of a backup's journal.
+#[doc(hidden)]
+pub fn backup_journal() -> Path {
+    Path::from("backup/journal")
+}
+
+/// The metadata snapshot written by a backup run.
+#[doc(hidden)]
+pub fn backup_state(run: u64) -> Path {
+    backup_states().join(format!("{run:020}"))
+}
+
+/// Prefix of a backup's metadata snapshots.
+#[doc(hidden)]
+pub fn backup_states() -> Path {
+    Path::from("backup/states")
+}
+
+/// Prefix of all data objects.
+#[doc(hidden)]
+pub fn all_data() -> Path {
+    Path::from("data")
 }
 
 /// Prefix of the probe objects.
@@ -72,6 +118,11 @@ pub fn data(key: ObjectKey) -> Path {
 /// Prefix of a session's data objects.
 pub fn data_of(session: Session) -> Path {
     Path::from(format!("data/{}/{}", session.node, session.epoch))
+}
+
+/// Prefix of the data objects of all sessions of a node.
+pub(crate) fn data_of_node(node: NodeId) -> Path {
+    Path::from(format!("data/{node}"))
 }
 
 /// Parses the canonical key of a data object.

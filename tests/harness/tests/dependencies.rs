@@ -11,14 +11,16 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", ""),
     ("protocol", ""),
     ("api", "protocol"),
+    ("archive", "raft store"),
     ("stream", "policy protocol raft store"),
+    ("recovery", "archive raft store stream"),
     ("peer", "policy raft stream"),
     ("subscriptions", "peer protocol raft stream"),
     ("control", "peer policy raft store stream"),
     ("http", "peer policy protocol raft stream subscriptions"),
     ("admin", "api control http peer policy protocol raft store stream subscriptions"),
-    ("server", "admin api control http peer policy protocol raft store stream subscriptions"),
-    ("cli", "api policy protocol server"),
+    ("server", "admin api archive control http peer policy protocol raft store stream subscriptions"),
+    ("cli", "api policy protocol recovery server store"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
 
