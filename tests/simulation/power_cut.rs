@@ -3,29 +3,53 @@
 
 use crate::harness::{Cluster, run, until};
 use headwater_metadata::{
-    Answer, Command, NodeId, ObjectKey, Outcome, Position, Rejection, Run, StreamRun, WalSeq,
+    Answer, Command, NodeId, ObjectKey, Outcome, Position, Rejection, Run, Session, StreamRun, WalSeq,
 };
+
+/// Restarts all nodes without the entries of `/after`. Returns the session that owned it.
+async fn lose_synced_entries(cluster: &mut Cluster) -> Session {
+    cluster.bootstrap(3).await;
+    cluster.create(1, "/before").await;
+    cluster.append(1, "/before", "x").await;
+    let old: Vec<_> = (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect();
+    cluster.create(1, "/after").await;
+    cluster.append(1, "/after", "acknowledged").await;
+    let owner = cluster.owner(1, "/after").unwrap();
+    let session = cluster.parts(owner).streams.load_full().unwrap().session();
+    for node in 1..=3 {
+        cluster.power_cut(node);
+    }
+    // Disks that say that they have flushed, and have not: all of them forget the second stream.
+    for (node, image) in (1..=3).zip(old) {
+        cluster.world.disk(&format!("n{node}")).restore(image);
+        let config = cluster.config(node);
+        cluster.try_start(config).await.unwrap();
+    }
+    session
+}
+
+#[test]
+fn own_12_entries_that_all_logs_lost_are_restored_from_the_archive() {
+    run(async {
+        let mut cluster = Cluster::new(37);
+        lose_synced_entries(&mut cluster).await;
+        tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+        let ready = cluster.admin(1, http::Method::GET, "/ready", "").await;
+        assert!(String::from_utf8_lossy(&ready.body).contains("headwater restore"), "{ready:?}");
+        cluster.destroy();
+        cluster.restore(1).await.unwrap();
+        cluster.start(1).await;
+        assert_eq!(cluster.read(1, "/after").await, "acknowledged");
+    });
+}
 
 #[test]
 fn own_12_a_log_that_lost_what_it_had_acknowledged_is_told() {
     run(async {
-        let mut cluster = Cluster::three(37).await;
-        cluster.create(1, "/before").await;
-        cluster.append(1, "/before", "x").await;
-        let old: Vec<_> = (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect();
-        cluster.create(1, "/after").await;
-        cluster.append(1, "/after", "acknowledged").await;
-        let owner = cluster.owner(1, "/after").unwrap();
-        let session = cluster.parts(owner).streams.load_full().unwrap().session();
-        for node in 1..=3 {
-            cluster.power_cut(node);
-        }
-        // Disks that say that they have flushed, and have not: all of them forget the second stream.
-        for (node, image) in (1..=3).zip(old) {
-            cluster.world.disk(&format!("n{node}")).restore(image);
-            let config = cluster.config(node);
-            cluster.try_start(config).await.unwrap();
-        }
+        let mut cluster = Cluster::new(37);
+        cluster.fail_point(1, "raft.bootstrap.v14", "error");
+        let session = lose_synced_entries(&mut cluster).await;
+        let owner = session.node.0;
         for node in 1..=3 {
             cluster.serves(node).await;
         }

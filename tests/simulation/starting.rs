@@ -289,6 +289,8 @@ fn an_evicted_node_that_is_slow_to_hear_of_its_return_is_no_stranger_to_itself()
 fn obj_04_a_node_that_served_before_serves_again_while_the_store_is_full() {
     run(async {
         let mut cluster = Cluster::new(27);
+        // With an archive, see `a_full_store_is_readable_and_can_be_emptied`.
+        cluster.fail_point(1, "raft.bootstrap.v14", "error");
         cluster.start(1).await;
         for path in ["/a", "/b"] {
             cluster.create(1, path).await;
@@ -312,6 +314,38 @@ fn obj_04_a_node_that_served_before_serves_again_while_the_store_is_full() {
         // Nobody has proven the store to a new node.
         let why = refused(&mut cluster, 2).await;
         assert!(matches!(why, NodeError::Store(StoreError::Full(_))), "{why}");
+    });
+}
+
+#[test]
+fn obj_04_a_full_store_is_readable_and_can_be_emptied() {
+    run(async {
+        let mut cluster = Cluster::new(29);
+        cluster.start(1).await;
+        for path in ["/a", "/b"] {
+            cluster.create(1, path).await;
+            cluster.append(1, path, "kept").await;
+        }
+        assert_eq!(cluster.stop(1).await, Exit::Done);
+        cluster.world.kill("n1");
+        cluster.faults.one_in(1, Op::Put, "", Fault::Full);
+        cluster.start(1).await;
+        assert_eq!(cluster.read(1, "/a").await, "kept");
+        let refused = cluster.follow(1, http::Method::DELETE, "/a", "").await;
+        assert_eq!(refused.status, http::StatusCode::SERVICE_UNAVAILABLE, "{refused:?}");
+        assert!(String::from_utf8_lossy(&refused.body).contains("QuotaExceeded"), "{refused:?}");
+        assert_eq!(cluster.read(1, "/b").await, "kept");
+
+        // Like a directory's reserve, which only the archive and the watermark may use.
+        cluster.faults.clear();
+        for prefix in ["data/", "wal/", "peers/", "probe/"] {
+            cluster.faults.one_in(1, Op::Put, prefix, Fault::Full);
+        }
+        assert!(!cluster.stored("data").await.is_empty());
+        let deleted = cluster.follow(1, http::Method::DELETE, "/b", "").await;
+        assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
+        tokio::time::sleep(std::time::Duration::from_secs(90)).await;
+        assert_eq!(cluster.stored("data").await.len(), 0);
     });
 }
 

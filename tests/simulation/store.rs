@@ -50,7 +50,7 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
 
 /// What comes of `work`, and the most that the store was asked for in a second meanwhile.
 async fn peak<T>(faults: &Faults, work: impl Future<Output = T>) -> (T, u64) {
-    let asked = || [Op::Put, Op::Get, Op::List, Op::Delete].map(|op| faults.asked(op)).iter().sum::<u64>();
+    let asked = || faults.requests();
     let (mut work, mut most, mut before) = (pin!(work), 0, asked());
     loop {
         let done = tokio::time::timeout(Duration::from_secs(1), work.as_mut()).await;
@@ -131,6 +131,8 @@ async fn differences(cluster: &Cluster) -> (Vec<String>, Vec<ObjectKey>) {
                 // Of an ended log the seal stays.
                 _ => seals.insert(session),
             },
+            // `the_archive_is_pruned` bounds its size.
+            _ if path.prefix_matches(&layout::archive(cluster.parts(1).metadata.status().cluster.0)) => true,
             _ if layout::parse_reached(path).is_some() => true,
             _ => *path == layout::cluster() || layout::parse_peer(path).is_some(),
         };

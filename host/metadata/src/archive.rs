@@ -1,6 +1,7 @@
 //! What the archive needs to know about commands and the state. See `docs/design/archive.md`.
 
 use crate::command::{Command, Entry, Outcome};
+use crate::model::StreamId;
 use crate::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,11 @@ impl Entry {
 
 #[doc(hidden)]
 impl State {
+    /// All stream ids and offset lineages in this state are below this id.
+    pub fn next_stream_id(&self) -> StreamId {
+        self.next_stream
+    }
+
     /// How far the archive may be pruned.
     pub fn archive_floor(&self) -> ArchiveFloor {
         self.archive_floor

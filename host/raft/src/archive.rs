@@ -6,12 +6,12 @@ use crate::peer::pool::Lane;
 use crate::types::point;
 use crate::wire;
 use headwater_metadata::version::V15;
-use headwater_metadata::{Digest, Entry, LogPoint};
+use headwater_metadata::{Digest, Entry, LogPoint, StreamId};
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -33,6 +33,8 @@ pub(crate) struct ArchiveProgress {
     has_archiver: AtomicBool,
     requested: watch::Sender<u64>,
     archived: watch::Sender<u64>,
+    /// Streams and offset lineages with lower ids are archived.
+    next_stream: AtomicU64,
     last_error: Mutex<Option<String>>,
 }
 
@@ -88,6 +90,11 @@ impl Metadata {
         *self.core.archive.archived.borrow()
     }
 
+    /// Whether this member knows that the creation of a stream or offset lineage is archived.
+    pub fn is_archived(&self, id: StreamId) -> bool {
+        id.0 < self.core.archive.next_stream.load(Ordering::Relaxed)
+    }
+
     /// Declares that an archiver serves this member, and returns its side of the connection.
     pub fn attach_archiver(&self) -> ArchiveSource {
         self.core.archive.has_archiver.store(true, Ordering::Relaxed);
@@ -133,6 +140,11 @@ impl ArchiveSource {
 
     /// Releases the callers that wait for an index up to `index`.
     pub fn record_progress(&self, index: u64) {
+        // In this order, because the observable index is never behind the view.
+        let next_stream = self.0.published.view().next_stream_id();
+        if self.0.published.observable() <= index {
+            self.0.archive.next_stream.fetch_max(next_stream.0, Ordering::Relaxed);
+        }
         raise(&self.0.archive.archived, index);
         self.0.archive.last_error.lock().take();
     }

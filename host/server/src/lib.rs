@@ -169,8 +169,11 @@ impl Node {
             raft_heartbeat,
             ..raft_options(&config, peers, secret.clone())
         };
+        // Other directories may take long for another reason: they replay their log.
+        let may_join = !bootstrapped && !dir.has_snapshot();
         let starting = Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone());
-        let metadata = archive::with_restore_hint(&env, starting).await?;
+        let metadata =
+            if may_join { archive::with_restore_hint(&env, starting).await } else { starting.await }?;
         tasks.spawn(archiver(archive, metadata.clone()));
         let peer_address = config.advertise_peer_for(metadata.listening())?;
         if has_space {

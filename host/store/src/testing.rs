@@ -106,6 +106,7 @@ impl Rule {
 
 #[derive(Default)]
 struct Plan {
+    delete_requests: u64,
     rules: Vec<Rule>,
     hidden: Option<Hidden>,
     asked: BTreeMap<Op, u64>,
@@ -117,6 +118,13 @@ struct Plan {
 pub struct Faults(Arc<Mutex<Plan>>);
 
 impl Faults {
+    /// All requests so far. Unlike [`Faults::asked`], counts a bulk delete once.
+    #[doc(hidden)]
+    pub fn requests(&self) -> u64 {
+        let others: u64 = [Op::Put, Op::Get, Op::List].map(|op| self.asked(op)).iter().sum();
+        others + self.0.lock().delete_requests
+    }
+
     /// Injects `fault` into the next `times` requests that match `op` and `prefix`.
     pub fn add(&self, op: Op, prefix: impl ToString, fault: Fault, times: u64) {
         let prefix = prefix.to_string();
@@ -255,6 +263,7 @@ impl ObjectStore for Faulty {
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         let (inner, faults) = (self.inner.clone(), self.faults.clone());
+        faults.0.lock().delete_requests += 1;
         let deleted = paths.then(move |path| {
             let (inner, faults) = (inner.clone(), faults.clone());
             async move {

@@ -5,7 +5,7 @@
 //! reflected in the local view. Callers must check the view, not just the response.
 
 use headwater_env::{Backoff, BoxFuture, Env};
-use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, View};
+use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, StreamId, View};
 use headwater_raft::{Metadata, NotArchived, ProposeError, Unavailable};
 use headwater_store::Store;
 use std::sync::Arc;
@@ -35,6 +35,11 @@ pub trait Log: Send + Sync + 'static {
     #[doc(hidden)]
     fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
+    }
+    /// Whether the creation of a stream or offset lineage is known to be archived.
+    #[doc(hidden)]
+    fn is_archived(&self, _id: StreamId) -> bool {
+        false
     }
 }
 
@@ -69,6 +74,10 @@ impl Log for Metadata {
 
     fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(Metadata::archive_observable(self))
+    }
+
+    fn is_archived(&self, id: StreamId) -> bool {
+        Metadata::is_archived(self, id)
     }
 }
 

@@ -26,27 +26,25 @@ impl Router<'_> {
         served
     }
 
-    /// An open stream was archived when it was opened. Only its deletion, start and retention can change since.
+    /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
     fn reveals_metadata(&self, served: &Served, target: Option<&Target>) -> bool {
-        let open = || {
-            let streams = self.shared.streams.load();
-            target.filter(|target| streams.as_ref().is_some_and(|streams| streams.is_open(target.id)))
+        let reveals_start = match (self.request.operation, served) {
+            (Operation::Append, Ok(_)) => return false,
+            (_, Err(problem)) if problem.is_retryable() => return false,
+            (_, Err(problem)) if problem.is_absence() => return true,
+            (Operation::Create | Operation::Delete, _) => return true,
+            (Operation::Append, Err(_)) => false,
+            (Operation::Read | Operation::Tail, Ok(_)) => self.request.query.offset == Offset::Start,
+            _ => true,
         };
-        let is_untrimmed = |target: &Target| {
-            let view = self.shared.log.view();
-            view.stream(target.id).is_some_and(|stream| stream.start.0 == 0 && !stream.deleted)
-                && view.retention(target.id) == Retention::default()
-        };
-        match (self.request.operation, served) {
-            (Operation::Append, Ok(_)) => false,
-            (_, Err(problem)) if problem.is_retryable() => false,
-            (_, Err(problem)) if problem.is_absence() => true,
-            (Operation::Create | Operation::Delete, _) => true,
-            (Operation::Append, Err(_)) => open().is_none(),
-            (Operation::Read | Operation::Tail, Ok(_)) if self.request.query.offset != Offset::Start => {
-                open().is_none()
-            }
-            _ => !open().is_some_and(is_untrimmed),
-        }
+        let view = self.shared.log.view();
+        let stream = target.and_then(|target| view.stream(target.id));
+        let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };
+        // Opening a stream waits for the archive.
+        let is_open =
+            || self.shared.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
+        let is_archived = self.shared.log.is_archived(stream.offsets) || is_open();
+        !is_archived
+            || (reveals_start && (stream.start.0 > 0 || view.retention(stream.id) != Retention::default()))
     }
 }

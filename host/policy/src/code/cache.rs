@@ -45,7 +45,11 @@ impl CompilationCache {
         let mut file = self.disk.read(&self.file(component)).ok()?;
         let (tag, signed) = file.split_at_checked(TAG_BYTES)?;
         let ours = hmac::verify(&self.mac(), signed, tag).is_ok();
-        if !ours || !signed.starts_with(&header(engine, component)) {
+        if ours && !signed.starts_with(&header(engine, component)) {
+            tracing::info!(policy = %component, "recompiling a policy that another build cached");
+            return None;
+        }
+        if !ours {
             tracing::warn!(policy = %component, "ignoring corrupt or foreign compilation cache entry");
             return None;
         }
