@@ -49,8 +49,9 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
 }
 
 /// What comes of `work`, and the most that the store was asked for in a second meanwhile.
-async fn peak<T>(faults: &Faults, work: impl Future<Output = T>) -> (T, u64) {
-    let asked = || faults.requests();
+async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
+    // Counted at the nodes, because each fault layer splits a bulk delete into single ones.
+    let asked = || cluster.node_faults.values().map(Faults::requests).sum::<u64>();
     let (mut work, mut most, mut before) = (pin!(work), 0, asked());
     loop {
         let done = tokio::time::timeout(Duration::from_secs(1), work.as_mut()).await;
@@ -71,8 +72,7 @@ fn obj_01_a_store_that_refuses_is_waited_for_and_moves_nothing() {
         for path in &paths {
             writers.push(Writer::new(&cluster, path).await);
         }
-        let faults = cluster.faults.clone();
-        let (refused, usual) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        let (refused, usual) = peak(&cluster, write(&cluster, &mut writers, Duration::from_secs(5))).await;
         assert_eq!(refused, 0);
         let before = epochs(&cluster, &paths);
         // A third of everything, then of each kind alone all.
@@ -88,7 +88,7 @@ fn obj_01_a_store_that_refuses_is_waited_for_and_moves_nothing() {
         cluster.faults.clear();
         cluster.faults.one_in(1, Op::Put, "", Fault::Unavailable);
         let deletes = cluster.faults.asked(Op::Delete);
-        let (refused, failing) = peak(&faults, write(&cluster, &mut writers, seconds(20))).await;
+        let (refused, failing) = peak(&cluster, write(&cluster, &mut writers, seconds(20))).await;
         assert!(refused > 0, "nothing can be taken");
         assert!(cluster.faults.asked(Op::Delete) - deletes < 10, "garbage is deleted while others wait");
         cluster.faults.clear();
@@ -102,9 +102,9 @@ fn obj_01_a_store_that_refuses_is_waited_for_and_moves_nothing() {
                 }
             }
         });
-        let (_, healing) = peak(&faults, futures_util::future::join_all(healing)).await;
+        let (_, healing) = peak(&cluster, futures_util::future::join_all(healing)).await;
         assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
-        let (_, after) = peak(&faults, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        let (_, after) = peak(&cluster, write(&cluster, &mut writers, Duration::from_secs(5))).await;
         let peaks = [failing, healing, after];
         println!("requests in a second: {usual}; while all fail, at the end of it, afterwards: {peaks:?}");
         assert!(peaks.iter().all(|peak| *peak <= 2 * usual), "{usual} requests in a second became {peaks:?}");

@@ -59,7 +59,7 @@ pub struct Cluster {
     pub peer_rtt: Option<Duration>,
     wal: Wal,
     configure: Box<dyn Fn(&mut ServeConfig)>,
-    node_faults: BTreeMap<u64, Faults>,
+    pub node_faults: BTreeMap<u64, Faults>,
     clock_rates: BTreeMap<u64, u32>,
     /// Fail points and their actions for the next process of each node.
     pending_fail_points: Mutex<BTreeMap<u64, BTreeMap<String, String>>>,
