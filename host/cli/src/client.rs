@@ -63,6 +63,10 @@ impl Response {
         }
         let problem = ErrorBody::deserialize(self.body).unwrap_or_default();
         match problem.detail.or(problem.title) {
+            // The wording of release 089f542.
+            Some(message) if message.starts_with("the admin API has no ") => {
+                bail!("{}: the node runs an older release; upgrade the cluster first", sanitize(&message))
+            }
             Some(message) => bail!("{}", sanitize(&message)),
             None => bail!("the admin API returned {}", self.status),
         }

@@ -1,10 +1,10 @@
 //! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use futures_util::future::join_all;
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Retired, Session, State};
-use headwater_node_archive::Archive;
+use headwater_node_archive::{Archive, ArchiveError};
 use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
 use headwater_store::wal::peek;
 use headwater_store::wal::seal::seal;
@@ -58,7 +58,7 @@ impl Restore {
                 progress("checking for running nodes");
                 check_no_quorum(&store, generation, &options.secret).await?;
                 progress("reading the metadata archive");
-                let state = archive_of(&store, generation).load().await?.state;
+                let state = archive_of(&store, generation).load().await.map_err(with_remedy)?.state;
                 progress("checking the write-ahead logs");
                 check_wals(&store, &state.clone().into_restored(options.node)).await?;
                 state
@@ -126,6 +126,15 @@ fn archive_of(store: &Store, generation: Generation) -> Archive {
     Archive::new(&store.scoped_to(generation.cluster), ClusterId(generation.cluster))
 }
 
+fn with_remedy(error: ArchiveError) -> anyhow::Error {
+    match error {
+        ArchiveError::Missing(_) | ArchiveError::Damaged { .. } => {
+            anyhow!("{error}. Nothing was changed: put the object back, or restore a backup")
+        }
+        error => error.into(),
+    }
+}
+
 async fn open_unused(env: &Env, options: &RestoreOptions) -> Result<DataDir> {
     let refusal =
         || format!("cannot restore into {}; pass an empty --data directory", options.data.display());
@@ -156,7 +165,7 @@ async fn check_no_quorum(store: &Store, generation: Generation, secret: &[u8]) -
                      start it with an empty data directory. To restore anyway, stop all nodes first"
                 ),
                 PeerProbe::WrongSecret => bail!(
-                    "cannot check for a quorum: node {node} at {address} rejected the cluster secret; pass \
+                    "cannot check for a quorum: node {node} at {address} requires the cluster secret; pass the correct \
                      --cluster-secret-file, or stop that node"
                 ),
                 PeerProbe::Absent | PeerProbe::Running => {}
@@ -173,12 +182,13 @@ async fn check_no_quorum(store: &Store, generation: Generation, secret: &[u8]) -
 async fn check_wals(store: &Store, state: &State) -> Result<()> {
     for Retired { session, nonce, wal, progress, .. } in state.unrecovered().collect::<Vec<_>>() {
         if peek(store, *session, *nonce, *wal, progress.trim).await?.is_none() {
-            bail!(
-                "the WAL directory {} is missing from the store. Put it back, or create it empty to lose the \
-                 latest appends to up to {} streams",
-                layout::log_folder(*session),
-                state.open_count(*session)
-            );
+            let remedy = match state.open_count(*session) {
+                0 => "No stream needs it, so create it empty".to_owned(),
+                open => {
+                    format!("It holds the latest appends to {open} streams: put it back, or restore a backup")
+                }
+            };
+            bail!("the WAL directory {} is missing from the store. {remedy}", layout::log_folder(*session));
         }
     }
     Ok(())

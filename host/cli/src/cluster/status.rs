@@ -56,6 +56,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(reason) = cluster.behind {
         out!("          {reason}");
     }
+    out!("id        {}", sanitize(&cluster.cluster));
     if let Some(index @ 1..) = cluster.archived_index {
         out!("archive   up to index {index}");
     }
