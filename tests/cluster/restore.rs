@@ -84,6 +84,11 @@ fn an_empty_node_names_the_command_which_changes_nothing_until_confirmed() {
             let refusal = expect_exit(empty.restore(&[], typed).await?, 1)?;
             ensure!(refusal.contains(expected), "{refusal}");
         }
+        let (wals, aside) = (cluster.store_dir().join("files"), cluster.store_dir().join("aside"));
+        std::fs::rename(&wals, &aside)?;
+        let refusal = expect_exit(empty.restore(&["--yes"], "").await?, 1)?;
+        ensure!(refusal.contains("WAL directory files/1/"), "{refusal}");
+        std::fs::rename(aside, wals)?;
         let plan = expect_exit(empty.restore(&["--dry-run"], "").await?, 0)?;
         ensure!(plan.lines().any(|line| line.split_whitespace().eq(["streams", "1"])), "{plan}");
         ensure!(store_contents(&cluster)? == before, "the store was changed");
