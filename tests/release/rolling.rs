@@ -170,15 +170,14 @@ impl Rollout {
 async fn compact_log(leader: &Node) -> Result<()> {
     let admin = leader.admin();
     let built = || admin.metric("headwater_raft_snapshots_built_total");
-    let goal = built().await? + 3.0;
-    eventually("three snapshots", || async {
+    // A leader retains the entries of a member that responded recently for ten snapshots.
+    let goal = built().await? + 12.0;
+    while built().await? < goal {
         for round in 0..SNAPSHOT_EVERY / 4 {
             admin.set_node(leader.id(), &json!({ "labels": { "round": round.to_string() } })).await?;
         }
-        ensure!(built().await? >= goal, "too few snapshots");
-        Ok(())
-    })
-    .await
+    }
+    Ok(())
 }
 
 async fn expect_installed_snapshot(node: &Node) -> Result<()> {
