@@ -48,15 +48,20 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
     futures_util::future::join_all(writing).await.into_iter().sum()
 }
 
-/// What comes of `work`, and the most that the store was asked for in a second meanwhile.
+/// Returns the result of `work` and the peak store requests per second. Skips seconds with a compaction, which
+/// reads all runs of a stream whether or not the store has failed.
 async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
     // Counted at the nodes, because each fault layer splits a bulk delete into single ones.
     let asked = || cluster.node_faults.values().map(Faults::requests).sum::<u64>();
-    let (mut work, mut most, mut before) = (pin!(work), 0, asked());
+    let compactions =
+        || [1, 2, 3].map(|n| cluster.parts(n).streams.load_full().unwrap().counters().compactions);
+    let (mut work, mut most) = (pin!(work), 0);
     loop {
+        let (before, compacted) = (asked(), compactions());
         let done = tokio::time::timeout(Duration::from_secs(1), work.as_mut()).await;
-        most = most.max(asked() - before);
-        before = asked();
+        if compactions() == compacted {
+            most = most.max(asked() - before);
+        }
         if let Ok(done) = done {
             return (done, most);
         }
