@@ -46,6 +46,40 @@ install_node_modules() {
     cp tests/package-lock.json tests/node_modules/installed
 }
 
+# Debian has no MinIO package. Without MinIO, its tests fail and the others still run.
+install_minio() {
+    local conda
+    [[ -x $TOOLS/minio/bin/minio ]] && return
+    for conda in micromamba mamba conda; do
+        has "$conda" || continue
+        echo "installing minio-server"
+        "$conda" create --quiet --yes --prefix "$TOOLS/minio" --override-channels --channel conda-forge \
+            minio-server=2025.01.20.14.49.07
+        return
+    done
+    if has minio; then
+        mkdir -p "$TOOLS/minio/bin"
+        ln -sf "$(command -v minio)" "$TOOLS/minio/bin/minio"
+    else
+        echo "cannot install MinIO, so its tests will fail: put micromamba, conda or minio on PATH" >&2
+    fi
+}
+
+# Unpacks the package, because installing it would start a web server on port 80.
+install_nginx() {
+    has nginx && return
+    if ! has apt-get; then
+        echo "cannot download nginx without apt-get: install it and run again" >&2
+        return 1
+    fi
+    echo "installing nginx"
+    ((EUID != 0)) || apt-get -qq -o Acquire::Retries=3 update
+    rm -rf "$TOOLS/nginx"
+    mkdir -p "$TOOLS/nginx" "$TOOLS/bin"
+    (cd "$TOOLS/nginx" && apt-get -qq -o Acquire::Retries=3 download nginx && dpkg --extract ./*.deb .)
+    cp "$TOOLS/nginx/usr/sbin/nginx" "$TOOLS/bin"
+}
+
 # What the build needs.
 install_build_tools() {
     has cc || install_package build-essential
@@ -63,11 +97,14 @@ install_test_tools() {
     python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
     install_venv "$TOOLS/python" tests/requirements.txt
     install_node_modules
+    install_nginx
+    install_minio
 }
 
 # Runs before every test command, so it must stay cheap.
 test_tools_installed() {
-    has cargo-nextest && has chromium &&
+    has cargo-nextest && has chromium && has nginx &&
+        [[ -x $TOOLS/minio/bin/minio ]] &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
         cmp -s tests/package-lock.json tests/node_modules/installed
 }

@@ -12,8 +12,10 @@
 mod browser;
 mod common;
 mod cors;
+mod ecosystem;
 mod events;
 mod moves;
+mod nginx;
 mod pipelined;
 mod plain;
 mod program;

@@ -2,6 +2,7 @@
 //! accepts local clients, except web pages and webhooks, through which a remote party could reach it.
 
 use crate::Problem;
+use headwater_node_protocol::fields;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
@@ -11,9 +12,9 @@ pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
     let reject = |detail| Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
     match token {
         Some(token) => {
-            let presented = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
-            let presented = presented.and_then(|value| value.strip_prefix(b"Bearer ")).unwrap_or_default();
-            match bool::from(presented.ct_eq(token.as_bytes())) {
+            let presented = fields::bearer(headers).unwrap_or_default().as_bytes();
+            let equivalent = headwater_raft::equivalent_secret(token.as_bytes());
+            match bool::from(presented.ct_eq(token.as_bytes()) | presented.ct_eq(&equivalent)) {
                 true => Ok(()),
                 false if headers.contains_key(header::AUTHORIZATION) => reject("invalid bearer token"),
                 false => reject("missing bearer token: pass --token-file FILE to `headwater`"),
@@ -80,9 +81,20 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_order_mark_in_either_token_file_is_ignored() {
+        let with = |token: &str| header_map(&[(header::AUTHORIZATION, &format!("Bearer {token}"))]);
+        for (configured, presented) in [("\u{feff}a", "a"), ("a", "\u{feff}a"), ("\u{feff}a", "\u{feff}a")] {
+            assert!(check(Some(configured), &with(presented)).is_ok(), "{configured:?}, {presented:?}");
+        }
+        assert!(check(Some("\u{feff}"), &HeaderMap::new()).is_err());
+    }
+
+    #[test]
     fn a_configured_token_is_required_and_sufficient() {
         let with = |value| header_map(&[(header::AUTHORIZATION, value), (header::HOST, "node1.example")]);
-        assert!(check(Some("secret"), &with("Bearer secret")).is_ok());
+        for right in ["Bearer secret", "bearer secret", "BEARER  secret"] {
+            assert!(check(Some("secret"), &with(right)).is_ok(), "{right}");
+        }
         for wrong in ["Bearer secre", "Bearer secrets", "Basic secret", "secret", ""] {
             assert!(check(Some("secret"), &with(wrong)).is_err(), "{wrong}");
         }

@@ -1,12 +1,13 @@
 //! The environment implemented on the operating system.
 
 mod folder;
+mod listen;
+mod platform;
 
 use crate::{
     BoxFuture, Clock, Connection, Disk, DiskFile, Entropy, FlushFailed, Folder, Listener, Lock, Net,
 };
 use bytes::Bytes;
-use rustix::time::{ClockId, clock_gettime};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -33,35 +34,30 @@ impl RealClock {
         RealClock {
             offset_ms,
             #[cfg(feature = "faults")]
-            drift: crate::faults::Drift::new(read_clock(ClockId::Monotonic)),
+            drift: crate::faults::Drift::new(platform::monotonic_time()),
         }
     }
 
-    fn read(&self, id: ClockId) -> Duration {
-        let time = read_clock(id);
+    fn read(&self, clock: fn() -> Duration) -> Duration {
+        let time = clock();
         #[cfg(feature = "faults")]
-        let time = self.drift.apply(time, read_clock(ClockId::Monotonic));
+        let time = self.drift.apply(time, platform::monotonic_time());
         time
     }
 }
 
-fn read_clock(id: ClockId) -> Duration {
-    let time = clock_gettime(id);
-    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
-}
-
 impl Clock for RealClock {
     fn wall_ms(&self) -> u64 {
-        let ms = self.read(ClockId::Realtime).as_millis();
+        let ms = self.read(platform::wall_time).as_millis();
         u64::try_from(ms).unwrap_or(u64::MAX).saturating_add_signed(self.offset_ms)
     }
 
     fn monotonic(&self) -> Duration {
-        self.read(ClockId::Monotonic)
+        self.read(platform::monotonic_time)
     }
 
     fn boot(&self) -> Duration {
-        self.read(ClockId::Boottime)
+        self.read(platform::boot_time)
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
@@ -88,8 +84,7 @@ struct RealListener {
 impl Net for RealNet {
     fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            #[allow(clippy::disallowed_methods)]
-            let bound = TcpListener::bind(address).await;
+            let bound = listen::bind(address);
             let listener =
                 bound.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {address}: {e}")))?;
             let local = listener.local_addr()?;
@@ -165,10 +160,9 @@ impl RealDisk {
     /// Gives the file its name, unless the name is taken.
     fn publish(temp: &Path, path: &Path) -> io::Result<()> {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
-        use rustix::io::Errno;
         match renameat_with(CWD, temp, CWD, path, RenameFlags::NOREPLACE) {
             // The file system does not know the flag: a hard link does the same in two steps.
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
+            Err(error) if platform::is_unsupported(error) => {
                 fs::hard_link(temp, path)?;
                 fs::remove_file(temp)
             }
@@ -301,9 +295,7 @@ impl Disk for RealDisk {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
         let meta = file.metadata()?;
-        let boot =
-            fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
-        Ok(Box::new(RealLock { identity: (boot, meta.dev(), meta.ino()), _file: file }))
+        Ok(Box::new(RealLock { identity: (platform::boot_id(), meta.dev(), meta.ino()), _file: file }))
     }
 }
 
@@ -360,8 +352,9 @@ pub fn open_files() -> u64 {
     const MAX_OPEN_FILES: u64 = 1 << 20;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let limit = maximum.unwrap_or(MAX_OPEN_FILES).min(MAX_OPEN_FILES);
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }) {
-        Ok(()) => limit,
-        Err(_) => current.unwrap_or(MAX_OPEN_FILES),
-    }
+    let current = current.unwrap_or(MAX_OPEN_FILES);
+    // macOS reports no hard limit, but can reject values above `kern.maxfilesperproc`.
+    std::iter::successors(Some(limit), |limit| Some(limit / 2).filter(|half| *half > current))
+        .find(|limit| setrlimit(Resource::Nofile, Rlimit { current: Some(*limit), maximum }).is_ok())
+        .unwrap_or(current)
 }

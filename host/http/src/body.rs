@@ -114,7 +114,7 @@ impl Upload {
         shared: Arc<Shared>,
         deadline: Duration,
     ) -> Upload {
-        let held_back = head.headers.contains_key(header::EXPECT);
+        let held_back = head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
         Upload { place: State::Wire(incoming), held_back, http2, deadline, shared }
     }

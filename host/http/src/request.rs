@@ -3,8 +3,8 @@
 use crate::error::Problem;
 use headwater_node_protocol::headers::{self, Fork};
 use headwater_node_protocol::limits::MAX_TARGET;
-use headwater_node_protocol::name;
 use headwater_node_protocol::query::{self, Live, Query};
+use headwater_node_protocol::{fields, name};
 use headwater_policy::Operation;
 use http::{Method, header, request};
 
@@ -31,8 +31,8 @@ pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
 
 /// Parses and validates a stream request.
 pub fn parse_head(head: &request::Parts) -> Result<StreamRequest, Problem> {
-    let expect = head.headers.get(header::EXPECT);
-    if expect.is_some_and(|expect| !expect.as_bytes().eq_ignore_ascii_case(b"100-continue")) {
+    if fields::list(&head.headers, header::EXPECT).any(|expect| !expect.eq_ignore_ascii_case(b"100-continue"))
+    {
         return Err(Problem::expectation());
     }
     name::check(head.uri.path())?;

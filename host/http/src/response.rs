@@ -43,7 +43,9 @@ pub fn preflight(requested: &HeaderMap) -> Response<Body> {
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, ALLOWED_METHODS);
     // Allow every requested header: nothing depends on a header that a page could not set.
-    let wanted = requested.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
+    let lines: Vec<_> =
+        requested.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS).iter().map(HeaderValue::as_bytes).collect();
+    let wanted = HeaderValue::from_bytes(&lines.join(&b',')).ok().filter(|wanted| !wanted.is_empty());
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.unwrap_or(ALLOWED_HEADERS));
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, A_DAY);
     headers.insert(header::ALLOW, ALLOWED_METHODS);

@@ -1,6 +1,7 @@
 //! Header names and strict parsers for request headers. A protocol header may appear only once.
 
 use crate::Producer;
+use crate::fields;
 use crate::limits::{MAX_CONTENT_TYPE, MAX_TOKEN};
 use crate::media::essence;
 use crate::name::{self, BadName};
@@ -11,12 +12,17 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use std::sync::Arc;
 
+pub use crate::origin::origin as asked_at;
+
 /// Names of headers.
 pub mod names {
     use http::HeaderName;
 
     /// The position to read from next.
     pub const NEXT_OFFSET: HeaderName = HeaderName::from_static("stream-next-offset");
+    /// The ids of the unreachable voters, while there is no quorum.
+    #[doc(hidden)]
+    pub const NO_QUORUM: HeaderName = HeaderName::from_static("headwater-no-quorum");
     /// The response reaches the tail.
     pub const UP_TO_DATE: HeaderName = HeaderName::from_static("stream-up-to-date");
     /// The stream takes no more appends.
@@ -160,15 +166,6 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'
     value.to_str().map(Some).map_err(|_| BadHeader::NotText(name.clone()))
 }
 
-/// The base URL at which the client has reached the cluster, a proxy that ends TLS included.
-pub fn asked_at(head: &request::Parts) -> Option<String> {
-    let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let requested = head.uri.authority().map(|authority| authority.as_str()).or(host);
-    let authority = requested.filter(|requested| requested.parse::<Authority>().is_ok())?;
-    let secure = head.headers.get(names::FORWARDED_PROTO).is_some_and(|proto| proto == "https");
-    Some(format!("{}://{authority}", if secure { "https" } else { "http" }))
-}
-
 /// Rejects framing that hyper accepts but an intermediary may interpret differently.
 pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
     let mut hosts = head.headers.get_all(header::HOST).iter();
@@ -187,9 +184,7 @@ pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
 
 /// Whether the body has a content encoding. Bodies are stored without decoding.
 pub fn is_encoded(headers: &HeaderMap) -> bool {
-    let plain =
-        |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
-    !headers.get_all(header::CONTENT_ENCODING).iter().all(plain)
+    fields::list(headers, header::CONTENT_ENCODING).any(|coding| !coding.eq_ignore_ascii_case(b"identity"))
 }
 
 fn token<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, BadHeader> {
@@ -249,7 +244,13 @@ pub fn retention(headers: &HeaderMap) -> Result<Retention, BadHeader> {
 
 /// The requested fork source.
 pub fn fork(headers: &HeaderMap) -> Result<Option<Fork>, BadHeader> {
-    let source = single(headers, &names::FORKED_FROM)?;
+    let source = match single(headers, &names::FORKED_FROM) {
+        // Like a request path, the source may be raw UTF-8.
+        Err(error @ BadHeader::NotText(_)) => {
+            Some(str::from_utf8(headers[names::FORKED_FROM].as_bytes()).map_err(|_| error)?)
+        }
+        source => source?,
+    };
     let offset = single(headers, &names::FORK_OFFSET)?;
     let sub_offset = single(headers, &names::FORK_SUB_OFFSET)?;
     let Some(source) = source else {
@@ -271,12 +272,17 @@ pub fn fork(headers: &HeaderMap) -> Result<Option<Fork>, BadHeader> {
 /// Such a client keeps reconnecting to a redirect's target even if that is down, and stops after any status
 /// but 200.
 pub fn is_event_source(headers: &HeaderMap) -> bool {
-    headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes() == b"text/event-stream")
+    fields::list(headers, header::ACCEPT).any(|range| {
+        let is_events = fields::split(range, b';')
+            .next()
+            .is_some_and(|kind| kind.eq_ignore_ascii_case(b"text/event-stream"));
+        is_events && fields::parameter(range, "q").is_none_or(|weight| weight.parse() != Ok(0.0))
+    })
 }
 
 /// The offset from which an event source resumes.
 pub fn last_event_id(headers: &HeaderMap) -> Result<Option<Offset>, BadHeader> {
-    let id = single(headers, &names::LAST_EVENT_ID)?;
+    let id = single(headers, &names::LAST_EVENT_ID)?.filter(|id| !id.is_empty());
     id.map(offset::parse).transpose().map_err(BadHeader::LastEventId)
 }
 

@@ -1,5 +1,6 @@
 //! Syntax and limits of the Durable Streams protocol. Pure: no I/O, clock or randomness.
 
+pub mod fields;
 pub mod headers;
 pub mod json;
 pub mod limits;
@@ -7,6 +8,7 @@ pub mod media;
 pub mod messages;
 pub mod name;
 pub mod offset;
+mod origin;
 pub mod query;
 pub mod sse;
 pub mod time;

@@ -34,10 +34,25 @@ pub const MAX_UPLOADS: usize = 256 << 20;
 pub const MAX_UNCOMMITTED: usize = 256 << 20;
 /// Minimum body bytes per client timeout.
 pub const PACE: usize = 256;
-/// Approximate size of a read response. It ends at the boundary of an append or a run.
+/// Approximate size of a long-poll response. It ends at the boundary of an append or a run.
 pub const READ: u64 = 8 << 20;
 /// Live readers at once.
 pub const MAX_LIVE: u64 = 100_000;
+/// Concurrent requests per HTTP/2 connection beyond `--max-live`, so that live reads cannot block appends.
+#[doc(hidden)]
+pub const HTTP2_SPARE_STREAMS: u32 = 10_000;
+/// Requests per HTTP/2 connection that are cancelled before the node sees them. A proxy cancels in bursts.
+#[doc(hidden)]
+pub const HTTP2_PENDING_RESETS: usize = 10_000;
+/// HTTP/2 flow control window of one request.
+#[doc(hidden)]
+pub const HTTP2_STREAM_WINDOW: u32 = 256 << 10;
+/// Large enough that requests waiting for the cluster or for memory do not block the others.
+#[doc(hidden)]
+pub const HTTP2_CONNECTION_WINDOW: u32 = 64 * HTTP2_STREAM_WINDOW;
+/// Interval and timeout of HTTP/2 pings.
+#[doc(hidden)]
+pub const HTTP2_KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// Default of `--client-timeout`.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Request deadline, excluding upload time and waiting in a live read.
@@ -71,7 +86,32 @@ pub fn table() -> Vec<(String, &'static str)> {
         (format!("request bodies in flight per node: {}", size(MAX_UPLOADS)), "503"),
         (format!("uncommitted appends per node: {}", size(MAX_UNCOMMITTED)), "503"),
         ("connections: --max-connections".to_owned(), "503, then closed"),
+        ("catch-up response: --max-catch-up".to_owned(), "200 without Stream-Up-To-Date"),
+        (format!("long-poll response: {} MiB", READ >> 20), "200 without Stream-Up-To-Date"),
+        (
+            "connections waiting to be accepted: 65535, or the kernel's somaxconn if lower".to_owned(),
+            "delayed",
+        ),
         ("live readers: --max-live".to_owned(), "503"),
+        (
+            format!("concurrent requests per HTTP/2 connection: --max-live plus {HTTP2_SPARE_STREAMS}"),
+            "delayed",
+        ),
+        (format!("HTTP/2 requests cancelled in one burst: {HTTP2_PENDING_RESETS}"), "closed"),
+        ("HTTP/2 stream errors per connection: 1024".to_owned(), "closed"),
+        (
+            format!(
+                "unread HTTP/2 body: {} per request, {} per connection",
+                size(HTTP2_STREAM_WINDOW as usize),
+                size(HTTP2_CONNECTION_WINDOW as usize)
+            ),
+            "delayed",
+        ),
+        (format!("time to answer an HTTP/2 ping: {} s", HTTP2_KEEP_ALIVE.as_secs()), "closed"),
+        ("discarded body of a redirected or rejected request: 64 MiB, 60 s".to_owned(), "closed"),
+        ("X-Request-Id: 128 bytes".to_owned(), "replaced"),
+        ("wait of a long-poll: --long-poll".to_owned(), "204"),
+        ("duration of an SSE response: --sse-life".to_owned(), "ended"),
         ("time to send the first request's headers: --client-timeout".to_owned(), "closed"),
         ("idle time between requests: three times --client-timeout".to_owned(), "closed"),
         (format!("time to send each {PACE} bytes of a body: --client-timeout"), "408"),

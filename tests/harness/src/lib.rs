@@ -21,6 +21,8 @@ pub mod cluster;
 pub mod history;
 pub mod http;
 pub mod load;
+pub mod minio;
+pub mod nginx;
 pub mod node;
 pub mod openapi;
 pub mod ports;

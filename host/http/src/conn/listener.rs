@@ -9,7 +9,7 @@ use crate::conn::framing::Guarded;
 use crate::counters::Gauge;
 use crate::error::Problem;
 use headwater_env::{Connection, Env, Listener, count};
-use headwater_node_protocol::limits::{CLIENT_TIMEOUT, MAX_HEAD};
+use headwater_node_protocol::limits::{self, CLIENT_TIMEOUT, MAX_HEAD};
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
@@ -21,10 +21,6 @@ use tokio_util::task::TaskTracker;
 
 /// After an error of `accept`: long enough for a descriptor to come free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// HTTP/2 flow control window of one request.
-const STREAM_WINDOW: u32 = 256 << 10;
-/// Large enough that requests waiting for the cluster or for memory do not block the others.
-const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 /// Grace period for requests in flight at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections being rejected at once.
@@ -35,7 +31,8 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Serves until the frontend is stopped, then waits for requests in flight.
 pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
     let shared = frontend.shared.clone();
-    let builder = Arc::new(builder(&shared.env, Timeouts::of(shared.options.client_timeout)));
+    let builder =
+        Arc::new(builder(&shared.env, Timeouts::of(shared.options.client_timeout), shared.options.max_live));
     let places = Arc::new(Semaphore::new(shared.options.max_connections.min(Semaphore::MAX_PERMITS)));
     let outside = Arc::new(Semaphore::new(MAX_REJECTING));
     let open = TaskTracker::new();
@@ -84,7 +81,8 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
     shared.env.timeout(SHUTDOWN_TIMEOUT, open.wait()).await;
 }
 
-fn builder(env: &Env, timeouts: Timeouts) -> Builder<Executor> {
+fn builder(env: &Env, timeouts: Timeouts, max_live: u64) -> Builder<Executor> {
+    let max_streams = u32::try_from(max_live).unwrap_or(u32::MAX).saturating_add(limits::HTTP2_SPARE_STREAMS);
     let mut builder = Builder::new(Executor::new(env, timeouts));
     // `connection.rs` enforces the header timeout.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD);
@@ -92,12 +90,13 @@ fn builder(env: &Env, timeouts: Timeouts) -> Builder<Executor> {
         .http2()
         .timer(TokioTimer::new())
         .max_header_list_size(MAX_HEAD as u32)
-        .max_concurrent_streams(256)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_concurrent_streams(max_streams)
+        .max_pending_accept_reset_streams(limits::HTTP2_PENDING_RESETS)
+        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW)
+        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW)
         .max_send_buf_size(64 << 10)
-        .keep_alive_interval(Duration::from_secs(20))
-        .keep_alive_timeout(Duration::from_secs(20));
+        .keep_alive_interval(limits::HTTP2_KEEP_ALIVE)
+        .keep_alive_timeout(limits::HTTP2_KEEP_ALIVE);
     builder
 }
 
@@ -145,7 +144,7 @@ async fn reject(
 
 /// Responds 503 until cancelled. Used during startup, when an unaccepted connection would look like a hang.
 pub async fn not_yet(listener: Arc<dyn Listener>, env: Env) -> Infallible {
-    let builder = Arc::new(builder(&env, Timeouts::of(CLIENT_TIMEOUT)));
+    let builder = Arc::new(builder(&env, Timeouts::of(CLIENT_TIMEOUT), 0));
     let (outside, stop) = (Arc::new(Semaphore::new(MAX_REJECTING)), Arc::new(watch::Sender::new(false)));
     loop {
         let place = outside.clone().acquire_owned().await;
@@ -202,7 +201,7 @@ mod tests {
         tokio::spawn(async move {
             let (env, timeouts) = (env(), Timeouts::of(CLIENT_TIMEOUT));
             let (_stop, stopped) = watch::channel(false);
-            let builder = builder(&env, timeouts);
+            let builder = builder(&env, timeouts, limits::MAX_LIVE);
             let handlers = Handlers { requests: response, refusals: Problem::unreadable };
             connection::serve(Box::new(server), &builder, &env, timeouts, stopped, (), handlers).await
         });

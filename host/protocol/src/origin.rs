@@ -1,0 +1,35 @@
+//! Reconstructs the origin that a client used from the headers of the proxies in between.
+//!
+//! A client can set these headers, like `Host`. Use the result only for URLs that go back to that client or its
+//! workers, never for access control.
+
+use crate::fields::{list, parameter};
+use crate::headers::names::FORWARDED_PROTO;
+use http::uri::Authority;
+use http::{HeaderName, header, request};
+
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+
+/// The base URL at which the client reached the cluster, possibly through proxies.
+pub fn origin(head: &request::Parts) -> Option<String> {
+    // Each proxy appends to a list, so the first element describes the client's request.
+    let first = |name| str::from_utf8(list(&head.headers, name).next()?).ok();
+    let forwarded = |name| parameter(list(&head.headers, header::FORWARDED).next()?, name);
+    let proto = first(FORWARDED_PROTO).or_else(|| forwarded("proto"));
+    let scheme =
+        if proto.is_some_and(|proto| proto.eq_ignore_ascii_case("https")) { "https" } else { "http" };
+    let hosts = [
+        first(FORWARDED_HOST),
+        forwarded("host"),
+        head.uri.authority().map(Authority::as_str),
+        first(header::HOST),
+    ];
+    let host: Authority = hosts.into_iter().flatten().find_map(|host| host.parse().ok())?;
+    // Both defaults are ignored: a proxy behind a TLS terminator reports port 80 for `https`.
+    let port = first(FORWARDED_PORT).and_then(|port| port.parse::<u16>().ok());
+    Some(match port.filter(|port| host.port().is_none() && ![0, 80, 443].contains(port)) {
+        Some(port) => format!("{scheme}://{}:{port}", host.host()),
+        None => format!("{scheme}://{host}"),
+    })
+}

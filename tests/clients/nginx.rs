@@ -1,0 +1,83 @@
+//! A cluster behind nginx, with the configuration in the documentation and with nginx's defaults.
+
+use anyhow::{Context, Result, ensure};
+use headwater_harness::nginx::Nginx;
+use headwater_harness::receiver::Certificate;
+use headwater_harness::sse::Events;
+use headwater_harness::{Cluster, Receiver, ports, run};
+use serde_json::json;
+use tokio::process::Command;
+
+/// The documented server on `tls` and `plain`, and on `chain` one with defaults that appends to the scheme.
+fn configuration(cluster: &Cluster, [tls, plain, chain]: [u16; 3]) -> Result<String> {
+    let page = include_str!("../../docs/proxies.md");
+    let block =
+        page.split("```").find_map(|block| block.strip_prefix("nginx")).context("no nginx example")?;
+    let mut config =
+        block.replace("listen 443", &format!("listen 127.0.0.1:{plain}; listen 127.0.0.1:{tls}"));
+    for node in cluster.nodes() {
+        config = config
+            .replace(&format!("node{}:4437", node.id()), &format!("127.0.0.1:{}", node.settings().port));
+    }
+    Ok(format!(
+        "{config} server {{ listen 127.0.0.1:{chain}; location / {{
+            proxy_pass http://headwater;
+            proxy_set_header X-Forwarded-Proto $http_x_forwarded_proto,$scheme;
+            proxy_set_header X-Forwarded-Host $http_host;
+        }} }}"
+    ))
+}
+
+async fn curl(certificate: &Certificate, args: &[&str]) -> Result<String> {
+    let mut command = Command::new("curl");
+    command.args(["-sS", "--fail", "--noproxy", "*", "--cacert"]).arg(certificate.file());
+    let output = command.args(args).kill_on_drop(true).output().await?;
+    ensure!(output.status.success(), "curl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[test]
+fn streams_and_webhooks_work_behind_nginx() {
+    run(async {
+        let cluster = headwater_harness::cluster!().slow_eviction().arg("--routing", "forward");
+        let cluster = cluster.env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1").start().await?;
+        let (client, certificate) = (cluster.client(), Certificate::make(cluster.folder())?);
+        let ports @ [tls, plain, chain] = [(); 3].map(|()| ports::reserve());
+        let _nginx = Nginx::start(cluster.folder(), &configuration(&cluster, ports)?, chain).await?;
+
+        let receiver = Receiver::start(json!({ "done": true })).await?;
+        let webhook = json!({ "type": "webhook", "pattern": "*", "webhook": { "url": receiver.url() } });
+        let subscribe = client.put(format!("http://127.0.0.1:{chain}/__ds/subscriptions/s"));
+        subscribe.header("x-forwarded-proto", "https").body(webhook.to_string()).send().await?.expect(201)?;
+        let long = "n".repeat(4000);
+        for (typed, stored) in [("münchen", "m%C3%BCnchen"), (&long, &long)] {
+            let created =
+                curl(&certificate, &["-iXPUT", &format!("https://localhost:{tls}/{typed}")]).await?;
+            ensure!(
+                created.contains(&format!("location: https://localhost:{tls}/{stored}\r\n")),
+                "{created}"
+            );
+        }
+        for port in [plain, chain] {
+            let base = format!("http://127.0.0.1:{port}");
+            let mut events = Events::open(&base, "/m%C3%BCnchen?offset=now&live=sse").await?;
+            events.up_to_date().await?;
+            client.append(format!("{base}/m%c3%bcnchen"), "abc").await?;
+            ensure!(events.up_to_date().await?.data == ["YWJj"]);
+        }
+        let call = receiver.wait_for("a wake", |_| true).await?;
+        assert_eq!(
+            call.body["callback_url"],
+            format!("https://127.0.0.1:{chain}/__ds/subscriptions/s/callback")
+        );
+
+        let url = format!("http://127.0.0.1:{plain}/m%C3%BCnchen");
+        client.append(&url, vec![b'x'; 2 << 20]).await?;
+        let read = client.get(&url).send().await?.expect(200)?;
+        assert_eq!(read.body.len(), 6 + (2 << 20));
+        // A compressing proxy weakens the tag, and a cache lists all that it has.
+        let tags = format!("\"other\", W/{}", read.header("etag").context("no ETag")?);
+        client.get(&url).header("if-none-match", &tags).send().await?.expect(304)?;
+        Ok(())
+    });
+}
