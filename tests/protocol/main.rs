@@ -8,14 +8,18 @@
 )]
 
 mod bodies;
+mod caching;
 mod closing;
 mod common;
+mod connections;
 mod events;
 mod expiry;
 mod forks;
 mod framing;
+mod header_variants;
 mod heads;
 mod json;
+mod names;
 mod offsets;
 mod producers;
 mod retention;

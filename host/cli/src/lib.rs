@@ -2,6 +2,12 @@
 //!
 //! Commands write data to stdout and diagnostics to stderr.
 
+/// Like `eprintln!`, but drops the line instead of panicking if stderr is closed or full.
+macro_rules! note {
+    ($($text:tt)*) => { headwater_env::stderr::write((format!($($text)*) + "\n").as_bytes()) };
+}
+
+mod address;
 mod backup;
 mod bench;
 pub mod client;
@@ -77,13 +83,14 @@ pub fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("headwater: cannot start the async runtime: {e}");
+            note!("headwater: cannot start the async runtime: {e}");
             return Exit::Error.into();
         }
     };
     let exit = runtime.block_on(run(cli.command));
     // A thread stuck in disk I/O must not prevent exit.
     runtime.shutdown_background();
+    headwater_env::stderr::flush();
     exit.into()
 }
 
@@ -103,8 +110,8 @@ async fn run(command: Command) -> Exit {
     };
     result.unwrap_or_else(|e| {
         // Errors can quote untrusted text, such as names in a component.
-        let is_unprintable = |c: char| c.is_control() && c != '\n';
-        eprintln!("headwater: {}", format!("{e:#}").replace(is_unprintable, "\u{fffd}"));
+        let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
+        note!("headwater: {}", format!("{e:#}").replace(is_unprintable, "\u{fffd}"));
         match e.downcast_ref::<headwater_node_server::config::ConfigError>() {
             Some(_) => Exit::Usage,
             None => Exit::Error,

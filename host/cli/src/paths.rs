@@ -10,7 +10,36 @@ const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').r
 /// The path of a stream: adds a missing leading slash and escapes characters that a path cannot contain.
 pub fn stream(name: &str) -> String {
     let slash = if name.starts_with('/') { "" } else { "/" };
-    format!("{slash}{}", utf8_percent_encode(name, PATH_ESCAPES))
+    let (mut path, mut rest) = (slash.to_owned(), name);
+    while let Some((before, raw, after)) = split_at_raw(rest) {
+        path.extend(utf8_percent_encode(before, PATH_ESCAPES));
+        path.push(raw);
+        rest = after;
+    }
+    path.extend(utf8_percent_encode(rest, PATH_ESCAPES));
+    path
+}
+
+/// A stored name in ASCII, which [`stream`] converts back exactly.
+///
+/// Cluster version 14 stores raw `ü` and `%C3%BC` as different names, so the former is shown as `%u{FC}`. No
+/// valid name contains `%u`.
+pub fn display(name: &str) -> String {
+    let mut text = String::with_capacity(name.len());
+    for character in name.chars() {
+        match character.is_ascii_graphic() && character != '"' {
+            true => text.push(character),
+            false => text.push_str(&format!("%u{{{:X}}}", u32::from(character))),
+        }
+    }
+    text
+}
+
+fn split_at_raw(name: &str) -> Option<(&str, char, &str)> {
+    let (before, rest) = name.split_once("%u{")?;
+    let (digits, after) = rest.split_once('}')?;
+    let raw = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+    (!raw.is_ascii() || raw == '"').then_some((before, raw, after))
 }
 
 /// The admin API path of a stream.
@@ -31,6 +60,17 @@ pub fn admin_policy(policy: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn displayed_names_round_trip() {
+        for name in ["/ü/日", "/%c3%bc", "/a\u{9b}\u{202e}", "/{\"a\"}"] {
+            assert!(display(name).is_ascii());
+            assert_eq!(stream(&display(name)), name);
+        }
+        for invalid in ["/%u{3F}", "/%u{D800}", "/%u{"] {
+            assert_eq!(stream(invalid), invalid);
+        }
+    }
 
     #[test]
     fn names_become_paths() {

@@ -24,7 +24,7 @@ pub struct VerifyArgs {
 /// Verifies a store. Fails if it is damaged.
 pub async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
     let store = store::open_existing(&args.store, &env)?;
-    let report = verify(&store, &|message| eprintln!("{message}")).await?;
+    let report = verify(&store, &|message| note!("{message}")).await?;
     if args.json {
         print_json(&serde_json::to_value(&report)?);
     } else {
@@ -57,7 +57,7 @@ fn print(report: &Report) {
         out!("damaged object {}: {}", damage.object, sanitize(&damage.reason));
     }
     for name in &report.damaged_streams {
-        out!("damaged stream {}", sanitize(name));
+        out!("damaged stream {}", crate::paths::display(name));
     }
     if report.is_intact() {
         out!("no damage found");

@@ -125,7 +125,7 @@ pub async fn start_one(controller: &Controller, it: &Move) -> Result<(), String>
         Err(why) => why.to_string(),
     };
     count(&counters.refused);
-    tracing::debug!(stream = %it.name, source = %it.source, target = %it.target, %why, "transfer was rejected");
+    tracing::debug!(stream = ?it.name, source = %it.source, target = %it.target, %why, "transfer was rejected");
     Err(why)
 }
 

@@ -13,7 +13,7 @@ use headwater_node_protocol::name::BadName;
 use headwater_node_protocol::offset::{self, BadOffset, Lineage};
 use headwater_node_protocol::query::BadQuery;
 use headwater_node_stream::StreamError;
-use headwater_raft::PeerError;
+use headwater_raft::{NoQuorum, PeerError};
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use std::borrow::Cow;
@@ -108,6 +108,14 @@ impl Problem {
         Problem::new(StatusCode::URI_TOO_LONG, "target-too-long", detail)
     }
 
+    /// A path that proxies resolve in different ways.
+    pub(crate) fn ambiguous_path() -> Problem {
+        Problem::bad(
+            "name",
+            "a path with `..` cannot also contain `//`, `%2F` or a backslash; resolve `..` first",
+        )
+    }
+
     /// Maps a stream error. `lineage` encodes the offsets in its headers.
     pub fn stream(error: &StreamError, lineage: &Lineage, method: &Method) -> Problem {
         let text = error.to_string();
@@ -168,6 +176,17 @@ impl Problem {
     /// Whether it reports that a stream, or part of one, does not exist.
     pub(crate) fn is_absence(&self) -> bool {
         matches!(self.status, StatusCode::NOT_FOUND | StatusCode::GONE)
+    }
+
+    /// Adds the unreachable voters to a 503. The header is for `HEAD`, whose response has no body.
+    pub(crate) fn add_no_quorum(&mut self, error: &NoQuorum) {
+        if self.status != StatusCode::SERVICE_UNAVAILABLE {
+            return;
+        }
+        if !self.detail.contains(&error.to_string()) {
+            self.detail = format!("{}; {error}", self.detail).into();
+        }
+        self.headers.push((names::NO_QUORUM, crate::quorum::header_value(error)));
     }
 
     /// Whether the same request may succeed later.

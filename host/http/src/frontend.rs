@@ -7,15 +7,16 @@ use crate::handlers::{live, subscriptions};
 use crate::request::{Sender, check_target, is_event_source, parse_head};
 use crate::response;
 use crate::route::Router;
-use crate::settings::Options;
+use crate::settings::{ExtraOptions, Options};
 use crate::shared::Shared;
+use crate::spelling;
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
-use headwater_metadata::NodeId;
+use headwater_metadata::{NodeId, canonical_name};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::limits::{MAX_NAME, MAX_UPLOADS, REQUEST_TIMEOUT};
-use headwater_node_protocol::name::BadName;
+use headwater_node_protocol::name::{self, BadName};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_policy::Policies;
@@ -57,6 +58,12 @@ pub struct Frontend {
 impl Frontend {
     /// Creates a frontend that responds 503 until [`set_streams`](Self::set_streams) is called.
     pub fn new(parts: Parts) -> Frontend {
+        Frontend::with_options(parts, ExtraOptions::default())
+    }
+
+    /// Like [`Frontend::new`], with the settings that [`Options`] lacks.
+    #[doc(hidden)]
+    pub fn with_options(parts: Parts, extra: ExtraOptions) -> Frontend {
         let Parts { node, log, peers, policies, horizon, subscriptions, env, options } = parts;
         let uploads = Arc::new(Semaphore::new(MAX_UPLOADS));
         let id_prefix = env.entropy.u64();
@@ -69,6 +76,7 @@ impl Frontend {
             subscriptions,
             env,
             options,
+            extra,
             streams: ArcSwapOption::empty(),
             uploads,
             counters: Arc::default(),
@@ -129,7 +137,7 @@ impl Frontend {
             "request",
             id = id.to_str().unwrap_or_default(),
             method = %head.method,
-            target = %head.uri,
+            target = ?head.uri.to_string(),
             relayed = sender == Sender::Peer,
         );
         let handler = self.dispatch(sender, &head, &id, &mut upload).instrument(span);
@@ -181,7 +189,12 @@ impl Frontend {
             return Ok(response::preflight(&head.headers));
         }
         check_target(head)?;
-        if let Some((root, rest)) = subscriptions::path::split(head.uri.path()) {
+        let name = spelling::effective_name(&self.shared.log.view(), head.uri.path())?;
+        if let Some(canonical) = subscriptions::path::split(&name) {
+            // An exact root or link wins, so keep the client's spelling where it means the same.
+            let sent = subscriptions::path::split(head.uri.path());
+            let (root, rest) =
+                sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
             // The root is a prefix of every name that a subscription follows.
             if root.len() > MAX_NAME {
                 return Err(BadName::TooLong.into());
@@ -190,7 +203,11 @@ impl Frontend {
             return reserved.handle(rest, upload).await;
         }
         let request = parse_head(head)?;
-        Router { shared: &self.shared, sender, head, id, upload, request, placed_by: None }.run().await
+        name::check(&name)?;
+        let mut result =
+            Router { shared: &self.shared, sender, head, id, upload, request, placed_by: None }.run().await;
+        self.shared.report_no_quorum(&mut result);
+        result
     }
 }
 

@@ -14,11 +14,13 @@ mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
+mod quorum;
 mod request;
 mod response;
 mod route;
 mod settings;
 mod shared;
+mod spelling;
 mod target;
 
 pub use body::{Body, BoxError};
@@ -27,4 +29,4 @@ pub use conn::rejection as refusal;
 pub use conn::{connection, rejection};
 pub use counters::{CounterSnapshot, Counters};
 pub use frontend::{Frontend, Parts, starting};
-pub use settings::{Options, Routing};
+pub use settings::{ExtraOptions, Options, Routing};

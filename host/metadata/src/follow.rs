@@ -3,17 +3,19 @@
 //! Followers are found by pattern anchor (`glob.rs`), so a commit to an unfollowed stream costs nothing
 //! extra. The rules are in `apply/subscriptions.rs`.
 
+use crate::canonical::{canonical_name, canonical_prefix};
 use crate::model::*;
 use crate::state::{State, remove_from_set};
 use crate::subscription::*;
 use imbl::{OrdMap, OrdSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Indexes derived from streams and subscriptions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Following {
-    /// By root and client's id.
-    names: OrdMap<(Arc<str>, Arc<str>), SubscriptionId>,
+    /// By canonical root and client's id.
+    names: OrdMap<(Arc<str>, Arc<str>), OrdSet<SubscriptionId>>,
     /// By the beginning of names, up to a slash, that a subscription's pattern looks at.
     patterns: Anchors,
     /// By the name of a stream that a subscription names.
@@ -28,6 +30,12 @@ pub(crate) struct Following {
     bytes: u64,
     /// How many cursors they have.
     cursors: u64,
+}
+
+/// The entries of one subscription in `patterns` and `named`.
+struct IndexKeys {
+    anchor: Option<Arc<str>>,
+    names: Vec<Arc<str>>,
 }
 
 type Anchors = OrdMap<Arc<str>, OrdSet<SubscriptionId>>;
@@ -58,8 +66,10 @@ impl State {
 
     /// The subscription of this client's id below this root.
     pub fn subscription_by_name(&self, root: &str, name: &str) -> Option<&Arc<Subscription>> {
-        let key = (Arc::from(root), Arc::from(name));
-        self.subscription(*self.derived.following.names.get(&key)?)
+        let ids = self.derived.following.names.get(&subscription_key(root, name))?;
+        let equivalent = || ids.iter().filter_map(|id| self.subscription(*id));
+        let exact = equivalent().find(|it| &*it.interest.root == root);
+        exact.or_else(|| equivalent().next().filter(|_| self.normalizes_names()))
     }
 
     /// How many subscriptions there are.
@@ -90,14 +100,19 @@ impl State {
     /// The subscriptions that follow the stream of this name.
     pub fn followers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Subscription>> + 'a {
         let ids = self.possible_followers(name).into_iter();
-        ids.filter_map(|id| self.subscription(id)).filter(|it| it.interest.follows(name))
+        ids.filter_map(|id| self.subscription(id)).filter(|it| self.follows(&it.interest, name))
     }
 
     /// The subscriptions that may follow the stream of this name.
-    fn possible_followers(&self, name: &str) -> Vec<SubscriptionId> {
-        let following = &self.derived.following;
-        let ids = following.possible_followers(name).chain(following.named.get(name)).flat_map(OrdSet::iter);
+    pub(crate) fn possible_followers(&self, name: &str) -> Vec<SubscriptionId> {
+        let (following, key) = (&self.derived.following, self.name_key(name));
+        let ids = following.possible_followers(&key).chain(following.named.get(&*key)).flat_map(OrdSet::iter);
         let mut ids: Vec<SubscriptionId> = ids.copied().collect();
+        if key != name {
+            // A stored name with `..` also matches patterns that its canonical form is not below.
+            let anchors = name.match_indices('/').map(|(at, _)| self.anchor_key(&name[..at]));
+            ids.extend(anchors.filter_map(|anchor| following.patterns.get(&anchor)).flatten());
+        }
         // One may look at a stream by name and by pattern.
         ids.sort_unstable();
         ids.dedup();
@@ -106,6 +121,7 @@ impl State {
 
     /// The largest number of patterns that may match a single stream at or below `anchor`.
     pub(crate) fn overlapping_patterns(&self, anchor: &str) -> usize {
+        let anchor = &*self.anchor_key(anchor);
         let (following, begin) = (&self.derived.following, format!("{anchor}/"));
         let below = following.patterns.range::<_, Arc<str>>(Arc::from(&*begin)..).map(|(place, _)| &**place);
         let places = below.take_while(|place| place.starts_with(&*begin)).chain([anchor]);
@@ -114,23 +130,53 @@ impl State {
 
     /// The streams that an interest follows now: those of its names first, then by name.
     pub fn followed<'a>(&'a self, interest: &'a Interest) -> impl Iterator<Item = &'a Arc<Stream>> + 'a {
-        let by_name = interest.paths.iter().filter(|path| !interest.matches(path));
-        let by_name = by_name.filter_map(|path| self.stream_by_name(&format!("{}{path}", interest.root)));
+        let by_name = self.linked(interest).filter(|it| !self.matches_pattern(interest, &it.name));
         let anchor = interest.anchor().into_iter();
-        let by_pattern = anchor
-            .flat_map(|anchor| self.streams_with_prefix(anchor))
-            .filter(|stream| interest.path(&stream.name).is_some_and(|path| interest.matches(path)));
-        let never = interest.never.as_deref();
-        by_name
-            .chain(by_pattern)
-            .filter(move |it| !it.deleted && never.is_none_or(|path| interest.path(&it.name) != Some(path)))
+        let by_pattern = anchor.flat_map(|anchor| self.streams_with_prefix(anchor)).filter(|it| {
+            self.matches_pattern(interest, &it.name) && !self.is_wake_stream(interest, &it.name)
+        });
+        by_name.chain(by_pattern).filter(|it| !it.deleted)
     }
 
-    /// Streams whose name begins with this, by name.
-    pub(crate) fn streams_with_prefix(&self, begin: String) -> impl Iterator<Item = &Arc<Stream>> {
-        let from: Arc<str> = begin.as_str().into();
-        let names = self.derived.names.range::<_, Arc<str>>(from..);
-        names.take_while(move |(name, _)| name.starts_with(&*begin)).filter_map(|(_, id)| self.stream(*id))
+    /// The streams that a pattern with this anchor may match.
+    pub(crate) fn streams_with_prefix(&self, anchor: String) -> impl Iterator<Item = &Arc<Stream>> {
+        // Unlike a prefix, an anchor ends with a whole segment, which matters for `.`, `..` and a stray `%`.
+        let key = self.anchor_key(&anchor);
+        let differs = self.normalizes_names() && *key != canonical_prefix(&anchor);
+        let whole = differs.then(|| self.resolve_prefix(key, None));
+        let mut seen = BTreeSet::new();
+        let ids = self.resolve_prefix(anchor.into(), None).chain(whole.into_iter().flatten());
+        ids.filter(move |id| !differs || seen.insert(*id)).filter_map(|id| self.stream(id))
+    }
+
+    /// Whether any subscription links a spelling of this name.
+    pub(crate) fn has_links(&self, name: &str) -> bool {
+        self.derived.following.named.contains_key(&*self.name_key(name))
+    }
+
+    fn anchor_key(&self, anchor: &str) -> Arc<str> {
+        self.name_key(anchor).trim_end_matches('/').into()
+    }
+
+    fn index_keys(&self, interest: &Interest) -> IndexKeys {
+        IndexKeys {
+            anchor: interest.anchor().map(|anchor| self.anchor_key(&anchor)),
+            names: interest.paths.iter().map(|path| self.name_key(&interest.name(path)).into()).collect(),
+        }
+    }
+
+    /// Applies the name rules of a new cluster version to the existing subscriptions.
+    pub(crate) fn reindex_subscriptions(&mut self, before: &State) {
+        for subscription in before.subscriptions() {
+            let (id, interest) = (subscription.id, &*subscription.interest);
+            let keys = self.index_keys(interest);
+            self.derived.following.drop_anchors(id, before.index_keys(interest));
+            self.derived.following.add_anchors(id, keys);
+            if self.derived.names.has_aliases() || interest.canonical() != *interest {
+                let after = self.clone();
+                self.update_followed(before, id, before.followed(interest).chain(after.followed(interest)));
+            }
+        }
     }
 
     /// Streams with committed content that the subscription has not acknowledged.
@@ -175,9 +221,10 @@ impl State {
 
     /// Adds a subscription that has nothing to read.
     pub(crate) fn add_subscription(&mut self, new: Subscription) {
+        let keys = self.index_keys(&new.interest);
         let (id, following) = (new.id, &mut self.derived.following);
-        following.names.insert((new.interest.root.clone(), new.name.clone()), id);
-        following.add_anchors(&new);
+        following.names.entry(subscription_key(&new.interest.root, &new.name)).or_default().insert(id);
+        following.add_anchors(id, keys);
         following.bytes += bytes_of(&new);
         following.cursors += new.cursors.len() as u64;
         self.index_schedule(&new);
@@ -199,14 +246,15 @@ impl State {
         self.derived.following.cursors += new.cursors.len() as u64;
         self.derived.following.cursors -= old.cursors.len() as u64;
         if !Arc::ptr_eq(&old.interest, &new.interest) {
-            self.derived.following.drop_anchors(&old);
-            self.derived.following.add_anchors(&new);
+            let (old_keys, keys) = (self.index_keys(&old.interest), self.index_keys(&new.interest));
+            self.derived.following.drop_anchors(id, old_keys);
+            self.derived.following.add_anchors(id, keys);
             self.derived.following.bytes += bytes_of(&new);
             self.derived.following.bytes -= bytes_of(&old);
         }
         for stream in touched {
             let news = self.stream(*stream).is_some_and(|stream| {
-                !stream.deleted && new.interest.follows(&stream.name) && stream.end > new.acked(stream)
+                !stream.deleted && self.follows(&new.interest, &stream.name) && stream.end > new.acked(stream)
             });
             self.derived.following.mark(id, *stream, news);
         }
@@ -217,11 +265,12 @@ impl State {
     pub(crate) fn remove_subscription(&mut self, id: SubscriptionId) {
         let Some(old) = self.subscriptions.get(&id).cloned() else { return };
         self.unindex_schedule(&old);
+        let keys = self.index_keys(&old.interest);
         let following = &mut self.derived.following;
-        following.drop_anchors(&old);
+        following.drop_anchors(id, keys);
         following.bytes -= bytes_of(&old);
         following.cursors -= old.cursors.len() as u64;
-        following.names.remove(&(old.interest.root.clone(), old.name.clone()));
+        remove_from_set(&mut following.names, subscription_key(&old.interest.root, &old.name), id);
         following.unread.remove(&id);
         self.subscriptions.remove(&id);
     }
@@ -241,7 +290,8 @@ impl State {
             if knows && !gone && stream.end > stream.start {
                 continue;
             }
-            let follower = self.subscription(id).filter(|it| it.interest.follows(&stream.name)).cloned();
+            let follower =
+                self.subscription(id).filter(|it| self.follows(&it.interest, &stream.name)).cloned();
             let Some(follower) = follower else { continue };
             if gone && follower.cursors.get(stream.id).is_some() {
                 self.subscriptions.modify(&follower.id, |it| Arc::make_mut(it).cursors.remove(stream.id));
@@ -304,23 +354,21 @@ impl State {
 }
 
 impl Following {
-    fn add_anchors(&mut self, subscription: &Subscription) {
-        let interest = &subscription.interest;
-        if let Some(anchor) = interest.anchor() {
-            self.patterns.entry(anchor.into()).or_default().insert(subscription.id);
+    fn add_anchors(&mut self, id: SubscriptionId, keys: IndexKeys) {
+        if let Some(anchor) = keys.anchor {
+            self.patterns.entry(anchor).or_default().insert(id);
         }
-        for name in names(interest) {
-            self.named.entry(name).or_default().insert(subscription.id);
+        for name in keys.names {
+            self.named.entry(name).or_default().insert(id);
         }
     }
 
-    fn drop_anchors(&mut self, subscription: &Subscription) {
-        let interest = &subscription.interest;
-        if let Some(anchor) = interest.anchor() {
-            remove_from_set(&mut self.patterns, anchor.into(), subscription.id);
+    fn drop_anchors(&mut self, id: SubscriptionId, keys: IndexKeys) {
+        if let Some(anchor) = keys.anchor {
+            remove_from_set(&mut self.patterns, anchor, id);
         }
-        for name in names(interest) {
-            remove_from_set(&mut self.named, name, subscription.id);
+        for name in keys.names {
+            remove_from_set(&mut self.named, name, id);
         }
     }
 
@@ -359,6 +407,6 @@ fn carrier(subscription: &Subscription) -> Option<Session> {
     Some(wake.by)
 }
 
-fn names(interest: &Interest) -> impl Iterator<Item = Arc<str>> + '_ {
-    interest.paths.iter().map(|path| Arc::from(format!("{}{path}", interest.root)))
+fn subscription_key(root: &str, name: &str) -> (Arc<str>, Arc<str>) {
+    (canonical_name(root).into(), name.into())
 }

@@ -1,6 +1,6 @@
 //! Path patterns: `*` matches one segment and `**` matches zero or more.
 //!
-//! Segments are compared bytewise, like names. Patterns are indexed by their anchor, the segments before the
+//! Segments are compared bytewise. Patterns are indexed by their anchor, the segments before the
 //! first wildcard, so that a stream name selects only the few that may match.
 
 use crate::model::MAX_SEGMENTS;

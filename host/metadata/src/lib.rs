@@ -5,6 +5,7 @@
 //!
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
+//! - `canonical.rs`, `names.rs`, `matching.rs`: equivalent spellings of names, prefixes and patterns
 //! - `placement.rs`: the interface to policies
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
@@ -12,6 +13,7 @@
 
 mod apply;
 mod archive;
+mod canonical;
 #[doc(hidden)]
 pub mod codec;
 pub mod command;
@@ -21,7 +23,9 @@ mod extension;
 mod follow;
 pub mod glob;
 pub mod least_ratio;
+mod matching;
 pub mod model;
+mod names;
 mod pin;
 pub mod placement;
 mod records;
@@ -43,6 +47,8 @@ mod view;
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;
+#[doc(hidden)]
+pub use canonical::canonical_name;
 pub use command::*;
 pub use digest::{Digests, sha256};
 pub use model::*;

@@ -9,6 +9,7 @@ use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
 use crate::follow::Following;
 use crate::model::*;
+use crate::names::Names;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
@@ -24,6 +25,8 @@ pub struct State {
     pub(crate) index: u64,
     pub(crate) version: u32,
     pub(crate) next_stream: StreamId,
+    /// The value of `next_stream` when the cluster left version 14.
+    pub(crate) first_v15_stream: Option<StreamId>,
     pub(crate) active: Active,
     pub(crate) streams: Table<StreamId, Arc<Stream>>,
     pub(crate) nodes: Table<NodeId, Node>,
@@ -51,7 +54,7 @@ pub struct State {
 /// Derived indexes, maintained incrementally and rebuilt only when loading a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Derived {
-    pub(crate) names: OrdMap<Arc<str>, StreamId>,
+    pub(crate) names: Names,
     pub(crate) placed: OrdMap<NodeId, OrdSet<StreamId>>,
     pub(crate) open: OrdMap<Session, OrdSet<StreamId>>,
     pub(crate) totals: Totals,
@@ -119,6 +122,7 @@ impl State {
             index: 0,
             version: V14,
             next_stream: StreamId(1),
+            first_v15_stream: None,
             active: Active::default(),
             streams: Table::new(),
             nodes: Table::new(),
@@ -280,7 +284,6 @@ impl State {
         self.derived.transferring(id, stream.transfer, None);
         self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);
-        self.derived.names.remove(&*stream.name);
         if let Some(fork) = stream.fork {
             self.derived.forks.remove(&(fork.source, id));
         }
@@ -288,6 +291,8 @@ impl State {
         stream.runs.iter().for_each(|run| self.unlink(run.object, run.bytes()));
         stream.checkpoint.iter().for_each(|it| self.unlink(it.object, it.len.into()));
         self.notify_followers(&stream, true);
+        // Last, because finding the followers resolves the name.
+        self.remove_name(&stream.name);
     }
 
     /// Commits a validated run, with its checkpoint and end-of-file mark.

@@ -32,7 +32,7 @@ impl Interest {
         name.strip_prefix(&*self.root)
     }
 
-    /// Whether the stream of this name is followed.
+    /// Whether the stream of this name is followed, comparing bytes as cluster version 14 does.
     pub fn follows(&self, name: &str) -> bool {
         self.path(name).is_some_and(|path| {
             self.never.as_deref() != Some(path) && (self.paths.contains(path) || self.matches(path))
@@ -138,10 +138,16 @@ impl Wake {
     /// Whether a stream of this name may have been followed and be gone since the wake was issued. `now`: the one
     /// that has the name now.
     pub fn has_outlived(&self, interest: &Interest, name: &str, now: Option<&Stream>) -> bool {
+        self.has_outlived_name(interest.follows(name), now)
+    }
+
+    /// Like [`Wake::has_outlived`], given whether the name is followed.
+    #[doc(hidden)]
+    pub fn has_outlived_name(&self, is_followed: bool, now: Option<&Stream>) -> bool {
         match now {
-            Some(stream) if interest.follows(name) => stream.id >= self.newer,
+            Some(stream) if is_followed => stream.id >= self.newer,
             Some(stream) => self.unlinked.contains(&stream.id),
-            None => interest.follows(name),
+            None => is_followed,
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::state::{State, Totals};
 use imbl::OrdSet;
 use imbl::ordset::DiffItem;
 use std::collections::BTreeMap;
-use std::ops::{Bound, Deref};
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// An immutable copy of the state. It reads like one.
@@ -87,9 +87,10 @@ impl State {
         }
     }
 
-    /// The stream of this name, also one that is deleted and kept for its forks.
+    /// The stream of this name, also one that is deleted and kept for its forks. From cluster version 15, an
+    /// equivalent spelling matches if no stored name does.
     pub fn stream_by_name(&self, name: &str) -> Option<&Arc<Stream>> {
-        self.stream(*self.derived.names.get(name)?)
+        self.stream(self.resolve(name)?)
     }
 
     /// Streams whose name begins with `prefix` and is greater than `after`, by name; deleted ones left out.
@@ -98,14 +99,8 @@ impl State {
         after: Option<&str>,
         prefix: &'a str,
     ) -> impl Iterator<Item = &'a Arc<Stream>> + 'a {
-        let from = match after {
-            Some(after) if after >= prefix => Bound::Excluded(Arc::from(after)),
-            _ => Bound::Included(Arc::from(prefix)),
-        };
-        let names = self.derived.names.range::<_, Arc<str>>((from, Bound::Unbounded));
-        names
-            .take_while(move |(name, _)| name.starts_with(prefix))
-            .filter_map(|(_, id)| self.stream(*id))
+        self.resolve_prefix(prefix.into(), after.map(Arc::from))
+            .filter_map(|id| self.stream(id))
             .filter(|stream| !stream.deleted)
     }
 

@@ -1,7 +1,6 @@
-//! Validates stream names. A name is the URL path, byte for byte.
+//! Validates stream names. A name is a URL path; the metadata decides which spellings are equivalent.
 //!
-//! Nothing is decoded or normalised: `a%2Fb` and `a/b`, `%e2` and `%E2`, `a//b` and `a/./b` are all
-//! different. Store keys are numeric, so a name cannot reach another stream's objects.
+//! Store keys are numeric, so a name cannot reach another stream's objects.
 
 use crate::limits::{MAX_NAME, MAX_SEGMENTS};
 

@@ -8,9 +8,11 @@
 //! - `read`: catch-up reads, live reads and freshness checks
 //! - `lifecycle`: create, fork, acquire, release, expire, delete and recover
 //! - `maintenance`: compaction, relocation, retention and orphan cleanup
+//! - `age`: the timestamps that retention relies on
 //! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
 //! - [`log`]: the interface to the replicated metadata
 
+mod age;
 pub mod api;
 mod counters;
 mod lifecycle;
@@ -39,6 +41,7 @@ pub use read::freshness::Lease;
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
+use headwater_env::task::spawn_critical;
 use headwater_env::{Env, add};
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::cache::BlockCache;
@@ -160,11 +163,11 @@ impl Streams {
             store,
             options,
         });
-        tokio::spawn(inner.clone().watch_session());
-        tokio::spawn(inner.clone().commit_loop());
-        tokio::spawn(inner.clone().idle_loop());
-        tokio::spawn(inner.clone().compact_loop());
-        tokio::spawn(inner.clone().orphan_loop());
+        spawn_critical("stream-session", inner.clone().watch_session());
+        spawn_critical("commit", inner.clone().commit_loop());
+        spawn_critical("idle-release", inner.clone().idle_loop());
+        spawn_critical("compaction", inner.clone().compact_loop());
+        spawn_critical("orphan-cleanup", inner.clone().orphan_loop());
         Streams { inner }
     }
 
@@ -273,7 +276,7 @@ impl Streams {
 
     /// Like [`Streams::ahead`], restricted to streams that match `interest`.
     pub fn ahead_of(&self, interest: &Interest) -> Vec<DurableEnd> {
-        self.inner.registry.ahead.followed(interest)
+        self.inner.registry.ahead.followed(&self.inner.log.view(), interest)
     }
 
     /// Resolves once a record has become durable since the previous notification. Supports one listener.

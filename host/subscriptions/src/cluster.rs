@@ -142,7 +142,7 @@ pub(super) fn unread(
 /// Whether the end of a followed stream is unknown because its owner's WAL awaits replay.
 pub(super) fn awaits_recovery(view: &View, interest: &Interest) -> bool {
     let mut open = view.unrecovered().flat_map(|ended| view.open_in(ended.session));
-    open.any(|id| view.stream(id).is_some_and(|stream| interest.follows(&stream.name)))
+    open.any(|id| view.stream(id).is_some_and(|stream| view.follows(interest, &stream.name)))
 }
 
 /// Validates acknowledgements: the path must be followed, and the offset issued by the stream and not past
@@ -164,8 +164,9 @@ pub(super) fn positions(
             return Err(invalid(&"expected an offset returned by a read"));
         };
         let there = view.stream_by_name(&name).filter(|stream| !stream.deleted);
-        let is_gone = wake.has_outlived(interest, &name, there.map(|stream| &**stream));
-        let stream = match there.filter(|_| interest.follows(&name)) {
+        let is_followed = view.follows(interest, there.map_or(&name, |stream| &stream.name));
+        let is_gone = wake.has_outlived_name(is_followed, there.map(|stream| &**stream));
+        let stream = match there.filter(|_| is_followed) {
             Some(stream) => stream,
             None if is_gone => continue,
             None => {

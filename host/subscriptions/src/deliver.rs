@@ -79,7 +79,7 @@ impl Inner {
                 let again_ms = again_ms(now_ms);
                 let (root, name) = (&subscription.interest.root, &subscription.name);
                 let again_s = again_ms.saturating_sub(now_ms).div_ceil(1_000);
-                tracing::warn!(%root, %name, generation, %why, again_s, "wake delivery failed");
+                tracing::warn!(?root, ?name, generation, ?why, again_s, "wake delivery failed");
                 Subscribe::Failed { subscription: id, generation, again_ms }
             }
         };
@@ -151,7 +151,7 @@ impl Inner {
     ) -> Result<Delivered, String> {
         let name = format!("{}{path}", subscription.interest.root);
         let view = self.log.view();
-        let cause = view.stream(wake.cause).and_then(|it| subscription.interest.path(&it.name));
+        let cause = view.stream(wake.cause).and_then(|it| view.worker_path(&subscription.interest, &it.name));
         let event = json!({
             "type": "wake",
             "subscription_id": subscription.name,
@@ -171,7 +171,7 @@ impl Inner {
                 // A worker claimed the wake without waiting for the event.
                 return Ok(Delivered::Accepted);
             }
-            let why = match self.append(streams, &name, &event.to_string()).await {
+            let why = match self.append(streams, &subscription.interest, path, &event.to_string()).await {
                 Ok(()) => {
                     count(&self.counters.wake_events);
                     return Ok(Delivered::Accepted);
@@ -188,9 +188,15 @@ impl Inner {
     }
 
     /// Appends one event, wherever the stream is.
-    async fn append(&self, streams: &Streams, name: &str, event: &str) -> Result<(), EventError> {
+    async fn append(
+        &self,
+        streams: &Streams,
+        interest: &Interest,
+        path: &str,
+        event: &str,
+    ) -> Result<(), EventError> {
         let view = self.log.view();
-        let Some(stream) = view.stream_by_name(name).filter(|stream| !stream.deleted) else {
+        let Some(stream) = view.stream_at_path(interest, path).filter(|stream| !stream.deleted) else {
             return Err(EventError::Permanent("stream not found".to_owned()));
         };
         let json = is_json(&stream.content_type);

@@ -256,7 +256,8 @@ impl Subscriptions {
     /// Adds explicit links to streams.
     pub async fn link(&self, root: &str, name: &str, paths: BTreeSet<Arc<str>>) -> Result<(), RequestError> {
         let found = self.inner.find(root, name).await?;
-        let interest = Interest { root: root.into(), paths: paths.clone(), ..Interest::default() };
+        let interest =
+            Interest { root: found.interest.root.clone(), paths: paths.clone(), ..Interest::default() };
         let tails = self.inner.tails(&interest).await;
         self.inner.propose(Subscribe::Link { subscription: found.id, paths, tails }).await.map(drop)
     }
@@ -267,7 +268,10 @@ impl Subscriptions {
         let found = self.inner.find(root, name).await?;
         let decoded = percent_decode_str(sent).decode_utf8_lossy();
         let paths = [&*decoded, sent].map(|path| path.trim_start_matches('/'));
-        let Some(path) = paths.into_iter().find_map(|path| found.interest.paths.get(path)) else {
+        let (view, interest) = (self.inner.log.view(), &found.interest);
+        let exact = paths.into_iter().find_map(|path| interest.paths.get(path));
+        let equivalent = |path| view.link_to(interest, &format!("{}{path}", interest.root));
+        let Some(path) = exact.or_else(|| paths.into_iter().find_map(equivalent)) else {
             return Ok(());
         };
         let unlink = Subscribe::Unlink { subscription: found.id, path: path.clone() };

@@ -109,7 +109,7 @@ fn unacked_tails(
 ) -> Tails {
     let unread = |(id, end): &(StreamId, Position)| {
         let stream = view.stream(*id).filter(|stream| *end > subscription.acked(stream));
-        stream.is_some_and(|stream| subscription.interest.follows(&stream.name))
+        stream.is_some_and(|stream| view.follows(&subscription.interest, &stream.name))
     };
     match streams.len() > MAX_WAKE_TAILS {
         true => ends.iter().map(|(id, end)| (*id, *end)).filter(unread).take(MAX_WAKE_TAILS).collect(),

@@ -40,11 +40,11 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         let acked = subscription.acked(stream);
         let family = Family::of(view, stream);
         let never = subscription.cursors.get(stream.id).is_none() && acked == Position(0);
-        let path = subscription.interest.path(&stream.name).unwrap_or_default();
+        let path = view.worker_path(&subscription.interest, &stream.name).unwrap_or_default();
         StreamStatus {
             id: stream.id,
-            path: path.to_owned(),
-            by_name: subscription.interest.paths.contains(path),
+            path: path.to_string(),
+            by_name: subscription.interest.paths.contains(&*path),
             acked: if never { "-1".to_owned() } else { offset::encode(&family, acked) },
             tail: offset::encode(&family, end),
             end,

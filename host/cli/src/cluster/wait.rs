@@ -30,10 +30,10 @@ pub async fn for_transfer(client: &AdminClient, env: &Env, name: &str, to: u64) 
             );
             return Ok(body);
         };
-        let name = sanitize(&stream.name);
+        let name = paths::display(&stream.name);
         let reason = delay_reason(&name, transfer, stream.waits_for.as_deref());
         if reason != last_reason {
-            reason.iter().for_each(|reason| eprintln!("{reason}"));
+            reason.iter().for_each(|reason| note!("{reason}"));
             (last_reason, since) = (reason, env.clock.monotonic());
         }
         if let Some(reason) = &last_reason
@@ -63,7 +63,7 @@ pub async fn for_drain(client: &AdminClient, env: &Env, id: u64) -> anyhow::Resu
             decode::<Node>(&body)?.drain.with_context(|| format!("node {id} is no longer draining"))?;
         if last.as_ref() != Some(&drain) {
             since = env.clock.monotonic();
-            eprintln!("node {id}: {}", summary(&drain));
+            note!("node {id}: {}", summary(&drain));
         }
         if drain.done {
             return Ok(body);

@@ -5,7 +5,24 @@ use serde_json::{Value, json};
 
 /// Replaces control characters, so that untrusted text cannot inject terminal escapes.
 pub fn sanitize(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
+    text.replace(is_unprintable, "\u{fffd}")
+}
+
+/// Whether a character controls the terminal or reorders the text around it.
+pub fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes unprintable characters other than newline and tab. JSON text keeps its value.
+pub fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_unprintable(character) && !matches!(character, '\n' | '\t') {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// Formats a value as it is spelled in the API. Null and empty collections become `-`.

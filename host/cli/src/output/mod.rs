@@ -16,12 +16,12 @@ pub(crate) use out;
 
 /// Prints a line. Exits with success on a broken pipe (`| head`), and with an error on any other failure.
 pub(crate) fn line(text: fmt::Arguments<'_>) {
+    let text = format::escape(&text.to_string());
     let Err(error) = writeln!(std::io::stdout(), "{text}") else { return };
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(Exit::Done as i32);
     }
-    eprintln!("headwater: cannot write to stdout: {error}");
-    std::process::exit(Exit::Error as i32);
+    headwater_env::stderr::exit_with(Exit::Error as i32, &format!("cannot write to stdout: {error}"));
 }
 
 /// Prints indented JSON.

@@ -49,7 +49,7 @@ pub async fn list(client: &AdminClient, prefix: &str, as_json: bool) -> anyhow::
         if as_json {
             body["streams"].as_array().into_iter().flatten().for_each(|stream| out!("{stream}"));
         } else {
-            page.streams.iter().for_each(|stream| out!("{}", stream.name));
+            page.streams.iter().for_each(|stream| out!("{}", paths::display(&stream.name)));
         }
         if page.next.is_none() {
             return Ok(());

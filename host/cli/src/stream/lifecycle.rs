@@ -31,12 +31,12 @@ pub async fn create(
     let response = client.send(Method::PUT, &paths::stream(name), &headers, Bytes::new()).await?;
     let response = response.error_for_status().await?;
     let outcome = if response.status == StatusCode::CREATED { "created" } else { "already exists:" };
-    eprintln!("{outcome} {}", response.url);
+    note!("{outcome} {}", paths::display(&response.url));
     Ok(())
 }
 
 pub async fn delete(client: &StreamClient, name: &str) -> anyhow::Result<()> {
     let response = client.send(Method::DELETE, &paths::stream(name), &[], Bytes::new()).await?;
-    eprintln!("deleted {}", response.error_for_status().await?.url);
+    note!("deleted {}", paths::display(&response.error_for_status().await?.url));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The HTTP and HTTPS client shared by the admin and stream commands.
 //!
-//! A stream's name is its request path, byte for byte. Clients built on `url::Url`, such as reqwest, rewrite
-//! `/a/../b` to `/b` and `/a\b` to `/a/b`, which are different streams. hyper-util sends the path unchanged.
+//! A stored name must be sent byte for byte. Clients built on `url::Url`, such as reqwest, rewrite
+//! `/a/../b` to `/b` and `/a\b` to `/a/b`, which can be other streams. hyper-util sends the path unchanged.
 
 mod connector;
 
@@ -16,7 +16,7 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
 use std::error::Error;
-use std::io;
+use std::{fmt, io};
 use url::Url;
 
 /// Sends each request once, on a new connection. Does not follow redirects or use proxies.
@@ -55,11 +55,34 @@ impl Transport {
                     self.url_flag
                 )
             }
+            // A TLS failure is a connect error too, but a retry would not help.
+            Some(cause) if error.is_connect() && is_network_failure(cause) => {
+                anyhow::Error::new(io::Error::new(cause.kind(), cause.to_string())).context(Unreachable)
+            }
             // Lets callers downcast to the I/O error.
             Some(cause) => io::Error::new(cause.kind(), cause.to_string()).into(),
             None => error.into(),
         }
     }
+}
+
+/// Marks an error that occurred before any of the request was sent.
+#[derive(Debug)]
+struct Unreachable;
+
+impl fmt::Display for Unreachable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the node is unreachable")
+    }
+}
+
+/// Whether a request failed because no connection could be established, and therefore had no effect.
+pub fn is_unreachable(error: &anyhow::Error) -> bool {
+    error.is::<Unreachable>()
+}
+
+fn is_network_failure(error: &io::Error) -> bool {
+    !matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
 }
 
 /// Parses an `http` or `https` URL.

@@ -9,7 +9,9 @@ use crate::error::Problem;
 use crate::handlers::follow::{EVENTS, Follower};
 use crate::response;
 use crate::shared::Shared;
+use crate::spelling;
 use crate::target::Target;
+use futures_util::future::Either;
 use headwater_env::count;
 use headwater_metadata::{Digest, NodeId, Position};
 use headwater_node_protocol::headers::{self, Fork, names};
@@ -17,7 +19,7 @@ use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
-use headwater_node_protocol::query::{Live, Query};
+use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::sse::Encoding;
 use headwater_node_stream::{
     Append, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
@@ -63,6 +65,19 @@ pub struct Handler<'a> {
 }
 
 impl Handler<'_> {
+    /// Runs a step under the deadline. Only an open stream can be served without a quorum.
+    fn step<'s, T: Send>(
+        &'s self,
+        target: &Target,
+        deadline: Duration,
+        step: impl Future<Output = T> + Send + 's,
+    ) -> impl Future<Output = Result<T, Problem>> + Send {
+        match self.streams.is_open(target.id) {
+            true => Either::Left(self.shared.with_deadline(deadline, step)),
+            false => Either::Right(self.shared.with_quorum(deadline, step)),
+        }
+    }
+
     fn failed(&self, error: StreamError, target: Option<&Target>) -> Failure {
         match error {
             StreamError::Moved(node) => Failure::Moved(node),
@@ -112,14 +127,14 @@ impl Handler<'_> {
             Ok(position) => return Ok(position),
             Err(bad) => bad,
         };
-        let there = self.shared.with_deadline(self.deadline, self.streams.look(target.id)).await?;
+        let there = self.step(target, self.deadline, self.streams.look(target.id)).await?;
         there.map_err(|error| self.failed(error, Some(target)))?;
         Err(if self.is_stale(target) { Failure::Moved(self.shared.node) } else { bad.into() })
     }
 
     /// Has the stream placed; see [`Streams::place`].
     pub async fn place(&self, target: &Target) -> Result<Option<(NodeId, Digest)>, Failure> {
-        let placed = self.shared.with_deadline(self.deadline, self.streams.place(target.id)).await?;
+        let placed = self.shared.with_quorum(self.deadline, self.streams.place(target.id)).await?;
         placed.map_err(|e| self.failed(e, Some(target)))
     }
 
@@ -165,7 +180,7 @@ impl Handler<'_> {
             }),
         };
         let create = Create { name, content_type, expiry, eof, body, fork, retention };
-        let created = self.shared.with_deadline(upload.deadline(), self.streams.create(create)).await?;
+        let created = self.shared.with_quorum(upload.deadline(), self.streams.create(create)).await?;
         // Offsets in the error of a fork refer to its source.
         let created = created.map_err(|e| self.failed(e, source.as_ref().or(known)))?;
         let (status, info) = match created {
@@ -190,7 +205,9 @@ impl Handler<'_> {
             Some(address) => address,
             None => self.shared.log.view().node(self.shared.node)?.live.as_ref()?.info.address.clone(),
         };
-        HeaderValue::from_bytes(format!("{address}{}", self.head.uri.path()).as_bytes()).ok()
+        let name = spelling::effective_name(&self.shared.log.view(), self.head.uri.path()).ok()?;
+        // At version 14, escaping a control character would name another stream.
+        HeaderValue::try_from(format!("{address}{name}")).ok().filter(|_| !name.contains(char::is_control))
     }
 
     /// POST.
@@ -216,8 +233,7 @@ impl Handler<'_> {
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
         let content_type = content_type.map(str::to_owned);
         let append = Append { content_type, body, eof, producer, seq, expected };
-        let appended =
-            self.shared.with_deadline(upload.deadline(), self.streams.append(target.id, append)).await;
+        let appended = self.step(target, upload.deadline(), self.streams.append(target.id, append)).await;
         let appended =
             appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
         let appended = appended.map_err(|e| self.failed(e, Some(target)))?;
@@ -226,7 +242,7 @@ impl Handler<'_> {
 
     /// HEAD.
     pub async fn inspect(&self, target: &Target) -> HandlerResult {
-        let info = self.shared.with_deadline(self.deadline, self.streams.info(target.id)).await?;
+        let info = self.step(target, self.deadline, self.streams.info(target.id)).await?;
         let info = info.map_err(|e| self.failed(e, Some(target)))?;
         let mut response = response::empty(StatusCode::OK);
         data::describe(&info, &self.lineage(target), &mut response);
@@ -236,7 +252,7 @@ impl Handler<'_> {
 
     /// DELETE.
     pub async fn delete(&self, target: &Target) -> HandlerResult {
-        let deleted = self.shared.with_deadline(self.deadline, self.streams.delete(target.id)).await?;
+        let deleted = self.shared.with_quorum(self.deadline, self.streams.delete(target.id)).await?;
         deleted.map_err(|e| self.failed(e, Some(target)))?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
@@ -252,26 +268,31 @@ impl Handler<'_> {
     }
 
     async fn catch_up(&self, from: ReadFrom, target: &Target) -> HandlerResult {
-        let read = self.streams.read(target.id, from, READ);
-        let read = self.read_of(self.shared.with_deadline(self.deadline, read).await?, target)?;
+        let requested = query::max_bytes(self.head.uri.query())
+            .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
+        let limit = requested.unwrap_or(u64::MAX).min(self.shared.extra.max_catch_up);
+        let read = self.streams.read(target.id, from, limit);
+        let read = self.read_of(self.step(target, self.deadline, read).await?, target)?;
+        let may_grow = read.up_to_date;
+        Ok(self.cacheable(read, from, may_grow, &target.lineage))
+    }
+
+    /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.
+    fn cacheable(&self, read: Read, from: ReadFrom, may_grow: bool, lineage: &Lineage) -> Response<Body> {
         if from == ReadFrom::Now {
-            let mut response = data::data(read, &target.lineage);
+            let mut response = data::data(read, lineage);
             response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
-            return Ok(response);
+            return response;
         }
-        let etag = data::etag(&read, &target.lineage);
-        let kept = self
-            .head
-            .headers
-            .get_all(header::IF_NONE_MATCH)
-            .iter()
-            .any(|requested| data::matches(requested, &etag));
-        let cache = data::cache_control(read.up_to_date, self.lifetime(&read));
+        let etag = data::etag(&read, lineage);
+        let cached = self.head.headers.get_all(header::IF_NONE_MATCH);
+        let unchanged = cached.iter().any(|requested| data::matches(requested, &etag));
+        let cache = data::cache_control(may_grow || data::is_reusable(from, lineage), self.lifetime(&read));
         let mut response =
-            if kept { data::not_modified(&read, &target.lineage) } else { data::data(read, &target.lineage) };
+            if unchanged { data::not_modified(&read, lineage) } else { data::data(read, lineage) };
         response.headers_mut().insert(header::ETAG, etag);
         response.headers_mut().insert(header::CACHE_CONTROL, cache);
-        Ok(response)
+        response
     }
 
     /// Seconds until the stream expires.
@@ -293,7 +314,7 @@ impl Handler<'_> {
                 }
             }
         };
-        self.read_of(self.shared.with_deadline(self.deadline, read).await?, target)
+        self.read_of(self.step(target, self.deadline, read).await?, target)
     }
 
     async fn long_poll(
@@ -322,11 +343,8 @@ impl Handler<'_> {
             // Waiting for data does not count against the deadline of a rerouted request.
             upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
             read = match more {
-                // Return the resolved offset: a retry would resolve `now` later and skip appends. It may no
-                // longer be the tail.
-                Err(failure) if from == ReadFrom::Now && failure.is_retryable() => {
-                    Read { up_to_date: false, ..read }
-                }
+                // Return the tail that this request confirmed: a retry would resolve `now` later and skip appends.
+                Err(failure) if from == ReadFrom::Now && failure.is_retryable() => read,
                 more => more?,
             };
         }
@@ -334,23 +352,11 @@ impl Handler<'_> {
         if read.is_empty() {
             return Ok(live::nothing_new(&read, &target.lineage, cursor));
         }
-        // `now` differs per request, so it is not cacheable.
-        let kept = (from != ReadFrom::Now)
-            .then(|| (data::etag(&read, &target.lineage), data::cache_control(false, self.lifetime(&read))));
         let open = !read.eof;
-        let mut response = data::data(read, &target.lineage);
-        let headers = response.headers_mut();
+        // The client polls again from the next offset, so a cached tail cannot hide appends.
+        let mut response = self.cacheable(read, from, false, &target.lineage);
         if open {
-            headers.insert(names::CURSOR, HeaderValue::from(cursor));
-        }
-        match kept {
-            Some((etag, cache)) => {
-                headers.insert(header::ETAG, etag);
-                headers.insert(header::CACHE_CONTROL, cache);
-            }
-            None => {
-                headers.insert(header::CACHE_CONTROL, response::NO_STORE);
-            }
+            response.headers_mut().insert(names::CURSOR, HeaderValue::from(cursor));
         }
         Ok(response)
     }

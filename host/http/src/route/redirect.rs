@@ -1,4 +1,4 @@
-//! Builds 307 responses. `Location` is the owner's advertised address plus the unchanged request target.
+//! Builds 307 responses. `Location` is the owner's advertised address plus the request target.
 
 use crate::body::Body;
 use crate::response;

@@ -6,6 +6,7 @@ use crate::body::{Body, Upload};
 use crate::error::{Problem, RETRY_AFTER};
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
+use crate::spelling;
 use headwater_env::{add, count};
 use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
@@ -42,7 +43,8 @@ impl Router<'_> {
             // Two nodes with one address: a redirect would come back here.
             || own.is_some_and(|own| own.info.address == live.info.address);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload) || is_event_source(head);
-        if forward_requested || unsafe_to_follow {
+        let target = spelling::redirect_target(view, &head.uri);
+        let Some(target) = target.filter(|_| !forward_requested && !unsafe_to_follow) else {
             count(&counters.forwards);
             add(&counters.forwards_for_safety, u64::from(!forward_requested));
             let mut stop = self.shared.stop.subscribe();
@@ -56,10 +58,9 @@ impl Router<'_> {
             };
             redirect::explain(&mut response, owner, policy);
             return Ok(response);
-        }
+        };
         count(&counters.redirects);
-        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-        let redirect = redirect::redirect(owner, &live.info.address, target, policy);
+        let redirect = redirect::redirect(owner, &live.info.address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
     }
 }

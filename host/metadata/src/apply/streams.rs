@@ -47,7 +47,7 @@ impl Apply<'_> {
         }
         let id = self.state.add_stream(Stream {
             id: StreamId(0),
-            name: create.name.clone(),
+            name: self.state.name_key(&create.name).into(),
             content_type: create.content_type.clone(),
             created_ms: create.now_ms,
             expiry: create.expiry,

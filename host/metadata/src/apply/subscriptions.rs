@@ -8,6 +8,7 @@
 //! cursor. Tails only reduce latency: the owner or its recovery eventually commits every durable record.
 
 use super::{Apply, CommandResult, Done};
+use crate::canonical::{has_dot_segment, normalize_escapes};
 use crate::command::{Answer, Rejection};
 use crate::digest::digest_of;
 use crate::glob;
@@ -88,14 +89,18 @@ impl Apply<'_> {
     /// The same configuration again is redundant, whatever was linked since.
     fn create_subscription(&mut self, new: &NewSubscription) -> CommandResult {
         let configuration = (&new.interest, &new.delivery, new.lease_ms, &new.description);
-        let declared = digest_of("declared", &configuration);
+        let exact = digest_of("declared", &configuration);
+        let declared = if self.state.normalizes_names() { canonical_digest(new) } else { exact };
         if let Some(there) = self.state.subscription_by_name(&new.interest.root, &new.name) {
-            return match there.declared == declared {
+            return match [declared, exact].contains(&there.declared) {
                 true => redundant(Subscribed::Subscription(there.id)),
                 false => Err(SubscriptionError::Taken.into()),
             };
         }
         check_size(new)?;
+        self.check_relative(
+            new.interest.paths.iter().chain(&new.interest.pattern).chain(&new.interest.never),
+        )?;
         self.check_capacity()?;
         if new
             .interest
@@ -128,6 +133,15 @@ impl Apply<'_> {
             cursors,
         });
         applied(Subscribed::Subscription(id))
+    }
+
+    /// Rejects dot segments, which could lead out of the root.
+    fn check_relative<'p>(&self, paths: impl IntoIterator<Item = &'p Arc<str>>) -> Result<(), Rejection> {
+        if self.state.normalizes_names() && paths.into_iter().any(|path| has_dot_segment(path)) {
+            let why = "paths and patterns cannot contain `.` or `..` segments";
+            return Err(SubscriptionError::TooLarge(why.into()).into());
+        }
+        Ok(())
     }
 
     /// The last subscription admitted may exceed the limit, by no more than its own size limits allow.
@@ -171,15 +185,13 @@ impl Apply<'_> {
         interest.paths.extend(new.iter().cloned());
         check_paths(&interest.paths)?;
         self.check_capacity()?;
-        // What the pattern follows already keeps its cursor.
-        let begins = |path: &&Arc<str>| !subscription.interest.matches(path);
-        let begins = Interest {
-            paths: new.iter().filter(begins).cloned().collect(),
-            pattern: None,
-            ..interest.clone()
-        };
+        self.check_relative(&new)?;
+        let begins = Interest { paths: new, pattern: None, ..interest.clone() };
         let cursors = self.cursors_at_end(&begins, tails)?;
-        let streams: Vec<StreamId> = self.state.followed(&begins).map(|stream| stream.id).collect();
+        // A stream that is already followed keeps its cursor.
+        let added =
+            self.state.followed(&begins).filter(|it| !self.state.follows(&subscription.interest, &it.name));
+        let streams: Vec<StreamId> = added.map(|stream| stream.id).collect();
         self.state.interests_index = self.index;
         self.state.change_subscription(id, &streams, |subscription| {
             subscription.interest = Arc::new(interest);
@@ -195,12 +207,17 @@ impl Apply<'_> {
     fn unlink(&mut self, id: SubscriptionId, path: &Arc<str>) -> CommandResult {
         let subscription = self.subscribed(id)?;
         let mut interest = (*subscription.interest).clone();
-        if !interest.paths.remove(path) {
+        let name = interest.name(path);
+        while let Some(link) = self.state.link_to(&interest, &name).cloned() {
+            interest.paths.remove(&link);
+        }
+        if interest.paths.len() == subscription.interest.paths.len() {
             return redundant(Subscribed::Done);
         }
-        let name = format!("{}{path}", interest.root);
-        let stream = self.state.stream_by_name(&name).map(|stream| stream.id);
-        let stream = stream.filter(|_| !interest.matches(path));
+        let is_kept = |name| {
+            self.state.matches_pattern(&interest, name) || self.state.link_to(&interest, name).is_some()
+        };
+        let stream = self.state.stream_by_name(&name).filter(|it| !is_kept(&it.name)).map(|it| it.id);
         self.state.change_subscription(id, stream.as_slice(), |subscription| {
             subscription.interest = Arc::new(interest);
             stream.iter().for_each(|stream| subscription.cursors.remove(*stream));
@@ -266,7 +283,7 @@ impl Apply<'_> {
             self.state.stream(*id).is_some_and(|stream| {
                 !stream.deleted
                     && *tail > subscription.acked(stream)
-                    && subscription.interest.follows(&stream.name)
+                    && self.state.follows(&subscription.interest, &stream.name)
             })
         };
         let told = tails.iter().find(known).map(|(id, _)| *id);
@@ -356,7 +373,7 @@ impl Apply<'_> {
         for (id, position) in &ack.acks {
             // One that was deleted may stay for its forks, but nobody follows it.
             let Some(stream) = self.state.stream(*id).filter(|it| !it.deleted) else { continue };
-            match subscription.interest.follows(&stream.name) {
+            match self.state.follows(&subscription.interest, &stream.name) {
                 // A cursor never goes back: an acknowledgement that was overtaken has nothing to add.
                 true if *position > subscription.acked(stream) => forward.push((*id, *position)),
                 false if !wake.unlinked.contains(id) => {
@@ -403,6 +420,15 @@ impl Apply<'_> {
 fn current_wake(subscription: &Subscription, generation: u64) -> Result<&Wake, SubscriptionError> {
     let wake = subscription.wake.as_ref().filter(|_| subscription.generation == generation);
     wake.ok_or(SubscriptionError::Fenced { generation: subscription.generation })
+}
+
+/// Identifies a configuration, however its paths are spelled.
+fn canonical_digest(new: &NewSubscription) -> Digest {
+    let delivery = match &new.delivery {
+        Delivery::WakeStream(path) => Delivery::WakeStream(normalize_escapes(path).into()),
+        webhook => webhook.clone(),
+    };
+    digest_of("declared", &(new.interest.canonical(), delivery, new.lease_ms, &new.description))
 }
 
 fn check_size(new: &NewSubscription) -> Result<(), Rejection> {

@@ -12,7 +12,10 @@ pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
     if let Some(live) = state.sessions().find(|live| live.info.max_version() < version) {
         return Err(Rejection::OutdatedNode { node: live.session.node, version });
     }
+    let before = state.clone();
     state.version = version;
+    state.reindex_subscriptions(&before);
+    state.first_v15_stream.get_or_insert(state.next_stream);
     Ok(Done::Applied(Answer::Done))
 }
 

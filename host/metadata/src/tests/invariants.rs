@@ -68,7 +68,10 @@ fn check_followers(state: &State) {
     }
     for it in state.subscriptions() {
         assert!(it.id < state.next_subscription);
-        let follows = |stream: &Stream| it.interest.follows(&stream.name);
+        let follows = |stream: &Stream| match state.normalizes_names() {
+            true => state.follows(&it.interest, &stream.name),
+            false => it.interest.follows(&stream.name),
+        };
         let expected: Vec<_> = streams.iter().filter(|s| follows(s)).map(|s| (it.id, s.id)).collect();
         let mine = (it.id, StreamId(0))..=(it.id, StreamId(u64::MAX));
         assert!(led.range(mine).eq(&expected), "anchors lead to all followers");
@@ -190,7 +193,8 @@ pub(crate) fn check_step(before: &State, after: &State) {
         let lost = |stream: &Stream| before.stream(stream.id).is_some_and(|it| it.offsets != stream.offsets);
         for stream in streams.filter(|stream| !stream.deleted && !lost(stream)) {
             let moved = new.cursors.get(stream.id) >= old.cursors.get(stream.id);
-            assert!(moved || new.interest != old.interest, "cursors never go back");
+            let became_wake_stream = after.is_wake_stream(&new.interest, &stream.name);
+            assert!(moved || became_wake_stream || new.interest != old.interest, "cursors never go back");
         }
         if let (Some(was), Some(is)) = (&old.wake, &new.wake)
             && old.generation == new.generation

@@ -7,6 +7,7 @@ mod attacks;
 mod backups;
 mod encoding;
 mod invariants;
+mod names;
 mod nodes_sessions;
 mod numbering;
 mod ownership;

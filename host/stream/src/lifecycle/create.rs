@@ -41,7 +41,7 @@ impl Inner {
                         }
                         Registered::Taken(id) => id,
                         Registered::Rejected(why) => {
-                            tracing::warn!(name = %create.name, %why, "stream creation was rejected");
+                            tracing::warn!(name = ?create.name, %why, "stream creation was rejected");
                             return Err(StreamError::unavailable("the stream could not be created"));
                         }
                     }
@@ -98,7 +98,7 @@ impl Inner {
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
             Outcome::Rejected(why) => Ok(Registered::Rejected(why)),
             outcome => {
-                tracing::warn!(name = %create.name, ?outcome, "unexpected outcome of stream creation");
+                tracing::warn!(name = ?create.name, ?outcome, "unexpected outcome of stream creation");
                 Err(StreamError::unavailable("the stream could not be created"))
             }
         }
@@ -133,7 +133,9 @@ impl Inner {
         let (content_type, expiry) = match (&create.fork, current.fork) {
             (None, None) => (&create.content_type, create.expiry),
             (Some(from), Some(fork)) => {
-                let Some(source) = view.stream(fork.source).filter(|it| it.name == from.source) else {
+                let Some(source) =
+                    view.stream(fork.source).filter(|it| view.is_same_name(&it.name, &from.source))
+                else {
                     return differs("Stream-Forked-From");
                 };
                 if !self.is_fork_point(&view, current, fork.at, from).await? {

@@ -46,7 +46,7 @@ impl Inner {
             self.check_session()?;
             match self.try_fork(create, from, deadline).await {
                 Ok(Registered::Rejected(why)) => {
-                    tracing::debug!(name = %create.name, %why, "fork was rejected")
+                    tracing::debug!(name = ?create.name, %why, "fork was rejected")
                 }
                 Ok(registered) => return Ok(registered),
                 Err(AttemptError::Failed(error)) => return Err(error),
@@ -202,7 +202,7 @@ impl Inner {
         if pieces.is_empty() {
             return Ok(None);
         }
-        let mut body = self.bytes_in(pieces).await?;
+        let mut body = self.bytes_in(stream.id, pieces).await?;
         let (mut at, mut boundaries) = (from, Boundaries::default());
         while let Some(piece) = body.next().await {
             let piece = piece?;

@@ -4,7 +4,7 @@
 //! fails, recovery commits the records.
 
 use crate::open::OpenStream;
-use headwater_metadata::{Interest, Position, StreamId};
+use headwater_metadata::{Interest, Position, StreamId, View};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,18 +73,19 @@ impl UncommittedEnds {
 
     /// Lists the uncommitted ends that match `interest`. A stream matched by both name and pattern may appear
     /// twice.
-    pub fn followed(&self, interest: &Interest) -> Vec<DurableEnd> {
+    pub fn followed(&self, view: &View, interest: &Interest) -> Vec<DurableEnd> {
+        let linked: Vec<Key> = view.linked(interest).map(|stream| (stream.name.clone(), stream.id)).collect();
+        // Other spellings of the anchor can sort anywhere.
+        let anchor = interest
+            .anchor()
+            .map(|anchor| if view.is_exact_prefix(&anchor) { anchor } else { String::new() });
         let streams = self.streams.lock();
         let from = |name: &str| streams.range((Arc::from(name), StreamId(0))..).map(|(_, stream)| stream);
-        let by_name = interest.paths.iter().flat_map(|path| {
-            let name = format!("{}{path}", interest.root);
-            from(&name).take_while(move |stream| *stream.name == *name)
-        });
-        let by_pattern = interest
-            .anchor()
+        let by_pattern = anchor
             .into_iter()
-            .flat_map(|begin| from(&begin).take_while(move |stream| stream.name.starts_with(&*begin)));
-        let followed = by_name.chain(by_pattern).filter(|stream| interest.follows(&stream.name));
+            .flat_map(|begin| from(&begin).take_while(move |stream| stream.name.starts_with(&*begin)))
+            .filter(|stream| view.follows(interest, &stream.name));
+        let followed = linked.iter().filter_map(|key| streams.get(key)).chain(by_pattern);
         followed.filter_map(|stream| end(stream)).collect()
     }
 }

@@ -11,9 +11,9 @@ use crate::response;
 use crate::shared::Shared;
 use body::{Invalid, SubscriptionSpec};
 use headwater_metadata::*;
-use headwater_node_protocol::{headers, time};
+use headwater_node_protocol::{fields, headers, time};
 use headwater_node_subscriptions::{AckRequest, BadToken, Refused, shown};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request};
+use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use path::{Action, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -229,8 +229,11 @@ impl Reserved<'_> {
         let interest = &subscription.interest;
         let mut streams = shown::streams(&view, subscription, tails, MAX_LISTED);
         streams.sort_by(|a, b| a.path.cmp(&b.path));
-        let there: BTreeSet<String> = streams.iter().map(|stream| stream.path.clone()).collect();
-        let absent = interest.paths.iter().filter(|path| !there.contains(&***path));
+        let there: BTreeSet<StreamId> = streams.iter().map(|stream| stream.id).collect();
+        let absent = interest
+            .paths
+            .iter()
+            .filter(|path| view.stream_at_path(interest, path).is_none_or(|it| !there.contains(&it.id)));
         let absent = absent.map(|path| (path.to_string(), true, "-1".to_owned()));
         let listed = streams.into_iter().map(|it| (it.path, it.by_name, it.acked)).chain(absent);
         let listed = listed.map(|(path, by_name, acked)| {
@@ -276,7 +279,7 @@ impl Reserved<'_> {
     }
 
     async fn ack(&self, id: &str, released: bool, ack: AckRequest) -> HandlerResult {
-        let token = bearer(&self.head.headers).ok_or(Refused::Token(BadToken::Invalid))?;
+        let token = fields::bearer(&self.head.headers).ok_or(Refused::Token(BadToken::Invalid))?;
         let next = self.shared.subscriptions.ack(self.root, id, token, ack).await?;
         Ok(match released {
             true => response::empty(StatusCode::NO_CONTENT),
@@ -292,10 +295,4 @@ fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::CACHE_CONTROL, response::NO_STORE);
     response
-}
-
-fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }

@@ -1,0 +1,140 @@
+//! Resolves any spelling of a name or prefix to streams.
+//!
+//! Version 14 compares bytes and stores names as sent. From version 15, new names are stored in canonical form.
+//! Older streams keep their names, so several may be equivalent.
+
+use crate::canonical::{canonical_name, canonical_prefix};
+use crate::model::StreamId;
+use crate::state::State;
+use crate::version::V15;
+use imbl::{OrdMap, OrdSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The index of stream names.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Names {
+    stored: OrdMap<Arc<str>, StreamId>,
+    /// The canonical form of each stored name that differs from it.
+    aliases: OrdSet<(Arc<str>, StreamId)>,
+}
+
+impl Names {
+    pub(crate) fn insert(&mut self, name: Arc<str>, id: StreamId) {
+        let canonical = canonical_name(&name);
+        if *canonical != *name {
+            self.aliases.insert((canonical.into(), id));
+        }
+        self.stored.insert(name, id);
+    }
+
+    fn remove(&mut self, name: &str) {
+        if let Some(id) = self.stored.remove(name) {
+            self.aliases.remove(&(canonical_name(name).into(), id));
+        }
+    }
+
+    pub(crate) fn has_aliases(&self) -> bool {
+        !self.aliases.is_empty()
+    }
+
+    /// Streams with an equivalent name: the canonical one, then the others from oldest to newest.
+    fn equivalent(&self, name: &str) -> impl Iterator<Item = StreamId> {
+        let name: Arc<str> = canonical_name(name).into();
+        let canonical = self.stored.get(&name).copied();
+        let aliases = self.aliases.range((name.clone(), StreamId(0))..=(name, StreamId(u64::MAX)));
+        canonical.into_iter().chain(aliases.map(|(_, id)| *id))
+    }
+
+    fn aliases_with_prefix(&self, prefix: Arc<str>) -> impl Iterator<Item = StreamId> {
+        let aliases = self.aliases.range((prefix.clone(), StreamId(0))..);
+        aliases.take_while(move |(name, _)| name.starts_with(&*prefix)).map(|(_, id)| *id)
+    }
+
+    fn with_prefix(
+        &self,
+        prefix: Arc<str>,
+        after: Option<Arc<str>>,
+    ) -> impl Iterator<Item = (&Arc<str>, &StreamId)> {
+        let from = match after {
+            Some(after) if after >= prefix => Bound::Excluded(after),
+            _ => Bound::Included(prefix.clone()),
+        };
+        let names = self.stored.range::<_, Arc<str>>((from, Bound::Unbounded));
+        names.take_while(move |(name, _)| name.starts_with(&*prefix))
+    }
+}
+
+impl State {
+    pub(crate) fn normalizes_names(&self) -> bool {
+        self.version >= V15
+    }
+
+    /// The form in which this cluster version compares names and stores new ones.
+    pub(crate) fn name_key<'n>(&self, name: &'n str) -> Cow<'n, str> {
+        if self.normalizes_names() { canonical_name(name) } else { name.into() }
+    }
+
+    /// The stream that a name addresses. An exact stored name wins.
+    pub(crate) fn resolve(&self, name: &str) -> Option<StreamId> {
+        match self.derived.names.stored.get(name) {
+            None if self.normalizes_names() => self.derived.names.equivalent(name).next(),
+            exact => exact.copied(),
+        }
+    }
+
+    /// Whether two names address the same stream, or will once it is created.
+    #[doc(hidden)]
+    pub fn is_same_name(&self, a: &str, b: &str) -> bool {
+        a == b || (self.name_key(a) == self.name_key(b) && self.resolve(a) == self.resolve(b))
+    }
+
+    /// Whether comparing stored names bytewise is sure to find every stream with this prefix.
+    #[doc(hidden)]
+    pub fn is_exact_prefix(&self, prefix: &str) -> bool {
+        !self.normalizes_names()
+            || matches!(prefix, "" | "/")
+            || (canonical_name(prefix) == prefix
+                && self.derived.names.aliases_with_prefix(prefix.into()).next().is_none())
+    }
+
+    /// Streams that have this prefix in any spelling and a stored name above `after`, ordered by stored name.
+    pub(crate) fn resolve_prefix(
+        &self,
+        mut prefix: Arc<str>,
+        after: Option<Arc<str>>,
+    ) -> impl Iterator<Item = StreamId> {
+        let (names, mut others) = (&self.derived.names, BTreeMap::new());
+        if !self.is_exact_prefix(&prefix) {
+            let canonical: Arc<str> = canonical_prefix(&prefix).into();
+            let exact = (canonical != prefix).then(|| names.with_prefix(prefix, after.clone()));
+            let aliases = names.aliases_with_prefix(canonical.clone()).filter_map(|id| self.stream(id));
+            let all = aliases.map(|stream| (&stream.name, &stream.id)).chain(exact.into_iter().flatten());
+            others.extend(
+                all.filter(|(name, _)| !name.starts_with(&*canonical) && Some(*name) > after.as_ref()),
+            );
+            prefix = canonical;
+        }
+        let (mut range, mut others) =
+            (names.with_prefix(prefix, after).peekable(), others.into_iter().peekable());
+        std::iter::from_fn(move || {
+            let other = others.next_if(|other| range.peek().is_none_or(|next| other < next));
+            other.or_else(|| range.next()).map(|(_, id)| *id)
+        })
+    }
+
+    /// Frees the name of a removed stream. Its spellings may now address an equivalent stream.
+    pub(crate) fn remove_name(&mut self, name: &str) {
+        let equivalent: Vec<StreamId> = self.derived.names.equivalent(name).collect();
+        let before = (self.normalizes_names() && equivalent.len() > 1).then(|| self.clone());
+        self.derived.names.remove(name);
+        let Some(before) = before else { return };
+        for stream in equivalent.into_iter().filter_map(|id| before.stream(id)) {
+            for subscription in before.possible_followers(&stream.name) {
+                self.update_followed(&before, subscription, [stream]);
+            }
+        }
+    }
+}
