@@ -20,6 +20,19 @@ pub struct Options {
     pub max_live: u64,
 }
 
+/// Further frontend settings. Unlike [`Options`], this is not public API and may gain fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExtraOptions {
+    /// Maximum size of a catch-up response, in bytes.
+    pub max_catch_up: u64,
+}
+
+impl Default for ExtraOptions {
+    fn default() -> ExtraOptions {
+        ExtraOptions { max_catch_up: 256 << 20 }
+    }
+}
+
 /// How requests reach the owner unless the policy forwards them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]

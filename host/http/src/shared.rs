@@ -2,7 +2,7 @@
 
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::settings::Options;
+use crate::settings::{ExtraOptions, Options};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
 use headwater_metadata::NodeId;
@@ -27,6 +27,7 @@ pub struct Shared {
     pub subscriptions: Subscriptions,
     pub env: Env,
     pub options: Options,
+    pub extra: ExtraOptions,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
     /// Memory budget of request bodies, in bytes.

@@ -1,6 +1,8 @@
 //! Starts and runs a node.
 
 pub use headwater_node_api::Phase;
+#[doc(hidden)]
+pub use headwater_node_server::ExtraFlags;
 pub use headwater_node_server::{
     Addresses, BootstrapError as BelongError, Node, NodeError, Parts, SessionError,
 };

@@ -7,7 +7,9 @@
 mod archive;
 mod bootstrap;
 pub mod config;
+mod flags;
 mod hooks;
+pub mod input;
 mod parts;
 mod peer_rtt;
 mod peer_service;
@@ -19,13 +21,14 @@ mod session;
 mod store_probe;
 
 pub use bootstrap::BootstrapError;
+pub use flags::ExtraFlags;
 pub use parts::{Parts, controller, peer_client};
-pub use peer_rtt::raft_heartbeat;
 pub use removal::exit_if_removed;
 pub use session::SessionError;
 
 use crate::config::{ConfigError, ServeConfig};
 use arc_swap::ArcSwapOption;
+use headwater_env::task::critical;
 use headwater_env::{Env, Listener};
 use headwater_metadata::{Command, Digest, Epoch, NodeInfo};
 use headwater_node_admin::Admin;
@@ -45,7 +48,6 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use store_probe::{probe, publish, retry};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -111,19 +113,20 @@ pub struct Addresses {
 impl Node {
     /// Starts everything up to and including Raft. `store` overrides the configured store.
     pub async fn start(config: ServeConfig, env: Env, store: Option<Store>) -> Result<Node, NodeError> {
-        Node::start_with_peer_rtt(config, None, env, store).await
+        Node::start_with_flags(config, ExtraFlags::default(), env, store).await
     }
 
-    /// Like [`Node::start`], with the value of `--peer-rtt`.
+    /// Like [`Node::start`], with the flags that `ServeConfig` lacks.
     #[doc(hidden)]
-    pub async fn start_with_peer_rtt(
+    pub async fn start_with_flags(
         config: ServeConfig,
-        peer_rtt: Option<Duration>,
+        flags: ExtraFlags,
         env: Env,
         store: Option<Store>,
     ) -> Result<Node, NodeError> {
         config.check()?;
-        let raft_heartbeat = raft_heartbeat(config.evict_after, peer_rtt)?;
+        flags.check(&config)?;
+        let raft_heartbeat = peer_rtt::raft_heartbeat(config.evict_after, flags.peer_rtt)?;
         let epoch = Epoch(env.now_ms());
         let secret = match &config.cluster_secret_file {
             Some(file) => read_file(&env, file)?.into_bytes(),
@@ -139,7 +142,7 @@ impl Node {
         startup_listener.spawn(headwater_node_http::not_yet(client.clone(), env.clone()));
         let admin = Admin::new(env.clone(), token, config.client_timeout);
         let admin_listener = listen(&env, config.admin, "--admin").await?;
-        tasks.spawn(admin.clone().serve(admin_listener));
+        tasks.spawn(critical("admin-listener", admin.clone().serve(admin_listener)));
         let store = match store {
             Some(store) => store,
             None => Store::open(&config.store, env.clone())?,
@@ -174,7 +177,7 @@ impl Node {
         let starting = Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone());
         let metadata =
             if may_join { archive::with_restore_hint(&env, starting).await } else { starting.await }?;
-        tasks.spawn(archiver(archive, metadata.clone()));
+        tasks.spawn(critical("archiver", archiver(archive, metadata.clone())));
         let peer_address = config.advertise_peer_for(metadata.listening())?;
         if has_space {
             retry(&env, || store.put_peer(config.node, &peer_address)).await?;
@@ -188,7 +191,7 @@ impl Node {
             hooks.compiled.clone(),
             config.node,
         );
-        tasks.spawn(follow);
+        tasks.spawn(critical("policy-sync", follow));
         let nonce = env.entropy.u128();
         let phase = watch::Sender::new(Phase::Registering);
         let lease = metadata.lease();
@@ -203,7 +206,7 @@ impl Node {
             secret,
             loopback: config.allow_loopback_webhooks,
         });
-        let frontend = frontend(&config, &env, &metadata, &policies, watermarks, &subscriptions);
+        let frontend = frontend(&config, &flags, &env, &metadata, &policies, watermarks, &subscriptions);
         hooks.attach(frontend.clone(), metadata.clone());
         let parts = Arc::new(Parts {
             config,
@@ -349,8 +352,7 @@ fn policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
     let options = headwater_policy::Options {
         // Continuing could make this node's state diverge.
         on_host_failure: Arc::new(|failure| {
-            eprintln!("headwater: {failure}; exiting");
-            std::process::exit(1);
+            headwater_env::stderr::exit_with(1, &format!("{failure}; exiting"));
         }),
         clock: env.clock.clone(),
         code: code
@@ -365,6 +367,7 @@ fn policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
 
 fn frontend(
     config: &ServeConfig,
+    flags: &ExtraFlags,
     env: &Env,
     metadata: &Metadata,
     policies: &Arc<Policies>,
@@ -379,7 +382,7 @@ fn frontend(
         long_poll: config.long_poll,
         sse_life: config.sse_life,
     };
-    Frontend::new(headwater_node_http::Parts {
+    let parts = headwater_node_http::Parts {
         node: config.node,
         log: Arc::new(metadata.clone()),
         peers: Arc::new(metadata.clone()),
@@ -388,7 +391,8 @@ fn frontend(
         subscriptions: subscriptions.clone(),
         env: env.clone(),
         options,
-    })
+    };
+    Frontend::with_options(parts, flags.frontend())
 }
 
 /// Reserves file descriptors for storage, so that client connections cannot exhaust them.

@@ -23,7 +23,7 @@ use headwater_harness::chaos::Random;
 use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
 use headwater_node::Exit;
 use headwater_node::config::ServeConfig;
-use headwater_node::node::{Node, NodeError, Parts, Phase};
+use headwater_node::node::{ExtraFlags, Node, NodeError, Parts, Phase};
 use headwater_store::testing::Faults;
 use headwater_store::{Kind, Store};
 use object_store::memory::InMemory;
@@ -55,8 +55,8 @@ pub struct Cluster {
     pub faults: Faults,
     /// Each store request of a node started from now on takes a random time up to this.
     pub max_store_latency_ms: u64,
-    /// `--peer-rtt` of the nodes started from now on.
-    pub peer_rtt: Option<Duration>,
+    /// The [`ExtraFlags`] of the nodes started from now on.
+    pub flags: Vec<&'static str>,
     wal: Wal,
     configure: Box<dyn Fn(&mut ServeConfig)>,
     pub node_faults: BTreeMap<u64, Faults>,
@@ -110,7 +110,7 @@ impl Cluster {
             objects: Arc::default(),
             faults: Faults::default(),
             max_store_latency_ms: 0,
-            peer_rtt: None,
+            flags: Vec::new(),
             wal,
             configure: Box::new(|_| {}),
             node_faults: BTreeMap::new(),
@@ -195,9 +195,10 @@ impl Cluster {
         let (node, machine) = (config.node.0, machine.to_owned());
         let (process, env, store) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
-        let (stopped, state, peer_rtt) = (stop.clone(), process.state.clone(), self.peer_rtt);
+        let (stopped, state) = (stop.clone(), process.state.clone());
+        let flags = ExtraFlags::parse(&self.flags).expect("valid flags");
         let started = process.spawn(async move {
-            let node = Node::start_with_peer_rtt(config, peer_rtt, env, Some(store)).await?;
+            let node = Node::start_with_flags(config, flags, env, Some(store)).await?;
             let parts = node.parts().clone();
             let exit = tokio::spawn(async move {
                 let exit = node.run(stopped.notified_owned()).await;

@@ -75,7 +75,7 @@ fn defaults_work_at_a_round_trip_of_150_ms() {
 #[test]
 fn peer_rtt_allows_a_round_trip_of_400_ms() {
     scenario(async |cluster| {
-        cluster.peer_rtt = Some(Duration::from_millis(400));
+        cluster.flags = vec!["--peer-rtt", "400ms"];
         exercise(cluster, 400, 7).await
     });
 }

@@ -1,0 +1,77 @@
+//! The `serve` flags that `ServeArgs` and `ServeConfig` lack. Those structs have only public fields, so adding one
+//! would break their users. Add new flags here.
+
+use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
+use crate::peer_rtt::raft_heartbeat;
+use clap::{Args, Command, FromArgMatches};
+use headwater_node_http::ExtraOptions;
+use serde::{Serialize, Serializer};
+use std::time::Duration;
+
+/// Additional flags of `headwater serve`. Field names are the keys of `--dump-config`.
+#[derive(Args, Clone, Debug, Serialize)]
+pub struct ExtraFlags {
+    /// Longest round trip between nodes, up to 400ms. Needed above 150ms, with the same value on every node.
+    /// Slows leader failover, and requires an --evict-after of at least 16 times this value.
+    #[arg(long, env = "HEADWATER_PEER_RTT", value_name = "TIME", value_parser = duration)]
+    #[serde(serialize_with = "optional_duration")]
+    pub(crate) peer_rtt: Option<Duration>,
+    /// Maximum size of a catch-up read response. Clients continue from its Stream-Next-Offset. Responses are
+    /// streamed, so a higher value does not buffer more data.
+    #[arg(long, env = "HEADWATER_MAX_CATCH_UP", value_name = "SIZE", default_value = "256MiB", value_parser = size)]
+    max_catch_up: u64,
+}
+
+impl ExtraFlags {
+    /// Parses flags such as `["--peer-rtt", "300ms"]`. Ignores environment variables.
+    pub fn parse(flags: &[&str]) -> Result<ExtraFlags, ConfigError> {
+        ExtraFlags::augment_args(Command::new("serve").no_binary_name(true))
+            .mut_args(|arg| arg.env(None))
+            .try_get_matches_from(flags)
+            .and_then(|matches| ExtraFlags::from_arg_matches(&matches))
+            .map_err(|error| ConfigError(error.to_string()))
+    }
+
+    /// Validates value ranges and combinations with `config`.
+    pub fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
+        raft_heartbeat(config.evict_after, self.peer_rtt)?;
+        if self.max_catch_up == 0 {
+            return Err(ConfigError("--max-catch-up must be greater than 0".to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn frontend(&self) -> ExtraOptions {
+        ExtraOptions { max_catch_up: self.max_catch_up }
+    }
+}
+
+impl Default for ExtraFlags {
+    fn default() -> ExtraFlags {
+        ExtraFlags::parse(&[]).expect("no flag is required")
+    }
+}
+
+fn optional_duration<S: Serializer>(duration: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
+    duration.map(show_duration).serialize(serializer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_metadata::NodeId;
+
+    #[test]
+    fn defaults_match_the_frontend() {
+        assert_eq!(ExtraFlags::default().frontend(), ExtraOptions::default());
+    }
+
+    #[test]
+    fn invalid_values_name_the_flag() {
+        let config = ServeConfig::local(NodeId(1), "/data", "memory://");
+        for flag in [["--max-catch-up", "0"], ["--max-catch-up", "lots"], ["--peer-rtt", "1s"]] {
+            let error = ExtraFlags::parse(&flag).and_then(|flags| flags.check(&config)).unwrap_err();
+            assert!(error.0.contains(flag[0]), "{error}");
+        }
+    }
+}
