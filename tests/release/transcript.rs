@@ -5,6 +5,7 @@ use crate::fixtures;
 use crate::sandbox::{Sandbox, Server};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
+use headwater_node::http::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -29,6 +30,16 @@ struct Step {
     expect: Value,
 }
 
+/// Converts recorded offsets to those of a new stream, which differ only in the separator.
+fn respell_offsets(value: &mut Value) {
+    match value {
+        Value::String(text) if offset::parse(text).is_ok() => *text = text.replace('_', "-"),
+        Value::Array(items) => items.iter_mut().for_each(respell_offsets),
+        Value::Object(fields) => fields.values_mut().for_each(respell_offsets),
+        _ => {}
+    }
+}
+
 pub struct Replay<'a> {
     pub sandbox: &'a Sandbox,
     pub server: Option<&'a Server>,
@@ -49,7 +60,11 @@ impl Replay<'_> {
 
     async fn run_while(&self, name: &str, include: fn(&Step) -> bool) -> Result<()> {
         let mut failures = Vec::new();
-        for (line, step) in (1..).zip(fixtures::jsonl::<Step>(name)?.into_iter().take_while(include)) {
+        for (line, mut step) in (1..).zip(fixtures::jsonl::<Step>(name)?.into_iter().take_while(include)) {
+            // Only the `wal-*` transcripts use streams that the release created.
+            if !name.starts_with("wal-") {
+                respell_offsets(&mut step.expect);
+            }
             let result = match step.poll {
                 true => eventually("the recorded state", || self.check(&step)).await,
                 false => self.check(&step).await,

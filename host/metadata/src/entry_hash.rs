@@ -198,6 +198,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if state.version > V14 {
         fencing.add(hash("version", &state.version));
     }
+    if let Some(id) = state.first_v15_stream {
+        fencing.add(hash("first v15 stream", &id));
+    }
     if !is_default(&state.archive_floor) {
         fencing.add(hash("archive floor", &state.archive_floor));
     }

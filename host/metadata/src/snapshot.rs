@@ -67,6 +67,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             removed: state.removed.map().clone().into_iter().collect(),
             pins: state.pins.map().clone().into_iter().collect(),
             archive_floor: state.archive_floor,
+            first_v15_stream: state.first_v15_stream,
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -159,6 +160,7 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     }
     state.signing_keys = image.signing_keys.into_iter().collect();
     state.archive_floor = image.added.archive_floor;
+    state.first_v15_stream = image.added.first_v15_stream;
     state.pins = image.added.pins.into_iter().collect();
     state.removed = image.added.removed.into_iter().collect();
     state
@@ -215,6 +217,7 @@ extension! {
         1 => removed: Vec<(NodeId, Removal)>,
         4 => pins: Vec<(u64, Pin)>,
         7 => archive_floor: ArchiveFloor,
+        8 => first_v15_stream: Option<StreamId>,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The cluster version, which selects the encoding, the available commands and the apply rules.
 
 use crate::command::Command;
-use crate::model::NodeInfo;
+use crate::model::{NodeInfo, StreamId};
 use crate::state::State;
 
 /// The version of a log without an [`Entry::Upgrade`](crate::Entry::Upgrade). Its formats are frozen.
@@ -31,6 +31,12 @@ impl State {
     #[doc(hidden)]
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// Whether this stream id was assigned at cluster version 14.
+    #[doc(hidden)]
+    pub fn predates_v15(&self, id: StreamId) -> bool {
+        self.first_v15_stream.is_none_or(|first| id < first)
     }
 }
 

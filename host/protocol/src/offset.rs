@@ -1,7 +1,7 @@
 //! Offset tokens, as sent in `Stream-Next-Offset` and `?offset=`.
 //!
-//! A token is the position as 16 hex digits, `_`, and an 8-digit checksum that ties it to the stream. The
-//! fixed width makes tokens sort by position. The checksum rejects altered tokens and those of other or
+//! A token is the position as 16 hex digits, a separator, and an 8-digit checksum that ties it to the stream.
+//! The fixed width makes tokens sort by position. The checksum rejects altered tokens and those of other or
 //! deleted streams. It guards against mistakes and is not a secret.
 //!
 //! The shape is the version: another format must differ in length or separator, so that it is never misread.
@@ -26,7 +26,27 @@ pub enum Offset {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
     position: Position,
+    separator: Separator,
     check: u32,
+}
+
+/// Fixed for the life of a stream, because clients compare offsets as strings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Separator {
+    /// Streams created at cluster version 14, and their forks.
+    #[default]
+    Underscore,
+    /// All other streams. The Yjs server increments a number after an underscore, which breaks the checksum.
+    Hyphen,
+}
+
+impl Separator {
+    fn as_char(self) -> char {
+        match self {
+            Separator::Underscore => '_',
+            Separator::Hyphen => '-',
+        }
+    }
 }
 
 /// Why an offset was rejected.
@@ -70,10 +90,11 @@ fn token(text: &str) -> Option<Token> {
     if text.len() != TOKEN_LEN {
         return None;
     }
-    let (position, check) = text.split_once('_')?;
+    let separator = if text.contains('_') { Separator::Underscore } else { Separator::Hyphen };
+    let (position, check) = text.split_once(separator.as_char())?;
     let position = Position(hex(position, 16)?);
     let check = u32::try_from(hex(check, 8)?).ok()?;
-    Some(Token { position, check })
+    Some(Token { position, separator, check })
 }
 
 /// Lower-case hex of exactly this many digits: one spelling for one value.
@@ -85,24 +106,20 @@ fn hex(text: &str, digits: usize) -> Option<u64> {
 impl Token {
     /// The position, if it is one of this stream's.
     pub fn position(self, lineage: &Lineage) -> Result<Position, BadOffset> {
-        if self == Token::of(lineage.issuer(self.position), self.position) {
+        if self == lineage.token(self.position) {
             return Ok(self.position);
         }
         let mut losses = lineage.sources.iter().take(lineage.losses);
-        let lost =
-            losses.find(|(at, issuer)| self.position > *at && self == Token::of(*issuer, self.position));
-        let back = |(at, _): &(Position, _)| BadOffset::Lost { next: Token::of(lineage.issuer(*at), *at) };
+        let lost = losses
+            .find(|(at, issuer)| self.position > *at && self == lineage.token_of(*issuer, self.position));
+        let back = |(at, _): &(Position, _)| BadOffset::Lost { next: lineage.token(*at) };
         Err(lost.map_or(BadOffset::Alien, back))
-    }
-
-    fn of(issuer: StreamId, position: Position) -> Token {
-        Token { position, check: check(issuer, position) }
     }
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}_{:08x}", self.position.0, self.check)
+        write!(f, "{:016x}{}{:08x}", self.position.0, self.separator.as_char(), self.check)
     }
 }
 
@@ -121,6 +138,7 @@ pub struct Lineage {
     sources: Arc<[(Position, StreamId)]>,
     /// How many leading sources are this stream before a data loss.
     losses: usize,
+    separator: Separator,
 }
 
 #[doc(hidden)]
@@ -137,12 +155,27 @@ impl Lineage {
             sources.push((fork.at, source.offsets));
             part = source;
         }
-        Lineage { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len() }
+        let separator = if view.predates_v15(part.id) { Separator::Underscore } else { Separator::Hyphen };
+        Lineage { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len(), separator }
     }
 
     /// Identifies the lineage. Changes after each data loss.
     pub fn id(&self) -> StreamId {
         self.stream
+    }
+
+    /// Whether the offset of `position` comes from a fork's source, and so is valid in its other forks too.
+    #[doc(hidden)]
+    pub fn is_inherited(&self, position: Position) -> bool {
+        self.sources.get(self.losses).is_some_and(|(until, _)| position <= *until)
+    }
+
+    fn token(&self, position: Position) -> Token {
+        self.token_of(self.issuer(position), position)
+    }
+
+    fn token_of(&self, issuer: StreamId, position: Position) -> Token {
+        Token { position, separator: self.separator, check: check(issuer, position) }
     }
 
     /// The stream in which this position is its own.
@@ -152,7 +185,7 @@ impl Lineage {
     }
 }
 
-/// One that inherits nothing.
+/// The lineage of a stream created at cluster version 14 that inherits nothing. Prefer [`Lineage::of`].
 impl From<StreamId> for Lineage {
     fn from(stream: StreamId) -> Lineage {
         Lineage { stream, ..Lineage::default() }
@@ -161,12 +194,12 @@ impl From<StreamId> for Lineage {
 
 /// The token of a position.
 pub fn encode(lineage: &Lineage, position: Position) -> String {
-    Token::of(lineage.issuer(position), position).to_string()
+    lineage.token(position).to_string()
 }
 
 /// The token as a header value.
 pub fn header(lineage: &Lineage, position: Position) -> HeaderValue {
-    Token::of(lineage.issuer(position), position).into()
+    lineage.token(position).into()
 }
 
 fn check(stream: StreamId, position: Position) -> u32 {
@@ -191,6 +224,19 @@ mod tests {
     fn sentinels_are_read() {
         assert_eq!(parse("-1"), Ok(Offset::Start));
         assert_eq!(parse("now"), Ok(Offset::Now));
+    }
+
+    #[test]
+    fn a_stream_accepts_only_its_own_separator() {
+        let old = Lineage::from(StreamId(1));
+        let new = Lineage { separator: Separator::Hyphen, ..old.clone() };
+        for (text, own, other) in
+            [("0000000000000005_b1441d25", &old, &new), ("0000000000000005-b1441d25", &new, &old)]
+        {
+            assert_eq!(encode(own, Position(5)), text);
+            assert_eq!(token(text).unwrap().position(own), Ok(Position(5)));
+            assert_eq!(token(text).unwrap().position(other), Err(BadOffset::Alien));
+        }
     }
 
     #[test]
@@ -220,7 +266,7 @@ mod tests {
         let grown = |stream: u64, sources: &[(u64, u64)]| Lineage {
             stream: StreamId(stream),
             sources: sources.iter().map(|(at, source)| (Position(*at), StreamId(*source))).collect(),
-            losses: 0,
+            ..Lineage::default()
         };
         let source = grown(1, &[]);
         let (fork, sibling) = (grown(2, &[(20, 1)]), grown(3, &[(20, 1)]));
@@ -247,8 +293,9 @@ mod tests {
     fn offsets_of_what_was_lost_lead_back_to_the_gap() {
         let before = Lineage::from(StreamId(1));
         let sources = [(Position(30), StreamId(8)), (Position(10), StreamId(1))];
-        let after = Lineage { stream: StreamId(9), sources: sources.into(), losses: 2 };
-        let once = Lineage { stream: StreamId(8), sources: [sources[1]].into(), losses: 1 };
+        let after = Lineage { stream: StreamId(9), sources: sources.into(), losses: 2, ..Lineage::default() };
+        let once =
+            Lineage { stream: StreamId(8), sources: [sources[1]].into(), losses: 1, ..Lineage::default() };
         let read = |lineage: &Lineage, at| match parse(&encode(lineage, Position(at))) {
             Ok(Offset::Token(token)) => token.position(&after),
             other => panic!("{other:?}"),
@@ -271,7 +318,8 @@ mod tests {
         assert_eq!(read(&StreamId(7).into(), 31), Err(BadOffset::Alien));
         // A fork that lost the first records of its own goes on from what it inherits.
         let inherited = [(Position(10), StreamId(2)), (Position(10), StreamId(1))];
-        let fork = Lineage { stream: StreamId(9), sources: inherited.into(), losses: 1 };
+        let fork =
+            Lineage { stream: StreamId(9), sources: inherited.into(), losses: 1, ..Lineage::default() };
         let Ok(Offset::Token(lost)) = parse(&encode(&StreamId(2).into(), Position(15))) else { panic!() };
         let Err(BadOffset::Lost { next }) = lost.position(&fork) else {
             panic!("it is no offset of the fork")
@@ -312,7 +360,9 @@ mod tests {
             "../x",
             "now ",
             "é",
-            "0000000000000000-00000000",
+            "0000000000000000.00000000",
+            "0000000000000000-0000000_",
+            "-000000000000000-00000000",
             long.as_str(),
             forty.as_str(),
             upper.as_str(),

@@ -50,6 +50,20 @@ fn retry_across_the_upgrade_gets_the_cached_outcome() {
 }
 
 #[test]
+fn upgrade_records_which_streams_predate_it() {
+    let mut cluster = Cluster::default();
+    let session = register_new_build(&mut cluster, 1);
+    applied(cluster.propose(session, Command::CreateStream(create("/old"))));
+    applied(upgrade(&mut cluster, V15));
+    applied(cluster.propose(session, Command::CreateStream(create("/new"))));
+    redundant(upgrade(&mut cluster, V15));
+    let mut state = snapshot::decode(&snapshot::encode(&cluster.state)).unwrap();
+    assert_eq!([1, 2].map(|id| state.predates_v15(StreamId(id))), [true, false]);
+    state.first_v15_stream = Some(StreamId(3));
+    assert_ne!(state.digests().fencing, cluster.state.digests().fencing);
+}
+
+#[test]
 fn newer_command_is_rejected_until_the_upgrade() {
     let mut cluster = Cluster::default();
     let one = register_new_build(&mut cluster, 1);
