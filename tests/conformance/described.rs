@@ -130,7 +130,9 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let head = coverage.ask(node, 200, "GET", stream, &[], "").await?;
     let etag = head.header("etag").context("no ETag")?.to_owned();
     coverage.ask(node, 304, "GET", stream, &[("if-none-match", &etag)], "").await?;
-    coverage.ask(node, 200, "GET", &format!("{stream}?offset=-1&live=long-poll"), &[], "").await?;
+    let poll = format!("{stream}?offset=-1&live=long-poll");
+    coverage.ask(node, 200, "GET", &poll, &[], "").await?;
+    coverage.ask(node, 304, "GET", &poll, &[("if-none-match", &etag)], "").await?;
     coverage.ask(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
     coverage.ask(node, 200, "POST", stream, &[&producer("1", "1")[..], &[CLOSED]].concat(), "last").await?;
     coverage.ask(node, 204, "POST", stream, &[CLOSED], "").await?;
@@ -380,7 +382,8 @@ fn rte_14_every_answer_to_clients_is_described_and_a_page_may_read_it() {
         }
         cover_subscriptions_without_a_quorum(&mut coverage, forwards).await?;
         // A relay breaks at some of them; so many subscriptions that there is no room take too long.
-        let elsewhere = [" 502", "{subscription} 429", "{subscription}/streams 429"];
+        // The simulation validates responses with `Headwater-No-Quorum`.
+        let elsewhere = [" 502", " headwater-no-quorum", "{subscription} 429", "{subscription}/streams 429"];
         let missing = coverage.missing(Description::clients(), &elsewhere);
         ensure!(missing.is_empty(), "documented but never returned: {missing:#?}");
         Ok(())

@@ -230,7 +230,7 @@ fn a_long_poll_from_now_that_ends_early_is_told_its_place() {
             let (told, ()) = tokio::join!(waiting, ends);
             let place = told.headers.get("stream-next-offset");
             assert_eq!((told.status, place), (StatusCode::NO_CONTENT, Some(&tail)), "{end}: {told:?}");
-            assert!(!told.headers.contains_key("stream-up-to-date"), "nobody knows: {told:?}");
+            assert!(told.headers.contains_key("stream-up-to-date"), "{end}: {told:?}");
         }
     });
 }

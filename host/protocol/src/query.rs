@@ -79,6 +79,20 @@ pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
     })
 }
 
+/// Parses `max-bytes`, with which a client limits the size of a catch-up response.
+#[doc(hidden)]
+pub fn max_bytes(query: Option<&str>) -> Result<Option<u64>, &'static str> {
+    let pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    let mut values = pairs
+        .filter(|(key, _)| decoded_key(key).as_deref() == Some("max-bytes"))
+        .map(|(_, value)| percent_decode_str(value).decode_utf8_lossy().parse::<u64>());
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(Ok(bytes @ 1..)), None) => Ok(Some(bytes)),
+        _ => Err("the query parameter `max-bytes` must be a single positive integer"),
+    }
+}
+
 fn decoded_key(key: &str) -> Option<std::borrow::Cow<'_, str>> {
     percent_decode_str(key).decode_utf8().ok()
 }

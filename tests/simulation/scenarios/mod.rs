@@ -14,6 +14,7 @@ mod no_quorum;
 mod operations;
 mod producers;
 mod pruning;
+mod reads;
 mod removal;
 mod restarts;
 mod restore;

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_node_api::Exit;
+use headwater_node_protocol::limits::READ;
 use http::Method;
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
     report.add("append", workload::append(&env, args.connections, &urls, args.size, args.duration).await?);
     report.add("catch-up read", read(&args, &env, &urls).await?);
     report.print(args.json);
-    eprintln!("to remove the benchmark's streams, run `headwater ls {prefix} | xargs -n1 headwater delete`");
+    note!("to remove the benchmark's streams, run `headwater ls {prefix} | xargs -n1 headwater delete`");
     Ok(Exit::Done)
 }
 
@@ -56,7 +57,7 @@ async fn read(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Resu
                 if start >= end {
                     break row;
                 }
-                let url = format!("{}?offset={offset}", urls[number % urls.len()]);
+                let url = format!("{}?max-bytes={READ}&offset={offset}", urls[number % urls.len()]);
                 let response = connection.call(Method::GET, &url, Bytes::new()).await;
                 let time = env.clock.monotonic() - start;
                 let response = response.and_then(|r| r.expect(&[200]));

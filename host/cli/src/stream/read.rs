@@ -5,6 +5,7 @@ use super::response::Response;
 use crate::paths;
 use anyhow::Context;
 use headwater_node_protocol::headers::names;
+use headwater_node_protocol::limits::READ;
 use headwater_node_protocol::media::is_json;
 use http::{StatusCode, header};
 use parking_lot::Mutex;
@@ -19,7 +20,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub async fn read(client: &StreamClient, name: &str, mut offset: String) -> anyhow::Result<()> {
     let path = paths::stream(name);
     loop {
-        let target = format!("{path}?offset={offset}");
+        // JSON responses are buffered, so keep them small.
+        let target = format!("{path}?max-bytes={READ}&offset={offset}");
         let mut response = client.get(&target, RETRY_TIMEOUT).await?.error_for_status().await?;
         if !print_body(&mut response).await? {
             return Ok(());
@@ -28,7 +30,7 @@ pub async fn read(client: &StreamClient, name: &str, mut offset: String) -> anyh
         if response.header(&names::UP_TO_DATE).is_some() {
             let closed =
                 if response.header(&names::CLOSED).is_some() { "; the stream is closed" } else { "" };
-            eprintln!("next offset {offset}{closed}");
+            note!("next offset {offset}{closed}");
             return Ok(());
         }
     }
@@ -59,7 +61,7 @@ fn print_offset_on_interrupt(resume_offset: Arc<Mutex<String>>) -> anyhow::Resul
     let mut interrupted = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
         interrupted.recv().await;
-        eprintln!("next offset {}", resume_offset.lock());
+        note!("next offset {}", resume_offset.lock());
         std::process::exit(130);
     });
     Ok(())
@@ -84,7 +86,7 @@ async fn follow(client: &StreamClient, name: &str, mut offset: String) -> anyhow
         }
         offset = next_offset(&response)?;
         if response.header(&names::CLOSED).is_some() {
-            eprintln!("next offset {offset}; the stream is closed");
+            note!("next offset {offset}; the stream is closed");
             return Ok(());
         }
         cursor = response.header(&names::CURSOR).map(|c| format!("cursor={c}&")).unwrap_or_default();

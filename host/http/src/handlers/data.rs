@@ -9,7 +9,7 @@ use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{self, Lineage};
 use headwater_node_protocol::time;
-use headwater_node_stream::{self as stream, Appended, Info, Read, StreamError};
+use headwater_node_stream::{self as stream, Appended, Info, Read, ReadFrom, StreamError};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -136,10 +136,18 @@ pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
     requested.split(',').any(|one| same(one.trim()))
 }
 
-/// Bytes before the tail never change; a response that reaches the tail is checked again each time.
-pub fn cache_control(up_to_date: bool, lifetime: Option<u64>) -> HeaderValue {
+/// Whether a stream re-created under the same name could serve other bytes for this offset.
+pub fn is_reusable(from: ReadFrom, lineage: &Lineage) -> bool {
+    match from {
+        ReadFrom::Start | ReadFrom::Now => true,
+        ReadFrom::At(position) => lineage.is_inherited(position),
+    }
+}
+
+/// The `Cache-Control` of a read. `lifetime` is the number of seconds until the stream expires.
+pub fn cache_control(revalidate: bool, lifetime: Option<u64>) -> HeaderValue {
     const WHOLE: HeaderValue = HeaderValue::from_static("public, max-age=60, stale-while-revalidate=300");
-    match (up_to_date, lifetime) {
+    match (revalidate, lifetime) {
         (true, _) => HeaderValue::from_static("public, no-cache"),
         (false, Some(seconds)) if seconds < 360 => {
             HeaderValue::try_from(format!("public, max-age={}", seconds.min(60))).unwrap_or(WHOLE)

@@ -7,19 +7,17 @@ pub(crate) mod chain;
 mod follow;
 pub(crate) mod freshness;
 mod lazy;
+mod objects;
 
 use crate::Inner;
 use crate::api::{Body, Info, Read, ReadFrom, StreamError};
-use crate::lifecycle::acquire::store_error;
 use crate::lifecycle::expiry;
 use crate::lifecycle::step::{Step, next};
 use crate::open::{Ended, OpenStream, Phase, Published};
 use crate::usage::InUse;
-use chain::Piece;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::count;
 use headwater_metadata::{Ownership, Position, Stream, StreamId, View};
-use headwater_store::object::ReadError;
 use lazy::CHUNK_SIZE;
 use std::sync::Arc;
 use std::time::Duration;
@@ -225,7 +223,10 @@ impl Inner {
         }
         match self.in_memory(stream, next, seen.durable, left) {
             Some((end, rest)) => Ok((end, body.chain(rest).boxed())),
-            // Evicted since the view was taken. The next read returns the rest.
+            // Evicted since the view was taken. Some clients read only one response, so include it if it fits.
+            None if seen.durable.0 - next.0 <= left => {
+                Ok((seen.durable, body.chain(self.read_lazily(stream, next, seen.durable)).boxed()))
+            }
             None => Ok((next, body)),
         }
     }
@@ -283,34 +284,7 @@ impl Inner {
         let Some(next) = pieces.last().map(|piece| piece.to) else {
             return Ok((position, stream::empty().boxed()));
         };
-        Ok((next, self.bytes_in(pieces).await?))
-    }
-
-    /// Streams `pieces`, which must not be empty.
-    pub(crate) async fn bytes_in(&self, pieces: Vec<Piece>) -> Result<Body, AttemptError> {
-        count(&self.counters.object_reads);
-        let cache = self.cache.clone();
-        let mut pieces =
-            stream::iter(pieces).flat_map(move |piece| cache.read(&piece.run, piece.from, piece.to)).boxed();
-        let first = match pieces.next().await {
-            None => return Err(StreamError::Store("unexpected empty run".into()).into()),
-            Some(Err(ReadError::Gone { .. })) => return Err(AttemptError::Retry),
-            Some(Err(error)) => return Err(store_error(error).into()),
-            Some(Ok(first)) => first,
-        };
-        // The response has started. If the store hangs, abort it rather than stall the client.
-        let (env, wait) = (self.env.clone(), self.options.wait);
-        let rest = stream::unfold(pieces, move |mut pieces| {
-            let env = env.clone();
-            async move {
-                let piece = match env.timeout(wait, pieces.next()).await {
-                    Some(piece) => piece?.map_err(store_error),
-                    None => Err(StreamError::unavailable("store request timed out")),
-                };
-                Some((piece, pieces))
-            }
-        });
-        Ok(stream::iter([Ok(first)]).chain(rest).boxed())
+        Ok((next, self.bytes_in(stream.id, pieces).await?))
     }
 }
 

@@ -1,12 +1,14 @@
 //! Multi-node tests in one process, with a real metadata state machine and WAL, an in-memory store, a paused
 //! clock and injected crashes.
 
+mod ages;
 mod attacks;
 mod clocks;
 mod crash;
 mod fake;
 mod forks;
 mod life;
+mod long_reads;
 mod ownership;
 mod real;
 mod trims;
