@@ -8,11 +8,13 @@
 //! - The lock is held briefly and never across an await.
 
 use crate::Now;
+use crate::age::COMMIT_SPAN;
 use crate::api::{Append, Info, Producer, StreamError};
 use crate::lifecycle::expiry;
 use crate::usage::Usage;
 use crate::write::append::APPEND_LIMIT;
 use crate::write::checkpoint::{RecordMeta, Writers};
+use crate::write::commit::MAX_RUNS;
 use crate::write::tail::{Admission, Admitted, Tail};
 use bytes::Bytes;
 use headwater_env::Env;
@@ -146,6 +148,8 @@ pub struct UncommittedRun {
     pub end: Position,
     /// Its bytes.
     pub bytes: Vec<Bytes>,
+    /// If split by time, the monotonic time at which its span ends.
+    pub due: Option<Duration>,
     /// The stream is closed for appends at its end.
     pub eof: bool,
 }
@@ -266,23 +270,23 @@ impl OpenStream {
     }
 
     /// Returns up to about `limit` durable, uncommitted bytes, split at record boundaries into runs of about
-    /// `run_bytes`.
-    pub fn uncommitted(&self, run_bytes: u64, limit: u64) -> Option<Uncommitted> {
+    /// `run_bytes`. With `by_time`, a run also spans at most [`COMMIT_SPAN`].
+    pub fn uncommitted(&self, run_bytes: u64, limit: u64, by_time: bool) -> Option<Uncommitted> {
         let state = self.state.lock();
         let start = self.published.borrow().committed;
         let mut writers = state.base.clone();
-        let mut runs: Vec<(Position, Position, bool)> = Vec::new();
+        let mut runs: Vec<(Position, Position, bool, Duration)> = Vec::new();
         for pending in state.pending.iter().take(state.durable) {
             let from = runs.last().map_or(start, |run| run.1);
-            if from.0 - start.0 >= limit {
+            if from.0 - start.0 >= limit || runs.len() >= MAX_RUNS {
                 break;
             }
             match runs.last_mut() {
-                Some(run) if pending.end.0 - run.0.0 <= run_bytes => {
+                Some(run) if pending.end.0 - run.0.0 <= run_bytes && (!by_time || pending.at <= run.3) => {
                     run.1 = pending.end;
                     run.2 |= pending.eof;
                 }
-                _ => runs.push((from, pending.end, pending.eof)),
+                _ => runs.push((from, pending.end, pending.eof, pending.at + COMMIT_SPAN)),
             }
             writers.apply(&pending.meta);
         }
@@ -291,9 +295,9 @@ impl OpenStream {
         }
         let runs = runs
             .into_iter()
-            .map(|(start, end, eof)| {
+            .map(|(start, end, eof, due)| {
                 let bytes = self.bytes.read(start, end).expect("uncommitted bytes stay in memory");
-                UncommittedRun { start, end, bytes, eof }
+                UncommittedRun { start, end, bytes, eof, due: by_time.then_some(due) }
             })
             .collect();
         Some(Uncommitted { runs, writers: (writers != state.base).then_some(writers) })

@@ -6,6 +6,7 @@ use crate::harness::Cluster;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Answer, Client, eventually};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 const EARLIEST: &str = "headwater-earliest-offset";
 
@@ -139,6 +140,33 @@ fn retention_limits_are_enforced_in_the_background() {
             ensure!(info["retention"] == limits, "{info}");
         }
         ensure!(cluster.metric_sum(&NODES, "headwater_stream_trims_total").await? >= 2.0);
+        Ok(())
+    });
+}
+
+#[test]
+fn every_line_goes_within_a_tenth_of_its_age_limit_and_never_early() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        cluster.wait_ready(1).await?;
+        let (client, stream) = (cluster.client(), "/lines");
+        let create = client.put(url(1, stream)).content_type(BINARY);
+        create.header("headwater-retain-age", "240").follow().await?.expect(201)?;
+        let mut appended = Vec::new();
+        for _ in 0..160 {
+            appended.push(Instant::now());
+            append(&client, stream, "line\n").await?;
+            sleep_ms(2_000).await;
+            let kept = cluster.read_text(1, stream).await?.lines().count();
+            let younger_than = |age| appended.iter().filter(|at| at.elapsed().as_secs() < age).count();
+            let allowed = younger_than(240)..=younger_than(264);
+            ensure!(allowed.contains(&kept), "{kept} lines are kept, expected {allowed:?}");
+        }
+
+        let limits = json!({ "age": "1500ms", "bytes": null });
+        cluster.api(1).post(&format!("/admin/streams{stream}/retention"), &limits).await?.expect(200)?;
+        let info = cluster.api(1).stream(stream).await?;
+        ensure!(info["retention"]["age"] == "2s", "a fraction was not rounded up: {info}");
         Ok(())
     });
 }

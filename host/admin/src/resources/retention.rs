@@ -74,8 +74,11 @@ pub async fn trim(
     streams::current(&state, &name)
 }
 
+/// Rounds up, so that nothing is trimmed early.
 fn parse_seconds(age: &str) -> Result<u64, Problem> {
-    duration(age).map(|age| age.as_secs()).map_err(Problem::bad)
+    duration(age)
+        .map(|age| age.as_secs().saturating_add(u64::from(age.subsec_nanos() > 0)))
+        .map_err(Problem::bad)
 }
 
 fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {

@@ -49,6 +49,7 @@ struct Piece {
     bytes: Vec<Bytes>,
     checkpoint: Option<Bytes>,
     eof: bool,
+    written: u32,
 }
 
 /// A data object that is ready to be stored.
@@ -97,7 +98,13 @@ impl Writer {
     ) {
         let bytes: Vec<Bytes> = bytes.into_iter().filter(|piece| !piece.is_empty()).collect();
         self.len += total(&bytes) + checkpoint.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof });
+        self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof, written: self.written });
+    }
+
+    /// Sets the timestamp of the bytes that are added from now on.
+    #[doc(hidden)]
+    pub fn set_written(&mut self, written: u32) {
+        self.written = written;
     }
 
     /// Bytes so far.
@@ -120,7 +127,7 @@ impl Writer {
             let len = total(&piece.bytes);
             let crc = piece.bytes.iter().fold(0, |crc, bytes| crc32c::crc32c_append(crc, bytes));
             let end = Position(piece.start.0 + len);
-            let run = Run { start: piece.start, end, object: key, offset, crc, written: self.written };
+            let run = Run { start: piece.start, end, object: key, offset, crc, written: piece.written };
             runs.push(StreamRun {
                 stream: piece.stream,
                 epoch: piece.epoch,

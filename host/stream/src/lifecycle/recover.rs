@@ -18,7 +18,7 @@ use crate::log::note_reached;
 use crate::maintenance::orphans::PendingObjects;
 use crate::write::checkpoint::{DecodeError, RecordMeta, Writers};
 use crate::write::commit::OBJECT_BYTES;
-use crate::{Inner, seconds};
+use crate::{Inner, age, seconds};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count, fail_point};
@@ -281,10 +281,14 @@ impl Inner {
                 continue;
             }
             bytes += tail.next.0 - tail.start.0;
+            // Only streams with an age limit are known to have cluster time in their records.
+            let written_ms =
+                view.retention(id).age.map_or(now_ms, |_| age::recovered_at(&tail.metas, now_ms));
             let runs = group_into_runs(tail.start, tail.bytes, self.options.run_bytes);
             let last = runs.len() - 1;
             for (i, (start, bytes)) in runs.into_iter().enumerate() {
                 let checkpoint = if i == last { checkpoint.take() } else { None };
+                writer.set_written(seconds(written_ms));
                 writer.add(id, epoch, start, bytes, checkpoint, i == last && tail.eof);
                 written.push(recovered(i == last && tail.damaged));
                 // Upload early to bound memory: one stream may fill the whole uncommitted budget, and many

@@ -5,6 +5,7 @@
 //! object, and garbage collection deletes the old ones.
 
 use crate::Inner;
+use crate::age::MergeWindows;
 use crate::api::StreamError;
 use crate::open::{OpenStream, Phase};
 use futures_util::stream::{self, StreamExt};
@@ -20,6 +21,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const CONCURRENCY: usize = 8;
 /// Minimum number of runs to merge.
 const MIN_RUNS: usize = 16;
+/// Minimum for small runs in a window that has ended and so gets no more.
+const MIN_FINAL_RUNS: usize = 4;
 /// Upper bound of the smallest size class.
 const SMALLEST_CLASS: u64 = 4 << 10;
 /// Ratio between consecutive size classes.
@@ -56,24 +59,33 @@ impl Inner {
         if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {
             return Ok(());
         }
+        let Some(now_ms) = self.earliest_ms() else { return Ok(()) };
         // Skip trimmed runs retained for forks, which may have gaps.
         let from = committed.start.max(Position(stream.lost_until.load(Relaxed)));
         let runs: Vec<Run> = committed.runs.iter().filter(|run| run.end > from).copied().collect();
         // Retry runs that failed to read separately, so that they do not block later runs.
         let failed = Position(stream.failed_until.load(Relaxed));
         let (failed, others) = runs.split_at(runs.partition_point(|run| run.end <= failed));
+        let windows = MergeWindows::of(&view, stream.id, now_ms);
         // Merge only one set per pass, because the view is stale afterwards.
-        if !self.merge(stream, others).await? {
-            self.merge(stream, failed).await?;
+        if !self.merge(stream, others, windows).await? {
+            self.merge(stream, failed, windows).await?;
             stream.failed_until.store(0, Relaxed);
         }
         Ok(())
     }
 
     /// Merges some of `runs`. Returns false if none are worth merging.
-    async fn merge(&self, stream: &OpenStream, runs: &[Run]) -> Result<bool, StreamError> {
-        let Some(range) = choose(runs, self.options.run_bytes) else { return Ok(false) };
-        let merged = &runs[range];
+    async fn merge(
+        &self,
+        stream: &OpenStream,
+        runs: &[Run],
+        windows: MergeWindows,
+    ) -> Result<bool, StreamError> {
+        let chosen = windows
+            .split(runs)
+            .find_map(|(runs, is_final)| Some(&runs[choose(runs, self.options.run_bytes, is_final)?]));
+        let Some(merged) = chosen else { return Ok(false) };
         let read = compact::concatenate(
             &self.store,
             &self.rewrite_permits,
@@ -104,13 +116,15 @@ impl Inner {
 }
 
 /// Picks adjacent runs up to one size class, totalling at most `largest` bytes. Prefers the smallest class.
-fn choose(runs: &[Run], largest: u64) -> Option<Range<usize>> {
+fn choose(runs: &[Run], largest: u64, is_final: bool) -> Option<Range<usize>> {
     let mut class = SMALLEST_CLASS;
     while class <= largest {
+        let is_small = class <= SMALLEST_CLASS * CLASS_RATIO;
+        let min_runs = if is_final && is_small { MIN_FINAL_RUNS } else { MIN_RUNS };
         let (mut from, mut bytes) = (0, 0);
         for (i, run) in runs.iter().enumerate() {
             if run.bytes() >= class || bytes + run.bytes() > largest {
-                if should_merge(&runs[from..i], bytes) {
+                if should_merge(&runs[from..i], bytes, min_runs) {
                     return Some(from..i);
                 }
                 (from, bytes) = (i, 0);
@@ -121,7 +135,7 @@ fn choose(runs: &[Run], largest: u64) -> Option<Range<usize>> {
                 bytes += run.bytes();
             }
         }
-        if should_merge(&runs[from..], bytes) {
+        if should_merge(&runs[from..], bytes, min_runs) {
             return Some(from..runs.len());
         }
         class = class.saturating_mul(CLASS_RATIO);
@@ -130,9 +144,9 @@ fn choose(runs: &[Run], largest: u64) -> Option<Range<usize>> {
 }
 
 /// Requires enough runs, and avoids rewriting a large run to absorb small ones.
-fn should_merge(runs: &[Run], bytes: u64) -> bool {
+fn should_merge(runs: &[Run], bytes: u64, min_runs: usize) -> bool {
     let largest = runs.iter().map(Run::bytes).max().unwrap_or(0);
-    runs.len() >= MIN_RUNS && (largest < SMALLEST_CLASS || bytes >= 4 * largest)
+    runs.len() >= min_runs && (largest < SMALLEST_CLASS || bytes >= 4 * largest)
 }
 
 #[cfg(test)]
@@ -155,7 +169,7 @@ mod tests {
     #[test]
     fn enough_runs_of_a_size_are_joined() {
         let mb = 1 << 20;
-        let chosen = |lens: &[u64]| choose(&runs(lens), 4 * mb);
+        let chosen = |lens: &[u64]| choose(&runs(lens), 4 * mb, false);
         assert_eq!(chosen(&[1; 15]), None);
         assert_eq!(chosen(&[1; 16]), Some(0..16));
         assert_eq!(chosen(&[&[mb][..], &[1; 20]].concat()), Some(1..21));
@@ -169,5 +183,7 @@ mod tests {
         assert_eq!(chosen(&[mb; 100]), None, "only what fits together");
         assert_eq!(chosen(&[mb / 8; 100]), Some(0..32), "as much as fits together");
         assert_eq!(chosen(&[]), None);
+        assert_eq!(choose(&runs(&[1; 4]), 4 * mb, true), Some(0..4));
+        assert_eq!(choose(&runs(&[mb; 4]), 4 * mb, true), None);
     }
 }

@@ -105,3 +105,15 @@ async fn htp_13_a_recovery_waits_until_the_time_is_agreed() {
         assert_eq!(next.streams.info(kept).await, Err(StreamError::NotFound), "off by {off_ms}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_append_under_an_age_limit_waits_for_cluster_time() {
+    let cluster = Cluster::new();
+    let (wrong, clock) = start_off(&cluster, -HOUR_MS);
+    let stream = wrong.new_stream("/s", "").await;
+    wrong.log.now(Command::SetRetention { stream, retention: Retention { age: Some(60), bytes: None } });
+    let early = wrong.streams.append(stream, text("x")).await;
+    assert!(matches!(early, Err(StreamError::Unavailable { .. })), "{early:?}");
+    clock.known.store(true, Ordering::Relaxed);
+    assert_eq!(wrong.put(stream, "x").await, Position(1));
+}

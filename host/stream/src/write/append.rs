@@ -41,7 +41,14 @@ impl Inner {
             if self.is_expired(stream) {
                 continue;
             }
-            match stream.submit(&append, permit, memory, &self.wal, self.now(), self.latest_ms()) {
+            let cluster_ms = self.latest_ms();
+            // Recovery takes a record's age from its timestamp, so a wrong clock could drop it early.
+            if cluster_ms.is_none() && self.log.view().retention(id).age.is_some() {
+                drop((permit, memory));
+                self.wait_cluster_ms(deadline).await?;
+                continue;
+            }
+            match stream.submit(&append, permit, memory, &self.wal, self.now(), cluster_ms) {
                 Ok(Submitted::Logged { ticket, admitted }) => {
                     fail_point!("stream.append.submitted");
                     let ticket = self.env.timeout(self.remaining(deadline), ticket).await;

@@ -25,7 +25,7 @@ const TRIGGER_BYTES: u64 = 16 << 20;
 /// Target size of a data object.
 pub(crate) const OBJECT_BYTES: u64 = 32 << 20;
 /// Maximum runs per `Commit`, to keep its log entry small.
-const MAX_RUNS: usize = 2_000;
+pub(crate) const MAX_RUNS: usize = 2_000;
 /// Maximum bytes per round.
 const ROUND_BYTES: u64 = 64 << 20;
 
@@ -127,7 +127,7 @@ impl Inner {
         self: &Arc<Self>,
         dirty: &mut VecDeque<Arc<OpenStream>>,
     ) -> Result<bool, StreamError> {
-        let (objects, covered) = self.collect(dirty, seconds(self.commit_time_ms().await));
+        let (objects, covered) = self.collect(dirty, self.commit_time_ms().await);
         let _guard = self.guard_objects(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
         for (stream, ..) in covered.values() {
@@ -139,7 +139,8 @@ impl Inner {
     }
 
     /// Builds one round's data objects from the front of `dirty`.
-    fn collect(&self, dirty: &mut VecDeque<Arc<OpenStream>>, now_s: u32) -> (Vec<Object>, Covered) {
+    fn collect(&self, dirty: &mut VecDeque<Arc<OpenStream>>, now_ms: u64) -> (Vec<Object>, Covered) {
+        let (view, now, now_s) = (self.log.view(), self.env.clock.monotonic(), seconds(now_ms));
         let mut covered = Covered::new();
         let mut objects = Vec::new();
         let mut writer = Writer::new(now_s);
@@ -149,7 +150,8 @@ impl Inner {
             && let Some(stream) = dirty.pop_front()
         {
             stream.clear_dirty();
-            let Some(part) = stream.uncommitted(self.options.run_bytes, ROUND_BYTES - bytes) else {
+            let by_time = view.retention(stream.id).age.is_some();
+            let Some(part) = stream.uncommitted(self.options.run_bytes, ROUND_BYTES - bytes, by_time) else {
                 continue;
             };
             let last = part.runs.len() - 1;
@@ -166,6 +168,9 @@ impl Inner {
                 runs += 1;
                 bytes += run.end.0 - run.start.0;
                 covered.insert(stream.id, (stream.clone(), run.end, run.eof));
+                // A late commit, as after a quorum loss, must not make the records younger.
+                let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
+                writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
                 writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(now_s));
