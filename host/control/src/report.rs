@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-const PAGE_SIZE: u64 = 4096;
 
 /// Sends a session's first report. On timeout, the periodic report takes over.
 pub async fn first(controller: &Controller) {
@@ -40,9 +39,12 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
 
 /// Resident memory of this process in bytes, or 0 if unknown.
 pub fn memory(env: &headwater_env::Env) -> u64 {
-    let statm = env.disk.read(Path::new("/proc/self/statm")).unwrap_or_default();
-    let resident = String::from_utf8_lossy(&statm).split(' ').nth(1).and_then(|pages| pages.parse().ok());
-    resident.unwrap_or(0u64).saturating_mul(PAGE_SIZE)
+    // `statm` counts pages, whose size varies. `status` is always in KiB.
+    let status = env.disk.read(Path::new("/proc/self/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let kib =
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
+    kib.unwrap_or(0u64).saturating_mul(1024)
 }
 
 /// Whether a value changed by more than an eighth, or streams were placed here since the last report.
@@ -56,6 +58,18 @@ fn has_changed(reported: &Reported, now: &Load) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn memory_does_not_depend_on_the_page_size() {
+        let env = headwater_env::sim::World::new(1).env("n1");
+        assert_eq!(memory(&env), 0);
+        // Ten pages of 64 KiB.
+        let process = Path::new("/proc/self");
+        env.disk.create_dir_all(process).unwrap();
+        env.disk.write_atomic(&process.join("statm"), b"20 10 0 0 0 0 0\n").unwrap();
+        env.disk.write_atomic(&process.join("status"), b"VmHWM:\t 1280 kB\nVmRSS:\t  640 kB\n").unwrap();
+        assert_eq!(memory(&env), 640 << 10);
+    }
 
     #[test]
     fn small_changes_are_no_news() {

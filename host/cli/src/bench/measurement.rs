@@ -93,7 +93,8 @@ where
 /// User plus system CPU time of a process.
 pub fn cpu_time(env: &Env, child: &Child) -> anyhow::Result<Duration> {
     let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has exited")?));
-    let text = String::from_utf8(env.disk.read(&stat)?)?;
+    let text =
+        String::from_utf8(env.disk.read(&stat).context("cannot read CPU time from /proc (Linux only)")?)?;
     // The parenthesized command name can contain spaces.
     let (_, fields) = text.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>);

@@ -98,7 +98,7 @@ async fn measure(args: &ReadersArgs, env: &Env, node: &LocalNode, child: &Child)
         read_until(env, reader, "upToDate").await?;
     }
     let delivery_time = env.clock.monotonic().saturating_sub(start);
-    eprintln!("{} readers received the append", readers.len());
+    note!("{} readers received the append", readers.len());
 
     let start = env.clock.monotonic();
     while args.forget && open_files(env, &process)? > files + 10 {
@@ -133,7 +133,8 @@ async fn read_until(env: &Env, socket: &mut Box<dyn Socket>, marker: &str) -> an
 
 /// Resident memory of a process, in bytes.
 fn memory(env: &Env, process: &Path) -> anyhow::Result<u64> {
-    let status = String::from_utf8(env.disk.read(&process.join("status"))?)?;
+    let status = env.disk.read(&process.join("status"));
+    let status = String::from_utf8(status.context("cannot read memory use from /proc (Linux only)")?)?;
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))

@@ -1,13 +1,13 @@
 //! A directory handle. Operations reach the same directory even after it is renamed.
 
-use super::{RealFile, drop_page_cache};
+use super::{RealFile, drop_page_cache, platform};
 use crate::{DiskFile, FlushFailed, Folder};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -17,16 +17,17 @@ const LOCAL: [u64; 7] =
     [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0xca45_1a4e, 0x2fc1_2fc1, 0x0102_1994];
 
 #[derive(Debug)]
-pub(super) struct RealFolder(OwnedFd);
+pub(super) struct RealFolder(File);
 
 impl RealFolder {
     pub(super) fn open(path: &Path) -> io::Result<RealFolder> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        Ok(RealFolder(rustix::fs::openat(CWD, path, flags, Mode::empty())?))
+        Ok(RealFolder(rustix::fs::openat(CWD, path, flags, Mode::empty())?.into()))
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        rustix::fs::fsync(&self.0).map_err(|error| FlushFailed::wrap(error.into()))
+        // Unlike a plain fsync, this also flushes the drive's cache on macOS.
+        self.0.sync_all().map_err(FlushFailed::wrap)
     }
 
     fn file(&self, name: &str, flags: OFlags) -> io::Result<File> {
@@ -50,7 +51,7 @@ pub(super) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 fn rename_noreplace(folder: BorrowedFd<'_>, from: &Path, to: &Path) -> io::Result<()> {
     match rustix::fs::renameat_with(folder, from, folder, to, RenameFlags::NOREPLACE) {
         // The file system does not know the flag, as OpenZFS before 2.2.
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => check_then_rename(folder, from, to),
+        Err(error) if platform::is_unsupported(error) => check_then_rename(folder, from, to),
         renamed => Ok(renamed?),
     }
 }
@@ -109,7 +110,7 @@ impl Folder for RealFolder {
         }
         self.sync()?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(Box::new(RealFolder(rustix::fs::openat(&self.0, name, flags, Mode::empty())?)))
+        Ok(Box::new(RealFolder(rustix::fs::openat(&self.0, name, flags, Mode::empty())?.into())))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

@@ -1,0 +1,70 @@
+//! Differences between Linux and macOS.
+
+use super::RealEntropy;
+use crate::Entropy;
+use rustix::io::Errno;
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
+
+fn read(id: ClockId) -> Duration {
+    let time = clock_gettime(id);
+    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// Time since the Unix epoch.
+pub(super) fn wall_time() -> Duration {
+    read(ClockId::Realtime)
+}
+
+/// Monotonic time that includes suspend.
+pub(super) fn boot_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    return read(ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    return read(ClockId::Monotonic);
+}
+
+/// Monotonic time that excludes suspend, as timers do.
+#[cfg(target_os = "linux")]
+pub(super) fn monotonic_time() -> Duration {
+    read(ClockId::Monotonic)
+}
+
+/// On macOS, `CLOCK_MONOTONIC` includes suspend and `Instant` does not.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn monotonic_time() -> Duration {
+    use std::{sync::LazyLock, time::Instant};
+    static START: LazyLock<(Duration, Instant)> = LazyLock::new(|| (boot_time(), Instant::now()));
+    START.0 + START.1.elapsed()
+}
+
+/// Identifies the running kernel.
+pub(super) fn boot_id() -> String {
+    id_or_random(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim())
+}
+
+/// Equal lock identities let a node skip its predecessor's lease, so an unknown id must match no other.
+fn id_or_random(id: &str) -> String {
+    if !id.is_empty() {
+        return id.to_owned();
+    }
+    let mut random = [0; 16];
+    RealEntropy.fill(&mut random);
+    format!("{:032x}", u128::from_le_bytes(random))
+}
+
+/// Whether the file system rejected a rename flag. The last two codes are equal on Linux only.
+pub(super) fn is_unsupported(error: Errno) -> bool {
+    [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_boot_ids_never_match() {
+        assert_eq!(id_or_random("known"), "known");
+        assert_ne!(id_or_random(""), id_or_random(""));
+    }
+}
