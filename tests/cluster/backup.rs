@@ -22,7 +22,11 @@ async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, Stri
     let (stdout, _) =
         headwater(0, &["backup", "--to", target.store_url(), "--admin", admin.base()], env).await?;
     ensure!(stdout.starts_with("backed up 2 streams"), "{stdout}");
-    ensure!(source.node(1).log().contains("released the pin"), "the pin was not released");
+    headwater_harness::eventually("the log line", || async {
+        ensure!(source.node(1).log().contains("released the pin"), "the pin was not released");
+        Ok(())
+    })
+    .await?;
     source.kill_all().await?;
     let (stdout, _) = headwater(0, &["verify", "--store", target.store_url()], env).await?;
     ensure!(stdout.starts_with("backup of 20") && stdout.contains("no damage"), "{stdout}");

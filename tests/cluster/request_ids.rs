@@ -2,7 +2,7 @@
 //! had to do with it.
 
 use anyhow::{Result, ensure};
-use headwater_harness::{Cluster, run};
+use headwater_harness::{Cluster, eventually, run};
 
 #[test]
 fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
@@ -21,7 +21,7 @@ fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
             let create = client.put(asked.url(&stream)).header("x-request-id", &id("create"));
             let answer = create.content_type("text/plain").send().await?.expect(201)?;
             ensure!(answer.header("x-request-id") == Some(&id("create")), "{}", answer.describe());
-            logged(&cluster, asked.id(), &id("create"))?;
+            logged(&cluster, asked.id(), &id("create")).await?;
 
             // The first append places the stream, which is proposed, and opens it, which is too.
             let append = client.post(asked.url(&stream)).header("x-request-id", &id("append"));
@@ -29,13 +29,13 @@ fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
             ensure!(answer.status.is_success(), "{}", answer.describe());
             let owner = cluster.agreed_owner(&stream).await?;
             for node in [asked.id(), owner] {
-                logged(&cluster, node, &id("append"))?;
+                logged(&cluster, node, &id("append")).await?;
             }
             // Where another one was elected meanwhile, nobody can say who was told what.
             if asked.admin().cluster().await?["leader"] == leader {
                 led += 1;
-                logged(&cluster, leader, &id("create"))?;
-                logged(&cluster, leader, &id("append"))?;
+                logged(&cluster, leader, &id("create")).await?;
+                logged(&cluster, leader, &id("append")).await?;
             }
             if owner == asked.id() {
                 continue;
@@ -48,8 +48,8 @@ fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
             let answer = close.body("two").send().await?;
             ensure!(answer.status.is_success(), "{}", answer.describe());
             ensure!(answer.header("x-request-id") == Some(&id("close")), "{}", answer.describe());
-            logged(&cluster, asked.id(), &id("close"))?;
-            logged(&cluster, owner, &id("close"))?;
+            logged(&cluster, asked.id(), &id("close")).await?;
+            logged(&cluster, owner, &id("close")).await?;
         }
         ensure!(redirected > 0, "every stream came to the node that was asked");
         ensure!(led > 0, "no leader stayed for a round: nothing was looked for in its log");
@@ -59,8 +59,10 @@ fn one_id_is_found_in_the_logs_of_every_node_that_a_request_passed() {
     });
 }
 
-fn logged(cluster: &Cluster, node: u64, id: &str) -> Result<()> {
-    let found = cluster.node(node).log().lines().any(|line| line.contains(id));
-    ensure!(found, "node {node} says nothing of {id}");
-    Ok(())
+async fn logged(cluster: &Cluster, node: u64, id: &str) -> Result<()> {
+    eventually("the log line", || async {
+        ensure!(cluster.node(node).log().contains(id), "node {node} says nothing of {id}");
+        Ok(())
+    })
+    .await
 }

@@ -79,8 +79,12 @@ fn obj_04_a_damaged_object_is_named_and_hurts_its_stream_only() {
             let served = read.as_ref().is_ok_and(|answer| answer.status.is_success());
             ensure!(!served, "zeros were served as data: {read:?}");
         }
-        let logs: String = cluster.nodes().iter().map(|node| node.log_of_this_start()).collect();
-        ensure!(logs.contains("data/"), "no log names the damaged object");
+        headwater_harness::eventually("the log line", || async {
+            let logs: String = cluster.nodes().iter().map(|node| node.log_of_this_start()).collect();
+            ensure!(logs.contains("data/"), "no log names the damaged object");
+            Ok(())
+        })
+        .await?;
         for node in cluster.nodes() {
             ensure!(node.poll_exit().is_none(), "node {} ended", node.id());
             node.admin().ready().await?;

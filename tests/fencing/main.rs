@@ -20,4 +20,5 @@ mod power_cut;
 mod races;
 mod registration;
 mod rolling;
+mod supervision;
 mod twins;

@@ -23,7 +23,7 @@ pub struct RawBody(pub Bytes);
 
 impl RawBody {
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
-        serde_json::from_slice(&self.0)
+        serde_json::from_slice(headwater_node_protocol::json::strip_bom(&self.0))
             .map_err(|error| Problem::bad(format!("invalid JSON request body: {error}")))
     }
 }

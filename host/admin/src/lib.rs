@@ -12,6 +12,7 @@ mod metadata;
 mod openapi;
 mod policy_status;
 mod problem;
+mod quorum;
 mod resources;
 mod router;
 mod routes;

@@ -27,6 +27,7 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
             | Command::CancelTransfer { .. }
             | Command::ActivatePolicy { policy: Digest::BUILTIN, .. }
     );
+    crate::quorum::require(state)?;
     let result = state.metadata.propose(command).await;
     // A rejection waits too: it may be the response to a retry.
     if result.is_ok() && is_urgent {

@@ -4,10 +4,10 @@
 
 use crate::extract::StreamName;
 use crate::state::RouterState;
-use crate::{Problem, access};
+use crate::{Problem, access, quorum};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::map_request_with_state;
+use axum::middleware::{from_fn_with_state, map_request_with_state};
 use axum::routing::{MethodRouter, any, any_service};
 use http::{Method, Uri};
 use std::sync::Arc;
@@ -56,6 +56,7 @@ impl RouteTable {
             .route(&format!("{STREAMS}/"), streams.clone())
             .route(&format!("{STREAMS}/{{*stream}}"), streams)
             .fallback(not_found)
+            .layer(from_fn_with_state(state.clone(), quorum::limit_wait))
             .layer(map_request_with_state(state.clone(), admit));
         // A layer does not apply to routes that are added after it.
         for route in self.probes {

@@ -53,22 +53,41 @@ pub fn show_duration(duration: Duration) -> String {
     }
 }
 
-/// Parses a size in bytes: `4096`, `64KiB`, `10MiB`, `2GiB`, `1TiB`.
+/// Parses a size such as `4096`, `10GB` (decimal) or `1.5GiB` (binary), rounded down to whole bytes. The unit's
+/// case is ignored.
 pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let invalid = || format!("`{text}` is not a size: expected a value such as 4096, 64KiB, 10MiB or 2GiB");
-    let number: u64 = number.parse().map_err(|_| invalid())?;
-    let unit = match unit.trim() {
-        "" | "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1u64 << 40,
-        _ => return Err(invalid()),
+    let invalid = |cause: &str| {
+        format!("`{text}` is not a size ({cause}): expected a value such as 4096, 10GB or 1.5GiB")
     };
-    number.checked_mul(unit).ok_or_else(|| format!("`{text}` is too large"))
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let number = number.trim_end();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits = [whole, fraction].concat();
+    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return Err(invalid("the number must consist of digits and at most one decimal point"));
+    }
+    let unit = size_unit(unit).map_err(|cause| invalid(&cause))?;
+    if unit == 1 && !fraction.is_empty() {
+        return Err(invalid("a fraction needs a unit larger than a byte"));
+    }
+    let scaled = digits.parse::<u128>().ok().and_then(|digits| digits.checked_mul(unit));
+    let bytes = scaled.map(|scaled| fraction.bytes().fold(scaled, |bytes, _| bytes / 10));
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| format!("`{text}` is too large"))
+}
+
+fn size_unit(unit: &str) -> Result<u128, String> {
+    let upper = unit.to_ascii_uppercase();
+    if matches!(upper.as_str(), "" | "B") {
+        return Ok(1);
+    }
+    let mut prefixes = "KMGTP".chars().zip(1..);
+    match prefixes.find_map(|(prefix, power)| Some((upper.strip_prefix(prefix)?, power))) {
+        Some(("B", power)) => Ok(1000_u128.pow(power)),
+        Some(("I" | "IB", power)) => Ok(1024_u128.pow(power)),
+        Some(("", _)) => Err(format!("`{unit}` is ambiguous, use `{upper}B` or `{upper}iB`")),
+        _ => Err(format!("unknown unit `{unit}`")),
+    }
 }
 
 /// Parses a label, `key=value`.
@@ -96,7 +115,7 @@ pub fn label_list(text: &str) -> Result<LabelList, String> {
                 previous.push(',');
                 previous.push_str(piece);
             }
-            _ => texts.push(piece.to_owned()),
+            _ => texts.push(piece.trim_start().to_owned()),
         }
     }
     texts.iter().map(|text| label(text)).collect()
@@ -243,7 +262,18 @@ mod tests {
         for (text, bytes) in [("0", 0), ("4096", 4096), ("64KiB", 65_536), ("2 GiB", 2 << 30)] {
             assert_eq!(size(text).unwrap(), bytes, "{text}");
         }
-        for text in ["", "KiB", "5KB", "-1", "1.5MiB", "99999999999TiB"] {
+        for (text, bytes) in [
+            ("10GB", 10_000_000_000),
+            ("1.5GiB", 3 << 29),
+            ("4.35 mb", 4_350_000),
+            ("2Gi", 2 << 30),
+            ("0.1KiB", 102),
+            ("18446744073709551615", u64::MAX),
+        ] {
+            assert_eq!(size(text).unwrap(), bytes, "{text}");
+        }
+        assert!(size("10G").unwrap_err().contains("use `GB` or `GiB`"));
+        for text in ["", "KiB", "5XB", "-1", "1.000", "1,5MiB", "1.2.3MB", "1e3", "99999999999TiB"] {
             assert!(size(text).is_err(), "{text}");
         }
     }
@@ -262,6 +292,7 @@ mod tests {
     fn a_comma_ends_a_label_only_before_another_one() {
         let one = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(label_list("zone=a,rack=2").unwrap(), [one("zone", "a"), one("rack", "2")]);
+        assert_eq!(label_list("zone=a, rack=2"), label_list("zone=a,rack=2"));
         let zones = label_list("zone=eu-1,zone-fallback=eu-2,us-1,rack=2").unwrap();
         assert_eq!(zones, [one("zone", "eu-1"), one("zone-fallback", "eu-2,us-1"), one("rack", "2")]);
         for text in ["", "zone", "us-1,zone=a", "zone=a,", "zone=a,,b", "zone=a,=b"] {

@@ -64,7 +64,7 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
     let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;
     let pin = RemotePin { client, id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")? };
-    let progress = |message: &str| eprintln!("{}", sanitize(message));
+    let progress = |message: &str| note!("{}", sanitize(message));
     let copy = async {
         let source = store::open_existing(args.store.as_ref().unwrap_or(&acquired.store), &env)
             .context("cannot open the cluster's store (see --store)")?;

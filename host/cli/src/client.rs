@@ -1,5 +1,6 @@
 //! The admin API client. It never retries or follows redirects.
 
+use crate::address::node_url;
 use crate::output::format::sanitize;
 use crate::transport::{ErrorBody, Transport, parse_url};
 use anyhow::{Context, bail};
@@ -79,7 +80,7 @@ pub use Response as Answer;
 impl AdminClient {
     /// Creates a client and reads its token file, if any.
     pub fn new(env: Env, args: &AdminArgs) -> anyhow::Result<AdminClient> {
-        let base = parse_url(&args.url)?;
+        let base = parse_url(&node_url(&args.url)?)?;
         let token = args.token_file.as_ref().map(|file| secret::read(&env, file)).transpose()?;
         let transport = Transport::new(env.clone(), "--admin");
         Ok(AdminClient { env, transport, base, token, timeout: DEFAULT_TIMEOUT })

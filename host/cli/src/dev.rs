@@ -38,6 +38,7 @@ pub struct DevArgs {
 
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
+    headwater_env::stderr::start_queue();
     let DevArgs { nodes, dir, port, slots, serve } = args;
     let cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
     check_node_count(&env, &cluster.dir, nodes)?;
@@ -50,9 +51,9 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
         cluster.stop().await;
         return result;
     }
-    eprintln!("\nstopping {nodes} nodes …");
+    note!("\nstopping {nodes} nodes …");
     cluster.stop().await;
-    eprintln!(
+    note!(
         "stopped. {dir} contains the streams (store/), Raft logs (node-N/) and cluster secret. Resume with \
          `headwater dev --dir {dir} --nodes {nodes} --port {port}`, or delete the directory to start over",
         dir = cluster.dir.display(),
@@ -65,7 +66,7 @@ async fn supervise(cluster: &mut LocalCluster) -> anyhow::Result<Exit> {
     cluster.wait_ready().await?;
     print_banner(&cluster.nodes, &cluster.dir);
     all_exited(&cluster.nodes, &mut cluster.children).await;
-    eprintln!("all nodes have exited");
+    note!("all nodes have exited");
     Ok(Exit::Error)
 }
 
@@ -103,7 +104,7 @@ fn print_banner(nodes: &[LocalNode], dir: &Path) {
 async fn all_exited(nodes: &[LocalNode], children: &mut [Child]) {
     let exits = nodes.iter().zip(children).map(|(node, child)| async move {
         if let Ok(status) = child.wait().await {
-            eprintln!("node {} exited ({}); any other nodes keep running", node.id, describe(status));
+            note!("node {} exited ({}); any other nodes keep running", node.id, describe(status));
         }
     });
     futures_util::future::join_all(exits).await;

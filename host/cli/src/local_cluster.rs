@@ -115,10 +115,7 @@ impl LocalCluster {
                 let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
                 if late && !std::mem::replace(&mut warned, true) {
                     // Keep waiting: recovery can be slow, and a restart would repeat it.
-                    eprintln!(
-                        "node {} is not ready yet; set HEADWATER_LOG=info to see its progress",
-                        node.id
-                    );
+                    note!("node {} is not ready yet; set HEADWATER_LOG=info to see its progress", node.id);
                 }
                 env.clock.sleep(Duration::from_millis(50)).await;
             }
@@ -131,7 +128,7 @@ impl LocalCluster {
         self.pipes.clear();
         let exits = futures_util::future::join_all(self.children.iter_mut().map(Child::wait));
         if self.env.timeout(SHUTDOWN_TIMEOUT, exits).await.is_none() {
-            eprintln!("shutdown timed out; killing the remaining nodes");
+            note!("shutdown timed out; killing the remaining nodes");
             for child in &mut self.children {
                 let _ = child.kill().await;
             }
@@ -253,7 +250,7 @@ fn prepare_dir(env: &Env, dir: &Path) -> anyhow::Result<PathBuf> {
 async fn forward_log(id: u16, stderr: impl AsyncRead + Unpin) {
     let mut lines = BufReader::new(stderr).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        eprintln!("node {id} | {line}");
+        note!("node {id} | {line}");
     }
 }
 

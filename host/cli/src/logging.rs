@@ -1,7 +1,7 @@
 //! Configures logging to stderr, as text or JSON, filtered by `HEADWATER_LOG`.
 
 use headwater_node_server::config::LogFormat;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 use tracing_subscriber::EnvFilter;
 
 /// Installs the log of a node. `HEADWATER_LOG` has the syntax of `tracing_subscriber::EnvFilter`.
@@ -9,19 +9,33 @@ pub fn init(format: LogFormat) {
     let requested = std::env::var_os("HEADWATER_LOG").and_then(|filter| {
         EnvFilter::builder()
             .parse(expand_targets(&filter.to_string_lossy()))
-            .inspect_err(|error| eprintln!("headwater: ignoring invalid HEADWATER_LOG: {error}"))
+            .inspect_err(|error| note!("headwater: ignoring invalid HEADWATER_LOG: {error}"))
             .ok()
     });
     let filter = requested.unwrap_or_else(|| EnvFilter::new("info,openraft=error,object_store=warn"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| LogWriter)
         .with_ansi(std::io::stderr().is_terminal());
     // A second installation (tests in one process) is not worth an error.
     let _ = match format {
         LogFormat::Text => builder.with_target(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
+}
+
+/// Receives one whole event per write. Never fails, because the subscriber reports errors with `eprintln!`.
+struct LogWriter;
+
+impl Write for LogWriter {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        headwater_env::stderr::write(event);
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Log targets of released versions and their current names, applied in order.

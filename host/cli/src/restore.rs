@@ -45,8 +45,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let node = NodeId(args.node_id);
     let options =
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
-    // A closed stderr must not interrupt the restore.
-    let progress = |step: &str| drop(writeln!(stderr(), "{step}"));
+    let progress = |step: &str| note!("{step}");
     let store = open_existing(&args.store, &env)?;
     let restore = Restore::plan(env.clone(), store, options, &progress).await?;
     describe(&restore, node);

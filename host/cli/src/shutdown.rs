@@ -19,8 +19,7 @@ pub async fn stop_signal() {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        eprintln!("headwater: second signal received, exiting immediately");
-        std::process::exit(130);
+        headwater_env::stderr::exit_with(130, "second signal received, exiting immediately");
     });
 }
 

@@ -2,14 +2,16 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
+use headwater_node_server::input::store_url;
 use headwater_store::Store;
 use url::Url;
 
-/// Accepts the URL of a store that several processes can share.
+/// Accepts the URL or path of a store that several processes can share.
 pub fn persistent_url(text: &str) -> Result<String> {
-    let is_valid = Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "file" | "s3"));
+    let text = store_url(text)?;
+    let is_valid = Url::parse(&text).is_ok_and(|url| matches!(url.scheme(), "file" | "s3"));
     ensure!(is_valid, "expected file:///path or s3://bucket/prefix, found {text}");
-    Ok(text.to_owned())
+    Ok(text)
 }
 
 /// Opens a store without creating its directory.
@@ -18,5 +20,5 @@ pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
     if let ("file", Ok(path)) = (url.scheme(), url.to_file_path()) {
         env.disk.list(&path).with_context(|| format!("cannot read {}", path.display()))?;
     }
-    Ok(Store::open(text, env.clone())?)
+    Ok(Store::open(url.as_str(), env.clone())?)
 }

@@ -8,6 +8,7 @@ use super::{assignment, gc, movement, prune, report, rollback, shadow};
 use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::count;
+use headwater_env::task::critical;
 use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
 use headwater_node_stream::{Streams, TransferOutcome};
 use headwater_policy::Planner;
@@ -31,16 +32,16 @@ const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
     let mut views = controller.metadata.views();
     let mut background = JoinSet::new();
-    background.spawn(gc::run(controller.clone()));
-    background.spawn(prune::run(controller.clone()));
-    background.spawn(gc::relocate(controller.clone(), streams.clone()));
+    background.spawn(critical("gc", gc::run(controller.clone())));
+    background.spawn(critical("prune", prune::run(controller.clone())));
+    background.spawn(critical("relocation", gc::relocate(controller.clone(), streams.clone())));
     for work in [Job::Sweep, Job::Trim] {
-        background.spawn(work.run(controller.clone(), streams.clone()));
+        background.spawn(critical("maintenance", work.run(controller.clone(), streams.clone())));
     }
-    background.spawn(crate::pins::expire(controller.clone()));
-    background.spawn(rollback::run(controller.clone()));
-    background.spawn(shadow::run(controller.clone()));
-    background.spawn(report::run(controller.clone(), streams.clone(), me.node));
+    background.spawn(critical("pin-expiry", crate::pins::expire(controller.clone())));
+    background.spawn(critical("rollback", rollback::run(controller.clone())));
+    background.spawn(critical("shadow", shadow::run(controller.clone())));
+    background.spawn(critical("load-report", report::run(controller.clone(), streams.clone(), me.node)));
     let mut executor = Executor {
         retired_at: BTreeMap::new(),
         waits: BTreeMap::new(),

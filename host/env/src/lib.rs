@@ -15,6 +15,10 @@ pub mod faults;
 mod real;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on tokio's paused clock")]
 pub mod sim;
+#[doc(hidden)]
+pub mod stderr;
+#[doc(hidden)]
+pub mod task;
 
 pub use backoff::Backoff;
 pub use counters::{add, count, raise};

@@ -23,6 +23,9 @@ pub enum EmptyArray {
 
 /// Splits a body into the stored form of its messages. One level of array is taken apart.
 pub fn split(body: &[u8], empty: EmptyArray) -> Result<Bytes, InvalidBody> {
+    if strip_bom(body).len() < body.len() {
+        return Err(InvalidBody("the body is not valid JSON: it starts with a byte order mark".into()));
+    }
     check_depth(body)?;
     let mut stored = Stored(Vec::with_capacity(body.len() + 1));
     if body.trim_ascii_start().first() != Some(&b'[') {
@@ -35,6 +38,11 @@ pub fn split(body: &[u8], empty: EmptyArray) -> Result<Bytes, InvalidBody> {
         return Err(InvalidBody("an empty JSON array appends nothing".into()));
     }
     Ok(stored.0.into())
+}
+
+/// Removes a leading UTF-8 byte order mark, which some editors write and JSON parsers reject.
+pub fn strip_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
 /// Messages in their stored form. Each is written as it is read: an array may have millions of them.

@@ -11,6 +11,7 @@ use crate::error::Unavailable;
 use crate::peer::pool::Lane;
 use crate::wire;
 use headwater_env::count;
+use headwater_env::task::spawn_critical;
 use headwater_metadata::Digest;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -57,7 +58,7 @@ impl Barrier {
     pub(crate) fn start(core: Arc<Core>) -> Barrier {
         let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let last_error = Arc::new(Mutex::new("no response from a leader".to_owned()));
-        tokio::spawn(run(core.clone(), waiting, last_error.clone()));
+        spawn_critical("read-barrier", run(core.clone(), waiting, last_error.clone()));
         Barrier { core, queue, last_error }
     }
 

@@ -18,6 +18,7 @@ use crate::peer::book::AddressBook;
 use crate::peer::pool::Pool;
 use crate::peer::receive::Receiver;
 use crate::propose::InFlight;
+use crate::quorum::NoQuorum;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshot::SnapshotFile;
 use crate::status::Peer;
@@ -63,6 +64,8 @@ pub(crate) struct Core {
     pub options: Options,
     pub counters: Arc<Counters>,
     pub fatal: FatalCell,
+    /// Result of the latest probe of the voters.
+    pub no_quorum: Mutex<Option<NoQuorum>>,
     /// Monotonic time of the last message from a leader, in milliseconds.
     pub last_leader_contact: AtomicU64,
     /// The local log is behind the watermark seen at startup (`Options::reached`).
@@ -158,8 +161,9 @@ impl Core {
         Some(Behind { own: self.log.last().map_or(0, |id| id.index), reached: reached.index })
     }
 
-    /// Describes a lagging log or a divergence if there is one; otherwise returns `other`.
+    /// Describes a lagging log, a divergence or a lost quorum if there is one; otherwise returns `other`.
     pub(crate) fn root_cause_or(&self, other: String) -> String {
+        let other = self.no_quorum.lock().as_ref().map_or(other, NoQuorum::to_string);
         match self.behind() {
             Some(behind) => behind.to_string(),
             None => self.consistency.root_cause_or(other),

@@ -6,7 +6,7 @@
 //! - `propose/`, `barrier`: writes and linearizable reads
 //! - `log_store/`, `purge`: the log on disk and its compaction
 //! - `state_machine/`: apply, views and snapshots
-//! - `liveness/`: heartbeats, leases and eviction
+//! - `liveness/`, `quorum`: heartbeats, leases, eviction and unreachable voters
 //! - `consistency/`: divergence detection and repair
 //! - `peer/`, `membership`, `removal`, `timing`: transport, voters and learners, Raft timeouts
 //! - `archive`, `restore`: the interfaces to the archiver and to `headwater restore`
@@ -32,6 +32,7 @@ mod options;
 mod peer;
 mod propose;
 mod purge;
+mod quorum;
 mod removal;
 mod restore;
 mod state_machine;
@@ -53,7 +54,11 @@ pub use hooks::{Body, Hooks};
 pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
 pub use metadata::Metadata;
 pub use options::{Options, raft_heartbeat};
+#[doc(hidden)]
+pub use peer::auth::equivalent_secret;
 pub use propose::{as_request, in_request};
+#[doc(hidden)]
+pub use quorum::NoQuorum;
 #[doc(hidden)]
 pub use removal::{NODE_REMOVED, RemovalError};
 #[doc(hidden)]

@@ -24,12 +24,14 @@ use crate::peer::receive::Receiver;
 use crate::peer::{hello, server};
 use crate::propose::{InFlight, Proposer};
 use crate::purge;
+use crate::quorum;
 use crate::removal::{self, NODE_REMOVED, RemovalError};
 use crate::state_machine::StateMachine;
 use crate::status::{Peer, Status};
 use crate::timing;
 use crate::types::{MemberInfo, Raft, Runtime, point};
 use crate::upgrade::{self, finalize::FinalizeError, status::UpgradeStatus};
+use headwater_env::task::spawn_critical;
 use headwater_env::{Env, Listener};
 use headwater_metadata::{Command, LogPoint, NodeId, Outcome, Placement, Register, RetiredBy, Session, View};
 use openraft::SnapshotPolicy;
@@ -100,7 +102,7 @@ impl Metadata {
         // Before raft: replaying the log may ask policies, which are compiled on this announcement.
         let stop = watch::Sender::new(false);
         let announcing = published.clone().announce_policies(env.clone(), hooks.clone(), stop.subscribe());
-        tokio::spawn(announcing);
+        spawn_critical("policy-announcer", announcing);
         let (pool, book) = (peers.pool.clone(), peers.pool.book());
         let peer = Peer { member: me.member, node: me.node, epoch, address: address.clone() };
         hello::check_not_copy(&pool, &book, &peer).await?;
@@ -137,6 +139,7 @@ impl Metadata {
             options,
             counters,
             fatal,
+            no_quorum: Mutex::default(),
             last_leader_contact: AtomicU64::new(0),
             lagging: AtomicBool::new(lagging),
             resigning: AtomicBool::new(false),
@@ -174,12 +177,12 @@ impl Metadata {
     ) -> Result<(), StartError> {
         let core = &self.core;
         core.book.learn([core.my_peer()]).await;
-        tokio::spawn(server::listen(core.clone(), listener));
-        tokio::spawn(watch_raft(core.clone()));
-        tokio::spawn(timing::heartbeat_loop(core.clone()));
-        tokio::spawn(keep_replays_short(core.clone()));
-        tokio::spawn(purge::run(core.clone()));
-        tokio::spawn(catch_up(core.clone()));
+        spawn_critical("peer-listener", server::listen(core.clone(), listener));
+        spawn_critical("raft-monitor", watch_raft(core.clone()));
+        spawn_critical("raft-heartbeat", timing::heartbeat_loop(core.clone()));
+        spawn_critical("snapshot", keep_replays_short(core.clone()));
+        spawn_critical("log-purge", purge::run(core.clone()));
+        spawn_critical("catch-up", catch_up(core.clone()));
         let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
         if bootstraps && pristine {
             // The first flush stamps the log with this version.
@@ -193,11 +196,12 @@ impl Metadata {
                 None => error,
             })?;
         }
-        tokio::spawn(hello::announce_loop(core.clone()));
-        tokio::spawn(membership::reconcile_loop(core.clone()));
-        tokio::spawn(self.lease.clone().renew_loop(self.proposer.clone()));
-        tokio::spawn(liveness::watch(core.clone()));
-        tokio::spawn(consistency::watch(core.clone(), self.proposer.clone()));
+        spawn_critical("address-announcer", hello::announce_loop(core.clone()));
+        spawn_critical("membership", membership::reconcile_loop(core.clone()));
+        spawn_critical("lease", self.lease.clone().renew_loop(self.proposer.clone()));
+        spawn_critical("quorum-monitor", quorum::monitor(core.clone(), self.lease()));
+        spawn_critical("liveness", liveness::watch(core.clone()));
+        spawn_critical("consistency", consistency::watch(core.clone(), self.proposer.clone()));
         Ok(())
     }
 
@@ -542,8 +546,11 @@ async fn watch_raft(core: Arc<Core>) {
         }
         tokio::select! {
             biased;
-            changed = metrics.changed() => if changed.is_err() { return },
             _ = stop.wait_for(|stop| *stop) => return,
+            // A panic in openraft closes the channel without publishing an error.
+            changed = metrics.changed() => if changed.is_err() {
+                return core.fatal.report(Fatal::Raft("its main task ended unexpectedly".to_owned()));
+            },
         }
     }
 }

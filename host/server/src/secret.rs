@@ -1,14 +1,13 @@
 //! Reads secrets from files, because command lines are visible to other users.
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use headwater_env::Env;
 use std::path::Path;
 
-/// The text of a file without the white space around it.
+/// The text of a file without the white space around it. Keeps a byte order mark: see
+/// [`headwater_raft::equivalent_secret`].
 pub fn read(env: &Env, file: &Path) -> anyhow::Result<String> {
-    let bytes = env.disk.read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let text = String::from_utf8(bytes).with_context(|| format!("{} is not text", file.display()))?;
-    match text.trim() {
+    match crate::input::read_text_with_bom(env, file)?.trim() {
         "" => bail!("{} is empty", file.display()),
         secret => Ok(secret.to_owned()),
     }

@@ -6,6 +6,7 @@
 use super::session::register;
 use super::{NodeError, Parts, Phase, policy_sync};
 use headwater_env::Listener;
+use headwater_env::task::critical;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
 use headwater_node_api::Exit;
 use headwater_node_control as control;
@@ -91,7 +92,7 @@ pub async fn serve(
     let mut continues = None;
     // Accept now, so that requests before registration get 503 instead of hanging.
     let mut front = JoinSet::new();
-    front.spawn(headwater_node_http::listen(client, parts.frontend.clone()));
+    front.spawn(critical("client-listener", headwater_node_http::listen(client, parts.frontend.clone())));
     loop {
         parts.phase.send_replace(Phase::Registering);
         let session = start_session(parts, epoch, continues, stop.as_mut()).await?;
@@ -156,13 +157,16 @@ async fn start_serving(
     tracing::info!(%session, address = %parts.address, %peer, "serving");
     warn_of_shared_address(parts, session);
     let mut tasks = JoinSet::new();
-    tasks.spawn(control::run(controller.clone(), streams.clone(), session));
-    tasks.spawn(control::watch_store(controller.clone(), streams.clone()));
+    tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
+    tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
     if let Some(epoch) = continues {
         tasks.spawn(control::collect_after(controller, Session { epoch, ..session }));
     }
     let metadata = parts.metadata.clone();
-    tasks.spawn(parts.subscriptions.clone().run(streams.clone(), move || metadata.status().is_leader));
+    tasks.spawn(critical(
+        "subscriptions",
+        parts.subscriptions.clone().run(streams.clone(), move || metadata.status().is_leader),
+    ));
     (streams, tasks)
 }
 

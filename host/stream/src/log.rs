@@ -6,7 +6,7 @@
 
 use headwater_env::{Backoff, BoxFuture, Env};
 use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, StreamId, View};
-use headwater_raft::{Metadata, NotArchived, ProposeError, Unavailable};
+use headwater_raft::{Metadata, NoQuorum, NotArchived, ProposeError, Unavailable};
 use headwater_store::Store;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,11 @@ pub trait Log: Send + Sync + 'static {
     #[doc(hidden)]
     fn is_archived(&self, _id: StreamId) -> bool {
         false
+    }
+    /// The unreachable voters, if they prevent a quorum.
+    #[doc(hidden)]
+    fn no_quorum(&self) -> Option<NoQuorum> {
+        None
     }
 }
 
@@ -79,6 +84,10 @@ impl Log for Metadata {
     fn is_archived(&self, id: StreamId) -> bool {
         Metadata::is_archived(self, id)
     }
+
+    fn no_quorum(&self) -> Option<NoQuorum> {
+        Metadata::no_quorum(self)
+    }
 }
 
 /// Returns whether objects that the local view no longer needs may be deleted. Must precede every deletion.
@@ -96,6 +105,26 @@ pub async fn note_reached(log: &dyn Log, store: &Store) -> bool {
         return false;
     }
     !log.view().is_pinned()
+}
+
+/// Runs `operation`, and cancels it if the quorum is found to be lost after `grace`. It may still take effect.
+#[doc(hidden)]
+pub async fn unless_no_quorum<T>(
+    log: &dyn Log,
+    env: &Env,
+    grace: Duration,
+    mut operation: impl Future<Output = T> + Unpin,
+) -> Result<T, NoQuorum> {
+    let mut delay = grace;
+    loop {
+        if let Some(output) = env.timeout(delay, &mut operation).await {
+            return Ok(output);
+        }
+        if let Some(error) = log.no_quorum() {
+            return Err(error);
+        }
+        delay = Duration::from_millis(250);
+    }
 }
 
 /// Retries a proposal until it has an outcome. Fails if the session has ended or the command can never be

@@ -24,6 +24,8 @@ pub const TOKEN_TTL_SECS: u64 = 24 * 3600;
 /// Decrypts and caches the cluster's keys.
 pub struct Keyring {
     seal: LessSafeKey,
+    /// Decrypts the keys of nodes whose secret file differs by a byte order mark.
+    equivalent_seal: LessSafeKey,
     opened: Mutex<BTreeMap<Bytes, Option<Arc<Key>>>>,
 }
 
@@ -59,10 +61,15 @@ const JWT_HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 impl Keyring {
     /// `secret` is the cluster secret, which is empty if the nodes are unreachable from outside.
     pub fn new(secret: &[u8]) -> Keyring {
+        let equivalent_seal = Keyring::derive(&headwater_raft::equivalent_secret(secret));
+        Keyring { seal: Keyring::derive(secret), equivalent_seal, opened: Mutex::default() }
+    }
+
+    fn derive(secret: &[u8]) -> LessSafeKey {
         let key = hmac::sign(&hmac::Key::new(HMAC_SHA256, secret), b"headwater: keys of subscriptions");
         let key =
             UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("a SHA-256 digest is a valid AES-256 key");
-        Keyring { seal: LessSafeKey::new(key), opened: Mutex::default() }
+        LessSafeKey::new(key)
     }
 
     /// Generates an encrypted key.
@@ -93,7 +100,8 @@ impl Keyring {
         if let Some(known) = opened.get(&key.sealed) {
             return known.clone();
         }
-        let found = self.unseal(key).map(Arc::new);
+        let seals = [&self.seal, &self.equivalent_seal];
+        let found = seals.into_iter().find_map(|seal| Keyring::unseal(seal, key)).map(Arc::new);
         if found.is_none() {
             tracing::warn!("cannot decrypt a signing key: it was encrypted with a different cluster secret");
         }
@@ -101,11 +109,11 @@ impl Keyring {
         found
     }
 
-    fn unseal(&self, key: &SigningKey) -> Option<Key> {
+    fn unseal(seal: &LessSafeKey, key: &SigningKey) -> Option<Key> {
         let (nonce, sealed) = key.sealed.split_at_checked(NONCE_LEN)?;
         let mut seed = sealed.to_vec();
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let seed = self.seal.open_in_place(nonce, Aad::from(key.public), &mut seed).ok()?;
+        let seed = seal.open_in_place(nonce, Aad::from(key.public), &mut seed).ok()?;
         let key = Key::new(seed.first_chunk()?);
         Some(key)
     }
@@ -247,6 +255,14 @@ mod tests {
         ] {
             assert_eq!(ring.verify(&view, &forged, one, 5_000), Err(BadToken::Invalid), "{forged}");
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_in_the_secret_keeps_keys_readable() {
+        let env = World::new(1).env("n");
+        let (plain, marked) = (Keyring::new(b"one"), Keyring::new("\u{feff}one".as_bytes()));
+        assert!(plain.current(&view(&[marked.generate(&env, 0)])).0.is_some());
+        assert!(marked.current(&view(&[plain.generate(&env, 0)])).0.is_some());
     }
 
     #[test]

@@ -66,8 +66,11 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
         };
         // Reap every finished task, because its subscription cannot be woken again until then.
         while let Some(ended) = done.take().or_else(|| tasks.try_join_next()) {
-            if let Ok(key) = ended {
-                busy.remove(&key);
+            match ended {
+                Ok(key) => drop(busy.remove(&key)),
+                // Its subscription would never be woken again.
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(_) => {}
             }
         }
     }

@@ -308,7 +308,7 @@ impl Cluster {
 
     /// Waits until a new cluster can lose a node: three vote, or all of fewer, and the change that made
     /// it so is applied everywhere. Before that the old majority of two is needed too.
-    async fn formed(&self) -> Result<()> {
+    pub async fn formed(&self) -> Result<()> {
         let voters = self.nodes.len().min(3);
         eventually("the voters", || async {
             for node in &self.nodes {

@@ -208,6 +208,11 @@ impl Node {
 
     /// Starts the process.
     pub fn spawn(&self) -> Result<()> {
+        self.spawn_with_stderr(None)
+    }
+
+    /// Starts the process. Its stderr defaults to the log file.
+    pub fn spawn_with_stderr(&self, stderr: Option<Stdio>) -> Result<()> {
         let mut running = held(&self.running);
         ensure!(running.is_none(), "node {} runs already", self.id);
         let settings = held(&self.settings).clone();
@@ -234,7 +239,7 @@ impl Node {
             .envs(&settings.env)
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
-            .stderr(Stdio::from(log));
+            .stderr(stderr.unwrap_or_else(|| log.into()));
         let child = command.spawn().with_context(|| format!("start {}", binary.display()))?;
         self.sources.add(child.id(), self.id);
         *running = Some(Running { _watchdog: Watchdog::start(&child)?, child });

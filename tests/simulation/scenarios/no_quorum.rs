@@ -1,10 +1,13 @@
 //! Without a quorum, open streams stay available and requests that need the metadata log get a 503.
 
-use super::helpers::{BINARY, retry, url};
+use super::helpers::{BINARY, next, retry, url};
 use super::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::eventually;
 use headwater_harness::http::Request;
+use headwater_harness::openapi::{Description, Seen};
+use serde_json::json;
+use std::time::Duration;
 
 /// Expects a 503 problem document with `Retry-After` and one of these reasons.
 async fn expect_unavailable(request: Request<'_>, reasons: &[&str]) -> Result<()> {
@@ -76,4 +79,53 @@ fn open_streams_stay_available_and_other_requests_get_a_reason() {
         cluster.same_state().await;
         Ok(())
     });
+}
+
+#[test]
+fn unreachable_voters_are_named_within_ten_seconds() {
+    for (leads, partitioned) in [(true, true), (true, false), (false, true), (false, false)] {
+        scenario(async move |cluster| {
+            cluster.start_three(10).await?;
+            let leader = cluster.wait_for_leader().await;
+            let node = if leads { leader } else { next(leader) };
+            let down: Vec<u64> = (1..=3).filter(|id| *id != node).collect();
+            let (client, api) = (cluster.client(), cluster.api(node));
+            cluster.open_stream_on(down[0], "/remote").await?;
+            client.create(url(node, "/unplaced")).await?;
+            cluster.same_state().await;
+            match partitioned {
+                true => cluster.isolate(node),
+                false => down.iter().for_each(|id| cluster.kill(*id)),
+            }
+
+            let evict = format!("/admin/nodes/{}?if_silent=true", down[0]);
+            let requests = async {
+                tokio::try_join!(
+                    client.head(url(node, "/unplaced")).send(),
+                    client.put(url(node, "/new")).send(),
+                    client.post(url(node, "/unplaced")).content_type(BINARY).body("x").send(),
+                    api.ask("DELETE", &evict, |request| request),
+                )
+            };
+            let (head, create, append, evict) =
+                tokio::time::timeout(Duration::from_secs(9), requests).await??;
+            let redirect = client.get(url(node, "/remote")).send().await?.expect(307)?;
+            let ids = format!("{}, {}", down[0], down[1]);
+            for (method, response) in
+                [("HEAD", &head), ("PUT", &create), ("POST", &append), ("GET", &redirect)]
+            {
+                ensure!(response.header("headwater-no-quorum") == Some(&ids), "{}", response.describe());
+                Description::clients().judge(&Seen::of(method, "/name", response))?;
+            }
+            let path = format!("/admin/nodes/{node}");
+            let refused = api.post(&path, &json!({ "slots": 7 })).await?;
+            ensure!(!refused.json()?.to_string().contains("may still"), "{}", refused.describe());
+            let cause = format!("no quorum (unreachable: node {}, node {})", down[0], down[1]);
+            for response in [create, append, evict, refused] {
+                let problem = response.expect(503)?.json()?;
+                ensure!(problem.to_string().contains(&cause), "{problem}");
+            }
+            Ok(())
+        });
+    }
 }

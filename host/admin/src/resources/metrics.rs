@@ -64,6 +64,8 @@ fn node(text: &mut Text, state: &AdminState) {
     text.gauge("headwater_latest_version", help, &[("", version::LATEST.into())]);
     let help = "Index of the last log entry that this node knows to be archived in the store.";
     text.gauge("headwater_archived_index", help, &[("", state.metadata.archived())]);
+    let help = "Log lines lost because stderr failed or was too slow.";
+    text.counter("headwater_log_dropped_lines_total", help, &[("", headwater_env::stderr::dropped_lines())]);
     let totals = view.totals();
     text.gauge(
         "headwater_streams",

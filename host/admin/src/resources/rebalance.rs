@@ -45,6 +45,7 @@ pub async fn start(
     if dry_run {
         return Ok((StatusCode::OK, Json(plan)));
     }
+    crate::quorum::require(&state)?;
     if !rebalance::start(&state.controller, transfers) {
         return Err(Problem::conflict(
             "a rebalance is already running on this node: GET /admin/rebalance shows its progress",

@@ -32,6 +32,7 @@ pub async fn start(
         let stream = streams::find(&view, &name)?;
         let command = Command::Transfer { stream: stream.id, epoch: stream.epoch, target: NodeId(to) };
         headwater_env::fail_point!(&format!("transfer.found{name}"));
+        crate::quorum::require(&state)?;
         let result = state.metadata.propose(command).await;
         // The request names no epoch, so retry if the stream was opened concurrently.
         let stale_epoch = matches!(result, Ok(Outcome::Rejected(Rejection::StreamEpoch { .. })));

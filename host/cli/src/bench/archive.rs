@@ -133,7 +133,7 @@ async fn compare<F: Future<Output = anyhow::Result<Measurement>>>(
     clusters: &[LocalCluster],
     round: impl Fn(usize, u16) -> F,
 ) -> anyhow::Result<Vec<Row>> {
-    eprintln!("measuring: {what}");
+    note!("measuring: {what}");
     let cpu_times = || -> anyhow::Result<Vec<Duration>> {
         clusters.iter().map(|it| it.children.iter().map(|child| cpu_time(env, child)).sum()).collect()
     };

@@ -13,7 +13,7 @@ pub struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
     /// URL of any node in the cluster (HTTP only).
-    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437", value_parser = crate::address::node_url)]
     pub url: String,
     /// Number of connections, each with one request in flight.
     #[arg(long, value_name = "N", default_value_t = 64)]

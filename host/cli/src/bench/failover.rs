@@ -78,7 +78,7 @@ impl Benchmark {
             let owner = usize::from(number) % self.cluster.nodes.len();
             let kill = self.kill(&format!("{prefix}/{number}"), owner).await?;
             let role = if kill.was_leader { "the leader" } else { "not the leader" };
-            eprintln!("kill {}: {:.2} s ({role})", number + 1, kill.downtime.as_secs_f64());
+            note!("kill {}: {:.2} s ({role})", number + 1, kill.downtime.as_secs_f64());
             kills.push(kill);
         }
         Ok(kills)

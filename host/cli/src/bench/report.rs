@@ -21,9 +21,9 @@ fn milliseconds(time: Duration) -> f64 {
 impl Report {
     /// Adds a measurement.
     pub fn add(&mut self, name: &'static str, row: Measurement) {
-        eprintln!("{name}: {:.0} per second", row.rate());
+        note!("{name}: {:.0} per second", row.rate());
         if let Some(error) = &row.error {
-            eprintln!("{name}: {} errors, the first: {error}", row.errors);
+            note!("{name}: {} errors, the first: {error}", row.errors);
         }
         self.rows.push((name, row));
     }

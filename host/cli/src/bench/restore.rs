@@ -62,7 +62,7 @@ async fn measure(
 ) -> anyhow::Result<[(&'static str, f64); 4]> {
     cluster.wait_ready().await?;
     let prefix = format!("http://{}/bench", cluster.nodes[0].client);
-    eprintln!("writing {streams} streams");
+    note!("writing {streams} streams");
     workload::create(env, CONNECTIONS, &prefix, streams).await?.without_errors()?;
     workload::each_stream(env, CONNECTIONS, &prefix, streams, (Method::POST, RECORD), |it| it.expect(&[204]))
         .await?
@@ -72,7 +72,7 @@ async fn measure(
         .rename(&cluster.data_dir(&cluster.nodes[0]), &cluster.dir.join("lost"))
         .context("cannot move the data directory")?;
 
-    eprintln!("restoring");
+    note!("restoring");
     let start = env.clock.monotonic();
     let step = |what| (what, (env.clock.monotonic() - start).as_secs_f64());
     let output = cluster.command("restore", &cluster.nodes[0])?.arg("--yes").output().await?;

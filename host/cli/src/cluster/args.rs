@@ -1,8 +1,9 @@
 //! Arguments of the cluster administration commands.
 
+use crate::address::stream_path;
 use crate::client::AdminArgs;
 use clap::Subcommand;
-use headwater_node_api::values::{duration, label, size};
+use headwater_node_api::values::{LabelList, duration, label_list, size};
 use std::time::Duration;
 
 /// Cluster administration commands.
@@ -21,6 +22,7 @@ pub enum ClusterCommand {
     /// Show a stream's owner, epoch and retained range.
     Stream {
         /// Stream name (its URL path).
+        #[arg(value_parser = stream_path)]
         name: String,
         /// Accept the data loss in a damaged stream, so that it accepts appends again.
         #[arg(long)]
@@ -48,10 +50,10 @@ pub enum ClusterCommand {
     Label {
         /// Node ID.
         id: u64,
-        /// Labels to set.
-        #[arg(value_name = "K=V", required_unless_present = "remove", value_parser = label)]
-        labels: Vec<(String, String)>,
-        /// Remove a label. Can be repeated.
+        /// Labels to set, separated by spaces or commas. An item without `=` continues the previous value.
+        #[arg(value_name = "K=V", required_unless_present = "remove", value_parser = label_list)]
+        labels: Vec<LabelList>,
+        /// Comma-separated labels to remove. Can be repeated.
         #[arg(long, value_name = "K")]
         remove: Vec<String>,
         #[command(flatten)]
@@ -108,6 +110,7 @@ pub enum ClusterCommand {
     /// Transfer a stream to another node.
     Transfer {
         /// Stream name (its URL path).
+        #[arg(value_parser = stream_path)]
         name: String,
         /// Target node ID.
         #[arg(long, value_name = "ID", required_unless_present = "cancel")]
@@ -124,11 +127,12 @@ pub enum ClusterCommand {
     /// Set or show a stream's retention limits. Omitted limits are unchanged.
     Retain {
         /// Stream name (its URL path).
+        #[arg(value_parser = stream_path)]
         name: String,
         /// Maximum age of retained data.
         #[arg(long, value_name = "TIME", value_parser = duration)]
         age: Option<Duration>,
-        /// Maximum size of retained data, for example 64MiB or 10GiB.
+        /// Maximum size of retained data, for example 10GB or 1.5GiB.
         #[arg(long, value_name = "SIZE", value_parser = size)]
         bytes: Option<u64>,
         /// Clear all limits except those set by this command.
@@ -141,6 +145,7 @@ pub enum ClusterCommand {
     #[command(group(clap::ArgGroup::new("cutoff").required(true)))]
     Trim {
         /// Stream name (its URL path).
+        #[arg(value_parser = stream_path)]
         name: String,
         /// Trim everything before this offset, taken from an earlier response. `now` trims all committed
         /// data.

@@ -30,7 +30,7 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             show(&nodes::set_slots(&client(&admin)?, id, slots).await?, admin.json);
         }
         ClusterCommand::Label { id, labels, remove, admin } => {
-            show(&nodes::update_labels(&client(&admin)?, id, labels, &remove).await?, admin.json);
+            show(&nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?, admin.json);
         }
         ClusterCommand::Drain { id, wait, admin } => {
             let client = client(&admin)?;

@@ -28,7 +28,12 @@ pub async fn update_labels(
     let path = paths::admin_node(id);
     let Node { mut labels, .. } = decode(&client.get(&path).await?)?;
     labels.extend(set);
-    labels.retain(|key, _| !remove.contains(key));
+    for keys in remove {
+        // A key may itself contain a comma.
+        if labels.remove(keys).is_none() {
+            labels.retain(|key, _| !keys.split(',').any(|removed| removed.trim() == key));
+        }
+    }
     client.submit(&path, &UpdateNodeRequest { labels: Some(labels), ..Default::default() }).await
 }
 

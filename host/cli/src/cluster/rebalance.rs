@@ -46,7 +46,7 @@ async fn wait(client: &AdminClient, env: &Env, planned: u64, as_json: bool) -> a
              point --admin at a single node"
         );
         if last.as_ref() != Some(&progress) {
-            eprintln!("{} of {planned} moved", progress.done);
+            note!("{} of {planned} moved", progress.done);
         }
         if !progress.running {
             show(&body, as_json);

@@ -61,5 +61,5 @@ pub fn print_result(body: &Value, digest: &str, message: &str, as_json: bool) {
         return print_json(body);
     }
     out!("{}", sanitize(digest));
-    eprintln!("{}", sanitize(message));
+    note!("{}", sanitize(message));
 }

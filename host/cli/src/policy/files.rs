@@ -6,6 +6,8 @@ use headwater_policy::Trial;
 use headwater_policy::scenario::Scenario;
 use std::path::Path;
 
+pub use headwater_node_server::input::read_text;
+
 /// Reads a component. The path `builtin` selects the built-in policy.
 pub fn read_component(env: &Env, file: &Path) -> anyhow::Result<Vec<u8>> {
     if file == Path::new("builtin") {
@@ -21,10 +23,6 @@ pub fn load_policy(env: &Env, file: &Path) -> anyhow::Result<Trial> {
 
 pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Scenario> {
     Scenario::parse(&read_text(env, file)?).with_context(|| format!("invalid scenario {}", file.display()))
-}
-
-pub fn read_text(env: &Env, file: &Path) -> anyhow::Result<String> {
-    String::from_utf8(read(env, file)?).with_context(|| format!("{} is not valid UTF-8", file.display()))
 }
 
 fn read(env: &Env, file: &Path) -> anyhow::Result<Vec<u8>> {

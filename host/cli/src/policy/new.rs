@@ -80,7 +80,7 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     out!("{}", dir.display());
-    eprintln!("Next: cd {}, cargo test, headwater policy build. See README.md for more.", dir.display());
+    note!("Next: cd {}, cargo test, headwater policy build. See README.md for more.", dir.display());
     Ok(Exit::Done)
 }
 

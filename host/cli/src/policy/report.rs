@@ -43,7 +43,7 @@ pub fn report(setup: &Setup, simulated: &Simulated, other: Option<&Simulated>) -
 /// Points out the default stream names, which would not exercise a policy that matches on paths.
 pub fn print_names_hint(names: Option<&str>) {
     if names.is_none() {
-        eprintln!("Streams were named {NAMES}; override with --names '/logs/{{n}}'");
+        note!("Streams were named {NAMES}; override with --names '/logs/{{n}}'");
     }
 }
 

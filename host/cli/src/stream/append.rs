@@ -1,83 +1,61 @@
 //! `headwater append`.
 
 use super::client::{LONG_RETRY_TIMEOUT, StreamClient};
+use super::lines::{Batch, Batcher, json_text};
 use crate::paths;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use headwater_env::Env;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::limits::MAX_BODY;
 use headwater_node_protocol::media::is_json;
 use http::{HeaderName, Method, StatusCode, header};
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Reads the record from the argument, a file or stdin.
-pub async fn read_record(
-    env: &Env,
-    data: Option<String>,
-    file: Option<PathBuf>,
-    close: bool,
-) -> anyhow::Result<Bytes> {
+pub async fn read_record(data: Option<String>, file: Option<PathBuf>, close: bool) -> anyhow::Result<Bytes> {
     if let Some(data) = data {
         return Ok(data.into());
     }
-    if let Some(file) = file {
-        let bytes = env.disk.read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-        return Ok(bytes.into());
-    }
-    if std::io::stdin().is_terminal() {
+    if file.is_none() && std::io::stdin().is_terminal() {
         if close {
             return Ok(Bytes::new());
         }
-        eprintln!("(reading the record from stdin; press Ctrl-D to finish)");
+        note!("(reading the record from stdin; press Ctrl-D to finish)");
     }
-    let mut bytes = Vec::new();
-    tokio::io::stdin()
-        .take(MAX_BODY as u64 + 1)
-        .read_to_end(&mut bytes)
-        .await
-        .context("cannot read stdin")?;
-    check_size(&bytes)?;
-    Ok(bytes.into())
+    // The limit is enforced here because the input may be unbounded.
+    let (mut input, mut record) = (open(file).await?.take(MAX_BODY as u64 + 1), Vec::new());
+    input.read_to_end(&mut record).await.context("cannot read the input")?;
+    let limit = MAX_BODY >> 20;
+    ensure!(record.len() <= MAX_BODY, "record exceeds the {limit} MiB limit; --lines appends line by line");
+    Ok(record.into())
 }
 
-/// Enforces the server's size limit locally, because stdin may be unbounded.
-fn check_size(record: &[u8]) -> anyhow::Result<()> {
-    let limit = MAX_BODY >> 20;
-    ensure!(record.len() <= MAX_BODY, "record exceeds the {limit} MiB limit; --lines appends one per line");
-    Ok(())
+/// Opens a file, or stdin.
+#[allow(clippy::disallowed_methods, reason = "`Disk` cannot stream from a pipe or a read-only file")]
+async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin>> {
+    let Some(file) = file else { return Ok(Box::new(tokio::io::stdin())) };
+    let opened = tokio::fs::File::open(&file).await;
+    Ok(Box::new(opened.with_context(|| format!("cannot read {}", file.display()))?))
 }
 
 /// Appends each line exactly once. A pipe cannot be reread, so this retries as an idempotent producer.
 pub async fn append_lines(
     client: &StreamClient,
     name: &str,
+    file: Option<PathBuf>,
     content_type: Option<String>,
 ) -> anyhow::Result<()> {
+    let input = open(file).await?;
     let path = paths::stream(name);
     let content_type = match content_type {
         Some(content_type) => content_type,
         None => fetch_content_type(client, &path).await?,
     };
-    let json = is_json(&content_type);
-    let mut input = BufReader::new(tokio::io::stdin());
+    let mut batches = Batcher::new(input, is_json(&content_type));
     let mut sent = 0_u64;
-    for number in 1_u64.. {
-        let mut line = Vec::new();
-        (&mut input)
-            .take(MAX_BODY as u64 + 1)
-            .read_until(b'\n', &mut line)
-            .await
-            .context("cannot read stdin")?;
-        if line.is_empty() {
-            break;
-        }
-        check_size(&line)?;
-        if json && line.trim_ascii().is_empty() {
-            continue;
-        }
+    while let Some(Batch { first_line, body }) = batches.next().await? {
         let headers = [
             (header::CONTENT_TYPE, content_type.clone()),
             (names::PRODUCER_ID, format!("headwater-{}", client.id())),
@@ -86,22 +64,22 @@ pub async fn append_lines(
         ];
         let appended = async {
             client
-                .send_with_retries(Method::POST, &path, &headers, line.into(), LONG_RETRY_TIMEOUT)
+                .send_with_retries(Method::POST, &path, &headers, body.into(), LONG_RETRY_TIMEOUT)
                 .await?
                 .error_for_status()
                 .await
         };
-        appended.await.with_context(|| format!("line {number}"))?;
+        appended.await.with_context(|| format!("cannot append from line {first_line}"))?;
         sent += 1;
     }
     Ok(())
 }
 
-/// Appends one record. Never retries, because a failed request may have taken effect.
+/// Appends one record. Uses no producer, because a script that calls this in a loop would reach their limit.
 pub async fn append(
     client: &StreamClient,
     name: &str,
-    body: Bytes,
+    mut body: Bytes,
     content_type: Option<String>,
     seq: Option<String>,
     close: bool,
@@ -116,6 +94,9 @@ pub async fn append(
             Some(content_type) => content_type,
             None => fetch_content_type(client, &path).await?,
         };
+        if is_json(&content_type) {
+            body = body.slice_ref(json_text(&body)?);
+        }
         headers.push((header::CONTENT_TYPE, content_type));
     }
     headers.extend(seq.map(|seq| (names::SEQ, seq)));
@@ -123,7 +104,7 @@ pub async fn append(
         headers.push((names::CLOSED, "true".to_owned()));
     }
     let response = client.send(Method::POST, &path, &headers, body).await?.error_for_status().await?;
-    eprintln!("next offset {}", response.header(&names::NEXT_OFFSET).unwrap_or("unknown"));
+    note!("next offset {}", response.header(&names::NEXT_OFFSET).unwrap_or("unknown"));
     Ok(())
 }
 

@@ -4,11 +4,12 @@ use crate::client::AdminArgs;
 use clap::{Args, Subcommand};
 use headwater_node_api::values::duration;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The node to connect to.
 #[derive(Args, Clone, Debug)]
 pub struct UrlArgs {
-    /// URL of any node in the cluster.
+    /// URL or HOST:PORT of any node in the cluster.
     #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
     pub url: String,
 }
@@ -18,7 +19,7 @@ pub struct UrlArgs {
 pub enum StreamCommand {
     /// Create a stream. Succeeds if it already exists with the same settings.
     Create {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         /// Content type. `application/json` streams hold JSON messages.
         #[arg(long, value_name = "TYPE", default_value = "application/octet-stream")]
@@ -35,15 +36,16 @@ pub enum StreamCommand {
     },
     /// Append one record from an argument, a file or stdin.
     Append {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         /// Data to append. Defaults to all of stdin.
         data: Option<String>,
         /// Append the contents of a file.
         #[arg(long, value_name = "FILE", conflicts_with = "data")]
         file: Option<PathBuf>,
-        /// Append each line of stdin as a separate record, as it arrives.
-        #[arg(long, conflicts_with_all = ["data", "file", "seq", "close"])]
+        /// Append lines from stdin or --file as they arrive, exactly once. On a JSON stream each line is one
+        /// message, even if it is an array.
+        #[arg(long, conflicts_with_all = ["data", "seq", "close"])]
         lines: bool,
         /// Content type of the record. Defaults to the stream's, which takes an extra request.
         #[arg(long, value_name = "TYPE")]
@@ -59,7 +61,7 @@ pub enum StreamCommand {
     },
     /// Print a stream's contents to stdout and its next offset to stderr.
     Read {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         /// Start offset: -1 for the beginning, or an offset from an earlier response.
         #[arg(long, default_value = "-1", allow_hyphen_values = true)]
@@ -69,7 +71,7 @@ pub enum StreamCommand {
     },
     /// Follow a stream, printing new records until it is closed.
     Tail {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         /// Start offset: now, -1 for the beginning, or an offset from an earlier response.
         #[arg(long, default_value = "now", allow_hyphen_values = true)]
@@ -79,7 +81,7 @@ pub enum StreamCommand {
     },
     /// Show a stream's content type, next offset and expiry.
     Head {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         /// Print JSON.
         #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
@@ -90,14 +92,14 @@ pub enum StreamCommand {
     /// List streams by name, through the admin API.
     Ls {
         /// List only names with this prefix.
-        #[arg(default_value = "")]
+        #[arg(default_value = "", value_parser = crate::address::stream_path)]
         prefix: String,
         #[command(flatten)]
         admin: AdminArgs,
     },
     /// Delete a stream and its data.
     Delete {
-        /// Stream name (its URL path).
+        /// Stream name, or its full URL.
         name: String,
         #[command(flatten)]
         node: UrlArgs,
@@ -106,8 +108,10 @@ pub enum StreamCommand {
 
 /// Parses a TTL into whole seconds.
 fn parse_ttl(text: &str) -> Result<u64, String> {
-    match text.parse().or_else(|_| duration(text).map(|ttl| ttl.as_secs()))? {
-        0 => Err("TTL must be at least 1 second".to_owned()),
-        seconds => Ok(seconds),
+    let ttl = text.parse().map(Duration::from_secs).or_else(|_| duration(text))?;
+    match (ttl.as_secs(), ttl.subsec_nanos()) {
+        (0, _) => Err("TTL must be at least 1 second".to_owned()),
+        (seconds, 0) => Ok(seconds),
+        _ => Err("TTL must be a whole number of seconds".to_owned()),
     }
 }

@@ -3,8 +3,11 @@
 //! Every request of a command carries the same request ID, so it can be traced through all nodes' logs.
 
 use super::response::Response;
+use super::retry::is_retryable;
+use crate::address::node_url;
+use crate::output::format::sanitize;
 use crate::transport::{Transport, parse_url};
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use headwater_env::Env;
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -12,13 +15,16 @@ use std::time::Duration;
 
 /// How long to retry while a stream is unavailable.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The retry timeout of commands that run unattended: `tail` and `append --lines`.
+/// The retry timeout of commands that run unattended: `tail` and `append --lines`. Only they wait for a
+/// lost quorum to return.
 pub const LONG_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_REDIRECTS: usize = 10;
 /// Timeout for response headers. Long enough for a long-poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+/// Timeout after a redirect from a node without a quorum, whose target may hang and will not be replaced.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reaches the streams of a cluster through one of its nodes.
@@ -31,10 +37,9 @@ pub struct StreamClient {
 
 impl StreamClient {
     pub fn new(env: Env, url: &str) -> anyhow::Result<StreamClient> {
-        parse_url(url)?;
         Ok(StreamClient {
             transport: Transport::new(env.clone(), "--url"),
-            base: url.trim_end_matches('/').to_owned(),
+            base: node_url(url)?,
             request_id: format!("{:016x}", env.entropy.u64()),
             env,
         })
@@ -45,7 +50,7 @@ impl StreamClient {
         &self.request_id
     }
 
-    /// Sends a request and follows 307 redirects, without retrying.
+    /// Sends a request, with the default retry timeout.
     pub async fn send(
         &self,
         method: Method,
@@ -53,14 +58,29 @@ impl StreamClient {
         headers: &[(HeaderName, String)],
         body: Bytes,
     ) -> anyhow::Result<Response> {
+        self.send_with_retries(method, target, headers, body, RETRY_TIMEOUT).await
+    }
+
+    /// Sends a request and follows 307 redirects. Sets `no_quorum` to what the last node that responded reported.
+    async fn follow(
+        &self,
+        method: &Method,
+        target: &str,
+        headers: &[(HeaderName, String)],
+        body: &Bytes,
+        no_quorum: &mut Option<String>,
+    ) -> anyhow::Result<Response> {
         let mut url = format!("{}{target}", self.base);
         for _ in 0..=MAX_REDIRECTS {
             let operation = format!("{method} {url}");
-            let request = self.request(&method, &url, headers, body.clone())?;
-            let Some(result) = self.env.timeout(RESPONSE_TIMEOUT, self.transport.send(request)).await else {
-                bail!("{operation}: timed out after {RESPONSE_TIMEOUT:?}");
+            let request = self.request(method, &url, headers, body.clone())?;
+            let is_quick = no_quorum.is_some() && body.is_empty() && !target.contains("live=");
+            let timeout = if is_quick { NO_QUORUM_TIMEOUT } else { RESPONSE_TIMEOUT };
+            let Some(result) = self.env.timeout(timeout, self.transport.send(request)).await else {
+                bail!("{operation}: timed out after {timeout:?}");
             };
             let response = Response::new(url, result.with_context(|| operation.clone())?);
+            *no_quorum = response.no_quorum();
             if response.status != StatusCode::TEMPORARY_REDIRECT {
                 return Ok(response);
             }
@@ -77,13 +97,12 @@ impl StreamClient {
 
     /// Sends a `HEAD` request, with retries.
     pub async fn head(&self, path: &str) -> anyhow::Result<Response> {
-        self.send_with_retries(Method::HEAD, path, &[], Bytes::new(), RETRY_TIMEOUT).await
+        self.send(Method::HEAD, path, &[], Bytes::new()).await
     }
 
-    /// Sends an idempotent request: a read, or an append with a producer sequence number.
+    /// Sends a request, and retries it where that is safe.
     ///
-    /// Retries on 502, 503, 504 and connection errors. Fails immediately if the client has never connected,
-    /// because the URL is then probably wrong.
+    /// Fails immediately if the client has never connected, because the URL is then probably wrong.
     pub async fn send_with_retries(
         &self,
         method: Method,
@@ -94,23 +113,27 @@ impl StreamClient {
     ) -> anyhow::Result<Response> {
         let (mut deadline, mut last_reason) = (None, String::new());
         loop {
-            let result = self.send(method.clone(), target, headers, body.clone()).await;
+            let mut no_quorum = None;
+            let result = self.follow(&method, target, headers, &body, &mut no_quorum).await;
             let now = self.env.clock.monotonic();
             // Starts after the first attempt, which alone can exceed the retry timeout if the node hangs.
             let deadline = *deadline.get_or_insert(now + retry_timeout);
-            let expired = now >= deadline;
+            let retry = now < deadline
+                && self.transport.has_connected()
+                && (no_quorum.is_none() || retry_timeout >= LONG_RETRY_TIMEOUT)
+                && is_retryable(&method, headers, &result);
+            let result = match no_quorum {
+                Some(cause) => result.map_err(|error| anyhow!("{error:#}; {cause}")),
+                None => result,
+            };
             let reason = match result {
-                // A forwarding node or load balancer returns 502 or 504 when the owner dies.
-                Ok(response) if !matches!(response.status.as_u16(), 502..=504) || expired => {
-                    return Ok(response);
-                }
+                result if !retry => return result,
                 Ok(response) => self.error_message(response).await,
-                Err(error) if expired || !self.transport.has_connected() => return Err(error),
                 Err(error) => format!("{error:#}"),
             };
             // Report every new reason: a later one may need operator action.
             if reason != last_reason {
-                eprintln!("{reason}: retrying for up to {} s", (deadline - now).as_secs());
+                note!("{}: retrying for up to {} s", sanitize(&reason), (deadline - now).as_secs());
                 last_reason = reason;
             }
             self.env.clock.sleep(RETRY_INTERVAL).await;
@@ -183,6 +206,49 @@ mod tests {
             server.respond("204 No Content", "").await;
         });
         assert!(client.send(Method::POST, "/a", &[], "record".into()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn append_is_retried_only_if_it_had_no_effect() {
+        for (head, status) in [
+            ("307 Temporary Redirect\r\nlocation: http://node:1/a", 204),
+            ("503 Unavailable\r\nretry-after: 1\r\ncontent-type: application/problem+json", 204),
+            ("503 Unavailable\r\ncontent-type: application/problem+json", 503),
+            ("503 Unavailable\r\nretry-after: 1\r\ncontent-type: text/html", 503),
+            ("502 Bad Gateway", 502),
+        ] {
+            let (server, client) = setup().await;
+            tokio::spawn(async move {
+                server.respond(head, "").await;
+                server.respond("204 No Content", "").await;
+            });
+            let response = client.send(Method::POST, "/a", &[], Bytes::new()).await.unwrap();
+            assert_eq!(response.status, status, "{head}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quorum_loss_is_reported_within_ten_seconds() {
+        // The second target refuses the connection, and the third hangs.
+        for head in ["503 X", "307 X\r\nlocation: http://node:1/a", "307 X\r\nlocation: http://node:4437/a"] {
+            let (server, client) = setup().await;
+            let head = format!("{head}\r\nheadwater-no-quorum: 2, 3");
+            let request = async { client.head("/a").await?.error_for_status().await.map(drop) };
+            let request = client.env.timeout(Duration::from_secs(10), request);
+            let (result, _) = tokio::join!(request, server.respond(&head, ""));
+            let error = result.unwrap().unwrap_err().to_string();
+            assert!(error.contains("no quorum (unreachable: node 2, node 3)"), "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unattended_commands_wait_for_a_quorum() {
+        let (server, client) = setup().await;
+        tokio::spawn(async move {
+            server.respond("503 Unavailable\r\nheadwater-no-quorum: 2, 3", "").await;
+            server.respond("200 OK", "").await;
+        });
+        assert_eq!(client.get("/a", LONG_RETRY_TIMEOUT).await.unwrap().status, StatusCode::OK);
     }
 
     #[tokio::test(start_paused = true)]

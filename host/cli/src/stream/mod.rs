@@ -5,11 +5,14 @@ mod args;
 mod client;
 mod inspect;
 mod lifecycle;
+mod lines;
 mod read;
 mod response;
+mod retry;
 
 pub use args::StreamCommand;
 
+use crate::address::locate_stream;
 use crate::client::AdminClient;
 use args::UrlArgs;
 use client::StreamClient;
@@ -18,25 +21,43 @@ use headwater_node_api::Exit;
 
 /// Runs a stream command.
 pub async fn run(command: StreamCommand, env: Env) -> anyhow::Result<Exit> {
-    let client = |node: UrlArgs| StreamClient::new(env.clone(), &node.url);
+    let locate = |name: String, node: UrlArgs| {
+        let (node, name) = locate_stream(&name, &node.url)?;
+        anyhow::Ok((StreamClient::new(env.clone(), node)?, name.to_owned()))
+    };
     match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, node } => {
-            lifecycle::create(&client(node)?, &env, &name, content_type, ttl, expires_at).await?;
+            let (client, name) = locate(name, node)?;
+            lifecycle::create(&client, &env, &name, content_type, ttl, expires_at).await?;
         }
-        StreamCommand::Append { name, lines: true, content_type, node, .. } => {
-            append::append_lines(&client(node)?, &name, content_type).await?;
+        StreamCommand::Append { name, file, lines: true, content_type, node, .. } => {
+            let (client, name) = locate(name, node)?;
+            append::append_lines(&client, &name, file, content_type).await?;
         }
         StreamCommand::Append { name, data, file, lines: false, content_type, seq, close, node } => {
-            let record = append::read_record(&env, data, file, close).await?;
-            append::append(&client(node)?, &name, record, content_type, seq, close).await?;
+            let (client, name) = locate(name, node)?;
+            let record = append::read_record(data, file, close).await?;
+            append::append(&client, &name, record, content_type, seq, close).await?;
         }
-        StreamCommand::Read { name, offset, node } => read::read(&client(node)?, &name, offset).await?,
-        StreamCommand::Tail { name, offset, node } => read::tail(&client(node)?, &name, offset).await?,
-        StreamCommand::Head { name, json, node } => inspect::head(&client(node)?, &name, json).await?,
+        StreamCommand::Read { name, offset, node } => {
+            let (client, name) = locate(name, node)?;
+            read::read(&client, &name, offset).await?;
+        }
+        StreamCommand::Tail { name, offset, node } => {
+            let (client, name) = locate(name, node)?;
+            read::tail(&client, &name, offset).await?;
+        }
+        StreamCommand::Head { name, json, node } => {
+            let (client, name) = locate(name, node)?;
+            inspect::head(&client, &name, json).await?;
+        }
         StreamCommand::Ls { prefix, admin } => {
             inspect::list(&AdminClient::new(env, &admin)?, &prefix, admin.json).await?;
         }
-        StreamCommand::Delete { name, node } => lifecycle::delete(&client(node)?, &name).await?,
+        StreamCommand::Delete { name, node } => {
+            let (client, name) = locate(name, node)?;
+            lifecycle::delete(&client, &name).await?;
+        }
     }
     Ok(Exit::Done)
 }

@@ -27,6 +27,12 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
+    /// Describes the loss of quorum that the node reported, if any.
+    pub fn no_quorum(&self) -> Option<String> {
+        let nodes = self.header(&names::NO_QUORUM)?.replace(", ", ", node ");
+        Some(format!("no quorum (unreachable: node {nodes}); start those nodes or check the network"))
+    }
+
     /// Reads the next chunk of the body.
     pub async fn chunk(&mut self) -> anyhow::Result<Option<Bytes>> {
         while let Some(frame) = self.body.frame().await {
@@ -55,7 +61,7 @@ impl Response {
         let body = self.bytes().await.unwrap_or_default();
         let problem: ErrorBody = serde_json::from_slice(&body).unwrap_or_default();
         let earliest = self.header(&names::EARLIEST).filter(|_| self.status == StatusCode::GONE);
-        match problem.detail {
+        match problem.detail.or_else(|| self.no_quorum()) {
             Some(detail) if let Some(offset) = earliest => bail!("{detail}: resume with --offset {offset}"),
             Some(detail) => bail!("{detail} ({}, {})", self.status.as_u16(), self.url),
             None => bail!("{} returned {}", self.url, self.status),

@@ -10,14 +10,17 @@ use hyper_util::rt::TokioIo;
 use rustls_platform_verifier::BuilderVerifierExt;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::{self, ClientConfig};
 use tower::{BoxError, Service, ServiceExt, service_fn};
 use url::Url;
+
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Loaded on first use: plain HTTP must work on a machine without CA certificates.
 static TLS_CONFIG: LazyLock<Result<Arc<ClientConfig>, rustls::Error>> = LazyLock::new(|| {
@@ -30,17 +33,18 @@ static TLS_CONFIG: LazyLock<Result<Arc<ClientConfig>, rustls::Error>> = LazyLock
 #[derive(Clone)]
 pub struct Connector {
     env: Env,
-    connected: Arc<AtomicBool>,
+    /// How long it took to establish the first connection.
+    first_connection: Arc<OnceLock<Duration>>,
 }
 
 impl Connector {
     pub fn new(env: Env) -> Connector {
-        Connector { env, connected: Arc::default() }
+        Connector { env, first_connection: Arc::default() }
     }
 
     /// Whether this connector or a clone of it has established a connection.
     pub fn has_connected(&self) -> bool {
-        self.connected.load(Relaxed)
+        self.first_connection.get().is_some()
     }
 }
 
@@ -54,28 +58,32 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Connector { env, connected } = self.clone();
+        let Connector { env, first_connection } = self.clone();
+        // A dead machine drops packets instead of refusing. The first connection calibrates for slow DNS.
+        let timeout = first_connection.get().map_or(FIRST_CONNECT_TIMEOUT, |took| *took + CONNECT_TIMEOUT);
+        let (clock, start) = (env.clock.clone(), env.clock.monotonic());
         Box::pin(async move {
             let stream = if uri.scheme() == Some(&Scheme::HTTPS) {
                 let config = TLS_CONFIG.clone().map_err(|error| {
                     io::Error::other(format!("cannot load CA certificates: {error}; set SSL_CERT_FILE"))
                 })?;
-                let tcp = service_fn(move |uri| connect_tcp(env.clone(), uri));
+                let tcp = service_fn(move |uri| connect_tcp(env.clone(), uri, timeout));
                 HttpsConnector::from((tcp, config)).oneshot(uri).await?
             } else {
-                MaybeHttpsStream::Http(connect_tcp(env, uri).await?)
+                MaybeHttpsStream::Http(connect_tcp(env, uri, timeout).await?)
             };
-            connected.store(true, Relaxed);
+            first_connection.get_or_init(|| clock.monotonic() - start);
             Ok(stream)
         })
     }
 }
 
-async fn connect_tcp(env: Env, uri: Uri) -> io::Result<TokioIo<Socket>> {
+async fn connect_tcp(env: Env, uri: Uri, timeout: Duration) -> io::Result<TokioIo<Socket>> {
     // Unlike `Uri`, `Url` validates the port and knows each scheme's default.
     let url = Url::parse(&uri.to_string()).map_err(io::Error::other)?;
     let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
-    Ok(TokioIo::new(Socket(env.net.connect(&format!("{host}:{port}")).await?)))
+    let connection = env.timeout(timeout, env.net.connect(&format!("{host}:{port}"))).await;
+    Ok(TokioIo::new(Socket(connection.ok_or(io::ErrorKind::TimedOut)??)))
 }
 
 /// Implements hyper-util's [`Connection`] for an [`Env`] connection.

@@ -26,6 +26,7 @@
 
 mod expect;
 mod run;
+mod syntax;
 
 pub use expect::{Expected, Line};
 pub use run::{Outcome, run};
@@ -170,10 +171,7 @@ pub enum ScenarioError {
 impl Scenario {
     /// Reads one: JSON when it begins like an object, TOML otherwise.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-        let scenario: Scenario = match text.trim_start().starts_with('{') {
-            true => serde_json::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
-            false => toml::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
-        };
+        let scenario: Scenario = syntax::parse(text).map_err(ScenarioError::Form)?;
         scenario.validate()?;
         Ok(scenario)
     }

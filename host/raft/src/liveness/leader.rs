@@ -12,6 +12,7 @@ use crate::core::{Core, LeaderState};
 use crate::membership;
 use crate::types::{LeaderId, Proposal};
 use headwater_env::count;
+use headwater_env::task::spawn_critical;
 use headwater_metadata::{Entry, RetiredBy, Session, SessionState, View};
 use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
@@ -274,7 +275,7 @@ pub(crate) async fn watch(core: Arc<Core>) {
         for session in due.sessions {
             count(&core.counters.evictions_proposed);
             tracing::warn!(%session, "evicting session after missed heartbeats");
-            tokio::spawn(evict(core.clone(), due.term, session));
+            spawn_critical("eviction", evict(core.clone(), due.term, session));
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::fatal::FatalCell;
 use crate::format_version::FormatVersion;
 use crate::types::{Config, Entry, LogId, Vote};
 use futures_util::{Stream, TryStreamExt, stream};
+use headwater_env::task::spawn_critical;
 use headwater_env::{Env, count};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -132,7 +133,7 @@ impl LogStore {
             fatal,
         });
         let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(writer::run(shared.clone(), receiver));
+        spawn_critical("log-writer", writer::run(shared.clone(), receiver));
         Ok(LogStore { shared, queue })
     }
 

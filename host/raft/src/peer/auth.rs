@@ -24,6 +24,8 @@ pub(crate) const SECRET_MISMATCH: &str = "cluster secret mismatch";
 pub(crate) struct Auth {
     cluster: ClusterId,
     token: String,
+    /// Accepted, but never sent.
+    equivalent_token: String,
     me: u64,
     /// `me` and the number of this process.
     from: String,
@@ -47,13 +49,14 @@ pub(crate) struct AuthError {
 
 impl Auth {
     pub(crate) fn new(cluster: ClusterId, secret: &[u8], me: u64, process: u64) -> Auth {
-        let mut hash = Sha256::new();
-        hash.update(b"headwater peer token 1");
-        hash.update((secret.len() as u64).to_le_bytes());
-        hash.update(secret);
-        hash.update(cluster.0.to_le_bytes());
-        let token = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-        Auth { cluster, token, me, from: format!("{me}.{process}"), format: FormatVersion::default() }
+        Auth {
+            cluster,
+            token: token(cluster, secret),
+            equivalent_token: token(cluster, &equivalent_secret(secret)),
+            me,
+            from: format!("{me}.{process}"),
+            format: FormatVersion::default(),
+        }
     }
 
     /// Shares the format version with the rest of a member.
@@ -112,7 +115,8 @@ impl Auth {
             }
         }
         let token = token.unwrap_or_default();
-        if !bool::from(token.as_bytes().ct_eq(self.token.as_bytes())) {
+        let matches = |expected: &str| token.as_bytes().ct_eq(expected.as_bytes());
+        if !bool::from(matches(&self.token) | matches(&self.equivalent_token)) {
             return reject(StatusCode::UNAUTHORIZED, SECRET_MISMATCH.to_owned());
         }
         let current = self.format.current();
@@ -135,6 +139,28 @@ impl Auth {
             }),
         }
     }
+}
+
+/// The same secret as read from a file with a byte order mark if it has none, and vice versa.
+///
+/// Verifiers accept both. The mark cannot be stripped, because release 089f542 treats it as part of the secret.
+pub fn equivalent_secret(secret: &[u8]) -> Vec<u8> {
+    let mark = "\u{feff}".as_bytes();
+    match secret.strip_prefix(mark) {
+        // An empty secret would match a request without credentials.
+        Some([]) => secret.to_vec(),
+        Some(rest) => rest.to_vec(),
+        None => [mark, secret].concat(),
+    }
+}
+
+fn token(cluster: ClusterId, secret: &[u8]) -> String {
+    let mut hash = Sha256::new();
+    hash.update(b"headwater peer token 1");
+    hash.update((secret.len() as u64).to_le_bytes());
+    hash.update(secret);
+    hash.update(cluster.0.to_le_bytes());
+    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn sender(text: &str) -> Option<Sender> {
@@ -168,6 +194,19 @@ mod tests {
         assert_eq!([&old, &lagging, &stranger].map(|auth| auth.format.current()), [14; 3]);
         assert_eq!(check(&finalized, None, &lagging), Ok(()));
         assert_eq!(lagging.format.current(), 15);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_sent_but_not_required() {
+        let auth = |secret: &str| Auth::new(ClusterId(1), secret.as_bytes(), 7, 1);
+        let (plain, marked) = (auth("a"), auth("\u{feff}a"));
+        assert_eq!((check(&plain, None, &marked), check(&marked, None, &plain)), (Ok(()), Ok(())));
+        assert_eq!(check(&auth("\u{feff}b"), None, &marked), Err(StatusCode::UNAUTHORIZED));
+        assert_eq!(check(&auth(""), None, &auth("\u{feff}")), Err(StatusCode::UNAUTHORIZED));
+        // The only token that release 089f542 accepts with this file.
+        let mut headers = HeaderMap::new();
+        marked.sign(&mut headers, None);
+        assert_eq!(headers[TOKEN], "90101719de48a3b7a4db4aef14e81fa4b14ab673b81d8f100fc31730994b7987");
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::consistency::{ConsistencyStatus, NO_MAJORITY};
 use crate::core::Core;
 use crate::error::{ProposeError, RegisterError};
 use flusher::QueuedCommand;
+use headwater_env::task::spawn_critical;
 use headwater_metadata::{Command, Outcome, Register, Rejection, RetiredBy, Session};
 use session::Sessions;
 use std::sync::Arc;
@@ -43,8 +44,8 @@ impl Proposer {
     pub(crate) fn start(core: Arc<Core>) -> Proposer {
         let sessions = Arc::new(Sessions::new(core.clone()));
         let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(flusher::run(core.clone(), sessions.clone(), waiting));
-        tokio::spawn(sessions.clone().watch());
+        spawn_critical("proposer", flusher::run(core.clone(), sessions.clone(), waiting));
+        spawn_critical("session-monitor", sessions.clone().watch());
         Proposer { core, sessions, queue }
     }
 

@@ -163,9 +163,9 @@ async fn append(core: &Core, entry: Arc<Entry>) -> Attempt {
         Ok(written) => {
             Attempt::Applied { index: written.log_id.index, outcomes: written.data.outcomes, state: None }
         }
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
             // Also right after an election, until a quorum has confirmed the new leader.
-            Attempt::Retry(format!("not the leader ({:?})", forward.reason))
+            Attempt::Retry("no leader is confirmed by a quorum".to_owned())
         }
         Err(RaftError::APIError(error)) => Attempt::Retry(error.to_string()),
         Err(RaftError::Fatal(error)) => Attempt::Stopped(error.to_string()),

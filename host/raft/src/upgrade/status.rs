@@ -89,7 +89,7 @@ pub(crate) async fn collect(core: &Core) -> UpgradeStatus {
     UpgradeStatus { version: core.published.view().version(), latest: core.format.max(), nodes }
 }
 
-async fn request(core: &Core, member: Option<u64>) -> Result<VersionRange, String> {
+pub(crate) async fn request(core: &Core, member: Option<u64>) -> Result<VersionRange, String> {
     if member == Some(core.me.member) {
         return Ok(supported(core));
     }

@@ -8,6 +8,7 @@ use super::objects::ObjectLog;
 use super::{Extent, Record, Sink, WalError, WalOptions};
 use crate::Store;
 use headwater_env::add;
+use headwater_env::task::spawn_critical;
 use headwater_metadata::{Session, WalSeq};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -138,7 +139,7 @@ impl Wal {
             ledger: Mutex::default(),
             deleted: tokio::sync::Mutex::default(),
         });
-        tokio::spawn(flusher::run(shared.clone()));
+        spawn_critical("wal-flusher", flusher::run(shared.clone()));
         Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
     }
 

@@ -133,6 +133,7 @@ pub fn plain(path: &str) -> &str {
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Invalid> {
+    let body = headwater_node_protocol::json::strip_bom(body);
     serde_json::from_slice(body).or_else(|why| invalid(format!("invalid request body: {why}")))
 }
 

@@ -1,0 +1,47 @@
+//! Fails requests early while there is no quorum, and tells clients which voters are unreachable.
+
+use crate::body::Body;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::shared::Shared;
+use headwater_node_protocol::headers::names;
+use headwater_node_stream::log::unless_no_quorum;
+use headwater_raft::NoQuorum;
+use http::{HeaderValue, Response, StatusCode};
+use std::time::Duration;
+
+/// How long a step waits for a lost quorum to return.
+const GRACE: Duration = Duration::from_secs(3);
+
+impl Shared {
+    /// Like [`Shared::with_deadline`], for a step that cannot succeed without a quorum.
+    pub fn with_quorum<'a, T: Send>(
+        &'a self,
+        deadline: Duration,
+        step: impl Future<Output = T> + Send + 'a,
+    ) -> impl Future<Output = Result<T, Problem>> + Send + 'a {
+        let step = Box::pin(step);
+        async move {
+            let step = unless_no_quorum(&*self.log, &self.env, GRACE, step);
+            let result = self.with_deadline(deadline, step).await?;
+            result.map_err(|error| Problem::unavailable(error.to_string(), RETRY_AFTER))
+        }
+    }
+
+    /// Names the unreachable voters in a 503, and in a redirect because its target may be one of them.
+    pub fn report_no_quorum(&self, result: &mut Result<Response<Body>, Problem>) {
+        match result {
+            Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => {
+                let value = self.log.no_quorum().map(|error| header_value(&error));
+                response.headers_mut().extend(value.map(|value| (names::NO_QUORUM, value)));
+            }
+            Err(problem) if let Some(error) = self.log.no_quorum() => problem.add_no_quorum(&error),
+            _ => {}
+        }
+    }
+}
+
+/// The value of `Headwater-No-Quorum`.
+pub fn header_value(error: &NoQuorum) -> HeaderValue {
+    let ids: Vec<_> = error.0.iter().map(ToString::to_string).collect();
+    HeaderValue::try_from(ids.join(", ")).expect("a list of numbers is a header value")
+}

@@ -1,0 +1,69 @@
+//! Normalizes the text files and store locations that users supply.
+
+use anyhow::{Context, Result, anyhow, ensure};
+use headwater_env::Env;
+use std::path::{Component, Path};
+use url::Url;
+
+/// Reads a text file, without its byte order mark.
+pub fn read_text(env: &Env, file: &Path) -> Result<String> {
+    Ok(read_text_with_bom(env, file)?.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Reads UTF-8, keeping a byte order mark, or UTF-16 as written by Windows PowerShell.
+pub(crate) fn read_text_with_bom(env: &Env, file: &Path) -> Result<String> {
+    let bytes = env.disk.read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = match bytes.as_chunks() {
+        ([[0xff, 0xfe], units @ ..], []) => utf16(units, u16::from_le_bytes),
+        ([[0xfe, 0xff], units @ ..], []) => utf16(units, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).map_err(Into::into),
+    };
+    text.with_context(|| format!("{} is not text; save it as UTF-8", file.display()))
+}
+
+fn utf16(units: &[[u8; 2]], decode: fn([u8; 2]) -> u16) -> Result<String> {
+    Ok(char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>()?)
+}
+
+/// Turns a directory path into a `file://` URL. URLs are returned unchanged.
+pub fn store_url(text: &str) -> Result<String> {
+    let first = Path::new(text).components().next();
+    if !matches!(first, Some(Component::RootDir | Component::CurDir | Component::ParentDir)) {
+        // Taking `bucket/prefix` for a directory would bootstrap a separate cluster on each machine.
+        ensure!(text.contains(':'), "`{text}` is ambiguous: expected ./path, /path or s3://bucket/prefix");
+        return Ok(text.to_owned());
+    }
+    let path = std::path::absolute(text).with_context(|| format!("cannot resolve {text}"))?;
+    Ok(Url::from_file_path(path).map_err(|()| anyhow!("`{text}` is not a valid path"))?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_become_store_urls() {
+        assert_eq!(store_url("/a b/c#d%41").unwrap(), "file:///a%20b/c%23d%2541");
+        let relative = Url::parse(&store_url("./data").unwrap()).unwrap();
+        assert_eq!(relative.to_file_path().unwrap(), std::env::current_dir().unwrap().join("data"));
+        for url in ["file:///a", "s3://bucket/prefix", "memory://"] {
+            assert_eq!(store_url(url).unwrap(), url);
+        }
+        for text in ["", "memory", "bucket/prefix", "~/data"] {
+            assert!(store_url(text).unwrap_err().to_string().contains("./path"), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_secrets_keep_a_byte_order_mark() {
+        let (env, file) = (headwater_env::sim::World::new(1).env("n"), Path::new("/etc/file"));
+        env.disk.create_dir_all(Path::new("/etc")).unwrap();
+        for (bytes, secret) in
+            [(&b"\xef\xbb\xbfa\n"[..], "\u{feff}a"), (b"\xff\xfea\0\n\0", "a"), (b"\xfe\xff\0a\0\n", "a")]
+        {
+            env.disk.write_atomic(file, bytes).unwrap();
+            assert_eq!(read_text(&env, file).unwrap(), "a\n");
+            assert_eq!(crate::secret::read(&env, file).unwrap(), secret);
+        }
+    }
+}
