@@ -3,8 +3,8 @@
 //! All records live here, so transferring a stream moves no data. This crate is independent of HTTP and the
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
-//! - `store`, `layout`, `generation`: opening and probing a store, and its keys
-//! - `request`, `objects`, `throttle`, `loss`: timeouts, retries and loss confirmation
+//! - `store`, `race`, `layout`, `generation`: opening and probing a store, and its keys
+//! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
@@ -14,15 +14,18 @@ pub mod cache;
 pub mod collect;
 pub mod compact;
 mod counters;
+mod diagnosis;
 mod folders;
 mod free_space;
 mod generation;
 mod header;
+mod hedge;
 pub mod layout;
 mod local;
 mod loss;
 pub mod object;
 mod objects;
+mod race;
 pub mod recover;
 mod request;
 mod s3;

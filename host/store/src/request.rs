@@ -3,11 +3,12 @@
 //! When a create gets "already exists", the object is read back and compared, because the response to an
 //! earlier attempt may have been lost.
 
+use crate::diagnosis::{NETWORK_REMEDY, describe};
 use crate::header::Header;
 use crate::local::SyncError;
 use crate::store::{Kind, Store};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use headwater_env::add;
 use object_store::path::Path;
 use object_store::{
@@ -51,15 +52,16 @@ pub(crate) fn is_unreadable(message: &str) -> bool {
 
 fn classify(error: Error) -> Failure {
     match error {
-        Error::NotFound { .. } => Failure::NotFound,
-        Error::Generic { ref source, .. } if source.is::<SyncError>() => {
-            Failure::Permanent(error.to_string())
+        // A missing bucket says nothing about the object.
+        Error::NotFound { ref source, .. } if !source.to_string().contains("<Code>NoSuchBucket<") => {
+            Failure::NotFound
         }
+        Error::Generic { ref source, .. } if source.is::<SyncError>() => Failure::Permanent(describe(&error)),
         Error::NotImplemented { .. }
         | Error::NotSupported { .. }
         | Error::InvalidPath { .. }
-        | Error::UnknownConfigurationKey { .. } => Failure::Permanent(error.to_string()),
-        other => Failure::Transient(other.to_string()),
+        | Error::UnknownConfigurationKey { .. } => Failure::Permanent(describe(&error)),
+        other => Failure::Transient(describe(&other)),
     }
 }
 
@@ -108,7 +110,10 @@ impl Store {
     /// Records the timeout of a foreground request.
     pub(crate) fn timed_out(&self, what: impl FnOnce() -> String) -> Failure {
         self.record_failure(None);
-        Failure::Transient(what())
+        Failure::Transient(match self.kind() {
+            Kind::S3 => format!("{}; {NETWORK_REMEDY}", what()),
+            Kind::File | Kind::Memory => what(),
+        })
     }
 
     /// One attempt to create an object with exactly these contents.
@@ -154,7 +159,7 @@ impl Store {
                 Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. },
             )) => self.compare_existing(path, parts).await,
             Some(Err(error)) => {
-                let message = error.to_string();
+                let message = describe(&error);
                 Err(match self.classify_foreground(error) {
                     // The bucket or directory is missing, and may come back.
                     Failure::NotFound => Failure::Transient(format!(
@@ -234,7 +239,12 @@ impl Store {
         self.wait_for_throttle().await;
         add(&self.counters().gets, 1);
         let options = GetOptions { range, ..GetOptions::default() };
-        let get = async { self.objects().get_opts(path, options).await?.bytes().await };
+        let get = async {
+            match self.kind() {
+                Kind::S3 => self.get_hedged(path, options).boxed().await,
+                Kind::File | Kind::Memory => self.objects().get_opts(path, options).await?.bytes().await,
+            }
+        };
         match self.env().timeout(request_timeout(bytes.max(TYPICAL_READ_BYTES)), get).await {
             None => Err(self.timed_out(|| format!("timed out reading {path}"))),
             Some(Ok(bytes)) => {

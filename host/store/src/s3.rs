@@ -3,18 +3,22 @@
 //! The library's retries are disabled because ours use the `Env` clock. A custom connector observes
 //! `Retry-After`.
 
+mod deletes;
+mod settings;
+
+pub(crate) use settings::PROFILE_REMEDY;
+
+use crate::diagnosis::describe;
 use crate::throttle::Throttle;
 use async_trait::async_trait;
-use http::StatusCode;
 use http::header::RETRY_AFTER;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use http::{Method, StatusCode};
 use object_store::client::{
-    ClientOptions, HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
+    ClientOptions, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpService, ReqwestConnector,
 };
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ObjectStore, Result, RetryConfig};
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
@@ -37,10 +41,25 @@ struct Client {
     throttle: Throttle,
 }
 
+impl Client {
+    /// Resends a GET at once if its connection was closed. MinIO closes one without notice after rejecting a
+    /// create, so the read that follows could fail on every retry of the pair.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let resends = if request.method() == Method::GET { 2 } else { 0 };
+        for _ in 0..resends {
+            match self.client.execute(request.clone()).await {
+                Err(error) if !matches!(error.kind(), HttpErrorKind::Connect | HttpErrorKind::Timeout) => {}
+                result => return result,
+            }
+        }
+        self.client.execute(request).await
+    }
+}
+
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.client.execute(request).await?;
+        let response = self.send(request).await?;
         if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             let after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
             if let Some(seconds) = after.and_then(|text| text.trim().parse().ok()) {
@@ -56,45 +75,20 @@ pub(crate) fn open(
     url: &Url,
     settings: impl IntoIterator<Item = (String, String)>,
     throttle: Throttle,
-) -> Result<Arc<dyn ObjectStore>> {
+) -> Result<Arc<dyn ObjectStore>, String> {
     let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: 0, ..RetryConfig::default() };
-    let store = builder(settings)
+    let builder = settings::builder(settings)?
         .with_bucket_name(url.host_str().unwrap_or_default())
         .with_retry(retry)
-        .with_http_connector(Connector { throttle })
-        .build()?;
-    let prefix = object_store::path::Path::from_url_path(url.path())?;
+        .with_http_connector(Connector { throttle });
+    let invalid = |error| format!("{}; check the AWS_* variables", describe(&error));
+    let primary = builder.clone().build().map_err(invalid)?;
+    let single = builder.with_credentials(primary.credentials().clone()).with_disable_bulk_delete(true);
+    let store = deletes::DeleteFallback::new(primary, single.build().map_err(invalid)?);
+    let prefix = object_store::path::Path::from_url_path(url.path()).map_err(|error| error.to_string())?;
     if prefix.as_ref().is_empty() {
         Ok(Arc::new(store))
     } else {
         Ok(Arc::new(PrefixStore::new(store, prefix)))
-    }
-}
-
-fn builder(settings: impl IntoIterator<Item = (String, String)>) -> AmazonS3Builder {
-    // Our timeouts scale with request size. With the library's fixed timeout, a large upload on a slow link
-    // would never finish.
-    let options = ClientOptions::new().with_timeout_disabled();
-    let mut builder = AmazonS3Builder::new().with_client_options(options);
-    for (name, value) in settings {
-        let name = name.to_ascii_lowercase();
-        let known = name.starts_with("aws_").then(|| AmazonS3ConfigKey::from_str(&name).ok());
-        if let Some(key) = known.flatten() {
-            builder = builder.with_config(key, value);
-        }
-    }
-    builder
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_has_no_limit_but_ours_unless_one_is_set() {
-        let timeout = AmazonS3ConfigKey::from_str("aws_timeout").expect("a setting");
-        let with = |name: &str| builder([(name.to_owned(), "10m".to_owned())]).get_config_value(&timeout);
-        assert_eq!(with("PATH"), None);
-        assert!(with("AWS_TIMEOUT").is_some());
     }
 }

@@ -1,6 +1,7 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
 use crate::counters::Counters;
+use crate::diagnosis::describe;
 use crate::folders::Folders;
 use crate::layout;
 use crate::local::LocalFiles;
@@ -21,6 +22,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use url::Url;
@@ -56,6 +58,8 @@ struct Inner {
     prepared: Arc<Mutex<Prepared>>,
     watermarks: Arc<Watermarks>,
     pinned_cluster: PinnedClusterId,
+    /// Set once the store has passed the probe of concurrent creates.
+    raced: Arc<AtomicBool>,
     /// Prefix of the keys that belong to one generation.
     scope: Path,
 }
@@ -146,16 +150,12 @@ impl Store {
             "s3" if parsed.host_str().is_none_or(str::is_empty) => {
                 return Err(invalid("missing bucket name".into()));
             }
-            "s3" => (
-                s3::open(&parsed, settings, throttle.clone()).map_err(|e| invalid(e.to_string()))?,
-                None,
-                Kind::S3,
-            ),
+            "s3" => (s3::open(&parsed, settings, throttle.clone()).map_err(invalid)?, None, Kind::S3),
             "file" => {
                 let path = parsed.to_file_path().map_err(|()| invalid("not a local file path".into()))?;
-                env.disk.create_dir_all(&path).map_err(|e| invalid(e.to_string()))?;
+                env.disk.create_dir_all(&path).map_err(|e| invalid(describe(&e)))?;
                 let files = LocalFiles::new(&path, env.clone(), pinned_cluster.clone());
-                let files = Arc::new(files.map_err(|e| invalid(e.to_string()))?);
+                let files = Arc::new(files.map_err(|e| invalid(describe(&e)))?);
                 (files.clone(), Some(files), Kind::File)
             }
             other => return Err(invalid(format!("unsupported scheme {other}; use file, s3 or memory"))),
@@ -172,6 +172,7 @@ impl Store {
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster,
+                raced: Arc::default(),
                 scope: Path::default(),
             }),
         })
@@ -210,6 +211,7 @@ impl Store {
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster: PinnedClusterId::default(),
+                raced: Arc::default(),
                 scope: Path::default(),
             }),
         }
@@ -235,7 +237,7 @@ impl Store {
 
     /// Tests the store: creates an object, reads it, checks that a second create is rejected and changes
     /// nothing, lists it and deletes it. The error names the failed operation. Also verifies the cluster id
-    /// once it is known.
+    /// once it is known. The first probe of a bucket also races concurrent creates.
     pub async fn probe(&self) -> Result<(), StoreError> {
         let nonce = self.env().entropy.u128();
         let path = layout::probe(nonce);
@@ -270,7 +272,12 @@ impl Store {
             tracing::warn!("store listing is stale: the probe object is missing from it");
         }
         self.retry(|| self.delete_once(&path)).await.map_err(probe_failed("delete"))?;
-        self.check_cluster().await
+        self.check_cluster().await?;
+        if self.kind() == Kind::S3 && !self.inner.raced.load(Ordering::Relaxed) {
+            self.probe_races().await?;
+            self.inner.raced.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Tries a request up to five times. Returns `None` if the object does not exist.
@@ -351,7 +358,7 @@ impl Store {
                 .await
             {
                 Some(Ok(_)) => Ok(()),
-                Some(Err(error)) => Err(Failure::Transient(error.to_string())),
+                Some(Err(error)) => Err(Failure::Transient(describe(&error))),
                 None => Err(Failure::Transient("request timed out".into())),
             }
         };
@@ -395,7 +402,7 @@ impl Store {
             io::ErrorKind::AlreadyExists => StoreError::Taken { folder: path.display().to_string() },
             _ => {
                 let what = format!("create {}", path.display());
-                StoreError::Failed { what, reason: error.to_string() }
+                StoreError::Failed { what, reason: describe(&error) }
             }
         };
         let Some(folder) = made.map_err(failed)? else { return Ok(WalForm::Objects) };
@@ -430,7 +437,7 @@ impl Store {
             }
             Some(Err(error)) => {
                 self.record_failure(Some(&error));
-                Err(Failure::Transient(error.to_string()))
+                Err(Failure::Transient(describe(&error)))
             }
             None => Err(self.timed_out(|| format!("timed out listing {prefix}"))),
         }
@@ -446,7 +453,7 @@ impl Store {
     /// Syncs an existing object of a file store. Does nothing on other backends.
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
         let Some(files) = &self.inner.files else { return Ok(()) };
-        files.flush(path).await.map_err(|error| Failure::Permanent(error.to_string()))
+        files.flush(path).await.map_err(|error| Failure::Permanent(describe(&error)))
     }
 
     /// Durably renames an object within its directory, without needing free space. Returns false on failure

@@ -5,10 +5,19 @@ use std::path::PathBuf;
 
 /// The Python interpreter that has the packages of `tests/requirements.txt`.
 pub fn python() -> Result<PathBuf> {
+    installed("python/bin/python")
+}
+
+/// The MinIO server.
+pub fn minio() -> Result<PathBuf> {
+    installed("minio/bin/minio")
+}
+
+fn installed(path: &str) -> Result<PathBuf> {
     // A test binary is in <target>/<profile>/deps.
     let binary = std::env::current_exe()?;
     let target = binary.ancestors().nth(3).context("the test binary is not in a target directory")?;
-    let python = target.join("tools/python/bin/python");
-    ensure!(python.exists(), "{} is missing: run `tests/run install`", python.display());
-    Ok(python)
+    let program = target.join("tools").join(path);
+    ensure!(program.exists(), "{} is missing: run `tests/run install`", program.display());
+    Ok(program)
 }

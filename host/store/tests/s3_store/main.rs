@@ -1,6 +1,7 @@
 //! The store over S3's protocol, against a server of a few lines that answers as it is told: what the
 //! wire says must come out as what it means.
 
+mod compatibility;
 mod server;
 
 use futures_util::StreamExt;

@@ -4,6 +4,7 @@ use headwater_env::Env;
 use headwater_store::{Kind, Store};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What the server does before it is itself again, one for each request of that kind: PUT, GET, LIST or
@@ -15,6 +16,8 @@ pub enum Scripted {
     DoThen(&'static str, &'static str),
     /// Does it, and hangs up.
     DoThenHangUp(&'static str),
+    /// Sends the response headers and never the body.
+    StallBody(&'static str),
 }
 
 /// How listings mislead. They come in pages of two.
@@ -50,6 +53,10 @@ pub struct Server {
     /// No key counts, and none is given out.
     pub revoked: bool,
     pub used: BTreeSet<String>,
+    /// Bulk deletes get this status and have no effect.
+    pub bulk_status: Option<&'static str>,
+    /// A create checks its condition some time before it writes.
+    pub racy: bool,
 }
 
 const BUCKET: &str = "/bucket/";
@@ -78,7 +85,14 @@ impl Server {
                 Some(object) => ("200 OK", object.clone()),
                 None => ("404 Not Found", Vec::new()),
             },
+            "DELETE" if !target.contains("?delete") => {
+                self.objects.remove(target);
+                ("204 No Content", Vec::new())
+            }
             "DELETE" => {
+                if let Some(status) = self.bulk_status {
+                    return (status, Vec::new());
+                }
                 let body = String::from_utf8_lossy(&body).into_owned();
                 let mut deleted = String::new();
                 for key in body.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next()) {
@@ -171,14 +185,20 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         let mut first = head.split(' ');
         let (method, path) = (first.next()?.to_ascii_uppercase(), first.next()?.to_owned());
         let kind = kind_of(&method, &path);
-        let create = header("if-none-match:") == Some("*");
+        let mut create = header("if-none-match:") == Some("*");
+        if create && server.lock().is_ok_and(|server| server.racy && !server.objects.contains_key(&path)) {
+            Env::real().clock.sleep(Duration::from_millis(200)).await;
+            create = false;
+        }
+        let mut stalls = false;
         let (status, extra, answer) = {
             let mut server = server.lock().expect("not poisoned");
             server.seen.push(format!("{kind} {path}"));
             let scripted = server.script.front().is_some_and(|next| match next {
-                Scripted::Refuse(of, ..) | Scripted::DoThen(of, _) | Scripted::DoThenHangUp(of) => {
-                    *of == kind
-                }
+                Scripted::Refuse(of, ..)
+                | Scripted::DoThen(of, _)
+                | Scripted::DoThenHangUp(of)
+                | Scripted::StallBody(of) => *of == kind,
             });
             let next = if scripted { server.script.pop_front() } else { None };
             if path == CREDENTIALS {
@@ -192,6 +212,10 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
                 let (status, answer) = server.answer(&kind, &path, create, body);
                 match next {
                     Some(Scripted::DoThen(_, status)) => (status, "", Vec::new()),
+                    Some(Scripted::StallBody(_)) => {
+                        stalls = true;
+                        (status, "", answer)
+                    }
                     Some(_) => return None,
                     None => (status, "", answer),
                 }
@@ -203,7 +227,9 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
              Last-Modified: Tue, 01 Dec 2026 00:00:00 GMT\r\n{extra}\r\n"
         );
         stream.write_all(head.as_bytes()).await.ok()?;
-        stream.write_all(&answer).await.ok()?;
+        if !stalls {
+            stream.write_all(&answer).await.ok()?;
+        }
     }
 }
 
@@ -230,6 +256,8 @@ pub async fn setup(
 pub fn open(endpoint: String, credentials: Vec<(&'static str, String)>, env: Env) -> Store {
     let mut settings = credentials;
     settings.extend([
+        // Without credentials, the client would contact the real instance metadata service.
+        ("AWS_METADATA_ENDPOINT", endpoint.clone()),
         ("AWS_ENDPOINT", endpoint),
         ("AWS_ALLOW_HTTP", "true".to_owned()),
         ("AWS_REGION", "us-east-1".to_owned()),

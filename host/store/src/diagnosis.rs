@@ -1,0 +1,102 @@
+//! Turns a backend error into one line with its root cause and, if known, the remedy.
+
+use crate::s3::PROFILE_REMEDY;
+use std::error::Error;
+
+pub(crate) const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
+
+/// Message fragments and their remedy. The first match wins, so specific causes come first.
+const REMEDIES: &[(&[&str], &str)] = &[
+    (&["QuotaExceeded", "StorageFull"], "delete or trim streams, or give the store more space"),
+    (&["NoSuchBucket", "InvalidBucketName"], "create the bucket, or correct its name in the store URL"),
+    (&["InvalidAccessKeyId"], "check AWS_ACCESS_KEY_ID, and AWS_ENDPOINT if the store is not Amazon S3"),
+    (&["SignatureDoesNotMatch"], "check AWS_SECRET_ACCESS_KEY"),
+    (&["ExpiredToken", "InvalidToken"], "renew or unset AWS_SESSION_TOKEN"),
+    (&["RequestTimeTooSkewed"], "synchronize the clock of this machine"),
+    (
+        &["AuthorizationHeaderMalformed", "InvalidRegion", "LocationConstraint", "redirect without LOCATION"],
+        "set AWS_REGION to the region of the bucket",
+    ),
+    (
+        &["SecondLevelDomainForbidden", "PathStyleDomainForbidden"],
+        "set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true and include the bucket in the host of AWS_ENDPOINT",
+    ),
+    (&["InvalidIdentityToken", "WebIdentity"], "check AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE"),
+    (&["conditional put is disabled"], "unset AWS_CONDITIONAL_PUT"),
+    (
+        &["invalid peer certificate", "No CA certificates"],
+        "check the host in AWS_ENDPOINT, or set SSL_CERT_FILE to the store's CA certificate",
+    ),
+    (
+        &["corrupt message"],
+        "if the store has no TLS, use http:// in AWS_ENDPOINT and set AWS_ALLOW_HTTP=true",
+    ),
+    (&["HTTP request to an HTTPS server"], "use https:// in AWS_ENDPOINT"),
+    (&["error sending request"], NETWORK_REMEDY),
+    (&["status code: 501"], "the store must support conditional puts (If-None-Match) and ListObjectsV2"),
+    (
+        &["AccessDenied", "status code: 401", "status code: 403"],
+        "the credentials need s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket",
+    ),
+    (
+        &["API port", "status code: 405", "invalid list response", "ETag Header missing"],
+        "check that AWS_ENDPOINT is the S3 API and not a web console",
+    ),
+    (
+        &["Permission denied (os error", "Read-only file system"],
+        "this user needs read and write access to the store directory",
+    ),
+];
+
+/// Describes an error. The library's own message omits causes such as a refused connection.
+pub(crate) fn describe(error: &dyn Error) -> String {
+    let mut message = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !message.contains(&cause) {
+            message = format!("{message}: {cause}");
+        }
+    }
+    let message = summarize_xml(&message).unwrap_or(message).replace(char::is_control, " ");
+    let message = message.trim_end_matches([' ', ':', '.']);
+    match remedy(message) {
+        Some(remedy) => format!("{message}; {remedy}"),
+        None => message.to_owned(),
+    }
+}
+
+fn remedy(message: &str) -> Option<String> {
+    let has_any = |fragments: &[&str]| fragments.iter().any(|fragment| message.contains(fragment));
+    // The instance metadata service is the last source of credentials.
+    if has_any(&["/latest/api/token", "/latest/meta-data/"]) {
+        return Some(format!(
+            "no credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY ({PROFILE_REMEDY})"
+        ));
+    }
+    if message.contains("?delete") && has_any(&["status code: 403", "status code: 500", "status code: 501"]) {
+        return Some("check the s3:DeleteObject permission, or set AWS_DISABLE_BULK_DELETE=true".into());
+    }
+    REMEDIES.iter().find(|(fragments, _)| has_any(fragments)).map(|(_, remedy)| (*remedy).to_owned())
+}
+
+/// Reduces an S3 error document to its code and message. Other elements can echo the session token.
+fn summarize_xml(message: &str) -> Option<String> {
+    let (context, document) = message.split_at(message.find("<?xml").or_else(|| message.find("<Error"))?);
+    let element = |tag: &str| Some(document.split_once(tag)?.1.split_once('<')?.0);
+    let detail = element("<Message>").unwrap_or_default().replace("&#39;", "'");
+    Some(format!("{context}{}: {detail}", element("<Code>")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_document_is_reduced_to_its_cause() {
+        let error = std::io::Error::other(
+            "400: <?xml version=\"1.0\"?>\n<Error><Code>ExpiredToken</Code><Message>Too\nold.</Message>\
+             <Token-0>secret</Token-0></Error>",
+        );
+        assert_eq!(describe(&error), "400: ExpiredToken: Too old; renew or unset AWS_SESSION_TOKEN");
+    }
+}
