@@ -25,6 +25,9 @@
 //!
 //! [`least_ratio`] and [`draw`] are what the shipped policies share: the least filled node, and lots that
 //! keep streams where they are when nodes come and go.
+//!
+//! The crate root implements interface 0.2.0. The `v3` feature and module implement 0.3.0, which adds
+//! configuration, refusals and request-aware routing.
 
 mod choose;
 pub mod draw;
@@ -32,6 +35,8 @@ pub mod draw;
 #[doc(hidden)]
 pub mod exports;
 mod types;
+#[cfg(feature = "v3")]
+pub mod v3;
 
 pub use choose::{by_ratio, least_ratio};
 pub use types::*;

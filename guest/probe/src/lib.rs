@@ -1,0 +1,130 @@
+//! A policy for tests, whose configuration selects its behaviour. It is not embedded in the binary.
+//!
+//! Each line is `DIRECTIVE [ARGUMENT]`. The first line that matches a stream or request applies.
+
+use headwater_policy_sdk::v3::{
+    Candidate, Decision, Description, NodeId, Operation, Ownership, Policy, Request, RequestFields, Status,
+    Subject, Verdict, export_policy, least_ratio,
+};
+
+/// Placement directives. The argument is a name prefix.
+const PLACE: [&str; 8] = ["panic", "spin", "refuse", "abstain", "invalid", "alternate", "highest", "lowest"];
+/// Routing directives whose argument is a path prefix.
+const ROUTE: [&str; 4] = ["route-panic", "route-spin", "forward", "echo"];
+/// Routing directives whose argument is a header name.
+const HEADER: [&str; 2] = ["header", "reject-header"];
+
+/// The configured directives and their arguments.
+pub struct Probe(Vec<(String, String)>);
+
+impl Probe {
+    fn directives(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(verb, argument)| (verb.as_str(), argument.as_str()))
+    }
+}
+
+impl Policy for Probe {
+    fn describe() -> Description {
+        Description::new("probe", env!("CARGO_PKG_VERSION"), "Behaves as configured, for tests.")
+            .with_request()
+    }
+
+    fn configure(text: &str) -> Result<Self, String> {
+        let mut directives = Vec::new();
+        for (line, number) in text.lines().zip(1..) {
+            let mut words = line.split_ascii_whitespace();
+            let Some(verb) = words.next().filter(|word| !word.starts_with('#')) else { continue };
+            match verb {
+                "prepare-panic" => panic!("cannot prepare"),
+                "prepare-spin" => spin(),
+                "address" | "load-panic" => {}
+                _ if PLACE.contains(&verb) || ROUTE.contains(&verb) || HEADER.contains(&verb) => {}
+                _ => return Err(format!("line {number}: unknown directive \"{verb}\"")),
+            }
+            directives.push((verb.to_owned(), words.next().unwrap_or_default().to_owned()));
+        }
+        Ok(Self(directives))
+    }
+
+    fn load(data: Vec<u8>) -> Self {
+        match Self::configure(&String::from_utf8_lossy(&data)) {
+            Ok(probe) if probe.directives().all(|(verb, _)| verb != "load-panic") => probe,
+            _ => panic!("cannot load"),
+        }
+    }
+
+    fn request_fields(&self) -> RequestFields {
+        let all = self.directives().any(|(verb, _)| ROUTE.contains(&verb));
+        let headers = self.directives().filter(|(verb, _)| HEADER.contains(verb));
+        RequestFields {
+            path: all,
+            host: all,
+            client: all,
+            headers: headers.map(|(_, name)| name.into()).collect(),
+        }
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        let directive =
+            self.directives().find(|(verb, prefix)| PLACE.contains(verb) && subject.name.starts_with(prefix));
+        let ids = candidates.iter().map(|candidate| candidate.id);
+        let node = match directive.map(|(verb, _)| verb) {
+            Some("panic") => panic!("cannot place {}", subject.name),
+            Some("spin") => spin(),
+            Some("refuse") => return Verdict::refuse("refused by probe"),
+            Some("abstain") => None,
+            Some("invalid") => Some(NodeId::MAX),
+            Some("alternate") => ids.min_by_key(|id| Some(*id) == subject.previous),
+            Some("highest") => ids.max(),
+            Some("lowest") => ids.min(),
+            _ => least_ratio(candidates),
+        };
+        let reason = format!("{:?}, previous {:?}", subject.trigger, subject.previous);
+        match node {
+            Some(node) => Verdict::node(node, reason),
+            None => Verdict::no_preference(reason),
+        }
+    }
+
+    fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {
+        for (verb, argument) in self.directives() {
+            let matches = request.path.starts_with(argument);
+            match verb {
+                "route-panic" if matches => panic!("cannot route {}", request.path),
+                "route-spin" if matches => spin(),
+                "forward" if matches => return Decision::to_owner(here, ownership, Decision::Forward),
+                "echo" if matches => return Decision::Reject(Status::Forbidden, echo(request)),
+                "reject-header" => {
+                    let status = match request.header(argument) {
+                        None => continue,
+                        Some("429") => Status::TooManyRequests,
+                        Some("503") => Status::Unavailable,
+                        Some(_) => Status::Forbidden,
+                    };
+                    return Decision::Reject(status, "rejected by probe".into());
+                }
+                _ => {}
+            }
+        }
+        Decision::to_owner(here, ownership, |owner| {
+            match self.directives().find(|(verb, _)| *verb == "address") {
+                Some((_, name)) => Decision::RedirectTo(owner, name.into()),
+                None => Decision::Redirect(owner),
+            }
+        })
+    }
+}
+
+fn echo(request: &Request) -> String {
+    let client = request.client.map_or("unknown".into(), |client| client.to_string());
+    let headers: Vec<_> = request.headers.iter().map(|(name, value)| format!("{name}:{value}")).collect();
+    format!("path={} host={} client={client} headers={}", request.path, request.host, headers.join(","))
+}
+
+fn spin() -> ! {
+    loop {
+        std::hint::spin_loop();
+    }
+}
+
+export_policy!(Probe);

@@ -1,0 +1,60 @@
+//! Places and routes by rules in a TOML file.
+//!
+//! Each placement runs in a new instance, so the rules are compiled once into sorted tables that are searched
+//! without being decoded.
+
+mod document;
+mod list;
+mod network;
+mod place;
+mod prefix;
+mod ranges;
+mod route;
+mod selector;
+#[cfg(test)]
+mod tests;
+
+use document::Value;
+use headwater_policy_sdk::v3::{
+    Candidate, Decision, Description, NodeId, Operation, Ownership, Policy, Request, RequestFields, Subject,
+    Verdict, export_policy,
+};
+use list::List;
+
+/// Compiled rules: a list of the placement table and the routing table.
+pub struct Rules(Vec<u8>);
+
+impl Policy for Rules {
+    fn describe() -> Description {
+        let summary = "Places by path prefix and node labels, and routes by client network, as configured.";
+        Description::new("rules", env!("CARGO_PKG_VERSION"), summary).with_labels().with_request()
+    }
+
+    fn configure(text: &str) -> Result<Self, String> {
+        let root = document::parse(text)?;
+        let [place, route] = Value::root(text, &root).fields(["place", "route"])?;
+        Ok(Self(list::encode(&[place::compile(place)?, route::compile(route)?])))
+    }
+
+    fn save(&self) -> Option<Vec<u8>> {
+        Some(self.0.clone())
+    }
+
+    fn load(tables: Vec<u8>) -> Self {
+        Self(tables)
+    }
+
+    fn request_fields(&self) -> RequestFields {
+        route::request_fields(List(&self.0).get(1))
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        place::decide(List(&self.0).get(0), subject, candidates)
+    }
+
+    fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {
+        route::decide(List(&self.0).get(1), here, ownership, request)
+    }
+}
+
+export_policy!(Rules);

@@ -1,0 +1,150 @@
+//! `[[route]]` rules. Two maps give the rules that match a client and a path, as bit sets. The first rule in
+//! both applies.
+
+use crate::document::{self, Result, Value};
+use crate::list::{self, List, encode_number, number};
+use crate::{network, prefix, ranges};
+use headwater_policy_sdk::v3::{Decision, NodeId, Ownership, Request, RequestFields, Status};
+
+// These bound the size of the table.
+const MAX_RULES: usize = 256;
+const MAX_NETWORKS: usize = 1024;
+// The host's limits.
+const MAX_ADDRESS_NAME: usize = 32;
+const MAX_REASON: usize = 200;
+
+// The fields of the table.
+const CLIENTS: usize = 0;
+const PATHS: usize = 1;
+const ACTIONS: usize = 2;
+const LONGEST_PREFIX: usize = 3;
+
+// An action is one of these bytes, followed by an address name or a reason.
+const REDIRECT: u8 = 0;
+const FORWARD: u8 = 1;
+const FORBIDDEN: u8 = 2;
+const TOO_MANY_REQUESTS: u8 = 3;
+const UNAVAILABLE: u8 = 4;
+
+pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
+    let (mut networks, mut prefixes, mut actions) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut network_count, mut longest, mut exhaustive) = (0, 0, false);
+    for (index, rule) in document::rules(section, MAX_RULES)?.into_iter().enumerate() {
+        let [clients, prefix, action @ ..] =
+            rule.fields(["clients", "prefix", "action", "address", "status", "reason"])?;
+        if exhaustive {
+            return Err(
+                rule.error("unreachable rule: the previous one matches every request, so put that last")
+            );
+        }
+        match clients {
+            None => networks.push((ranges::all(), index)),
+            Some(clients) => {
+                for client in clients.one_or_more()? {
+                    network_count += 1;
+                    if network_count > MAX_NETWORKS {
+                        return Err(client.error(&format!("more than {MAX_NETWORKS} client networks")));
+                    }
+                    networks.push((network::parse(client)?, index));
+                }
+            }
+        }
+        let paths = prefix.map_or(Ok(ranges::all()), prefix::parse)?;
+        exhaustive = clients.is_none() && paths.start.len() <= 1;
+        longest = longest.max(paths.start.len());
+        prefixes.push((paths, index));
+        actions.push(compile_action(action)?);
+    }
+    let add = |set: &mut Vec<u8>, rule: usize| {
+        if set.len() <= rule / 8 {
+            set.resize(rule / 8 + 1, 0);
+        }
+        set[rule / 8] |= 1 << (rule % 8);
+    };
+    Ok(list::encode(&[
+        ranges::encode(&networks, &add),
+        ranges::encode(&prefixes, &add),
+        list::encode(&actions),
+        encode_number(longest),
+    ]))
+}
+
+fn compile_action([action, address, status, reason]: [Option<Value>; 4]) -> Result<Vec<u8>> {
+    let name = action.map_or(Ok("redirect"), Value::string)?;
+    let (tag, text) = match (name, action) {
+        ("redirect", _) | (_, None) => (REDIRECT, address.map_or(Ok(""), parse_address)?),
+        ("forward", _) => (FORWARD, ""),
+        ("reject", _) => (
+            status.map_or(Ok(FORBIDDEN), parse_status)?,
+            reason.map_or(Ok("rejected by a routing rule"), parse_reason)?,
+        ),
+        (_, Some(action)) => return Err(action.must("be \"redirect\", \"forward\" or \"reject\"")),
+    };
+    for (field, required) in [(address, "redirect"), (status, "reject"), (reason, "reject")] {
+        if let Some(field) = field.filter(|_| name != required) {
+            return Err(field.must(&format!("be used with action = \"{required}\"")));
+        }
+    }
+    let mut bytes = vec![tag];
+    bytes.extend_from_slice(text.as_bytes());
+    Ok(bytes)
+}
+
+fn parse_address(value: Value<'_>) -> Result<&str> {
+    let name = value.string()?;
+    let valid = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if !valid || name.is_empty() || name.len() > MAX_ADDRESS_NAME {
+        return Err(
+            value.must(&format!("be a name of 1 to {MAX_ADDRESS_NAME} characters from a-z, 0-9 and -"))
+        );
+    }
+    Ok(name)
+}
+
+fn parse_status(value: Value) -> Result<u8> {
+    match value.number() {
+        Some(403) => Ok(FORBIDDEN),
+        Some(429) => Ok(TOO_MANY_REQUESTS),
+        Some(503) => Ok(UNAVAILABLE),
+        _ => Err(value.must("be the number 403, 429 or 503")),
+    }
+}
+
+fn parse_reason(value: Value<'_>) -> Result<&str> {
+    let reason = value.string()?;
+    if reason.len() > MAX_REASON {
+        return Err(value.must(&format!("be at most {MAX_REASON} bytes")));
+    }
+    Ok(reason)
+}
+
+pub fn request_fields(table: &[u8]) -> RequestFields {
+    let table = List(table);
+    RequestFields {
+        path: number(table.get(LONGEST_PREFIX)) > 0,
+        client: List(table.get(ACTIONS)).len() > 0,
+        ..RequestFields::default()
+    }
+}
+
+pub fn decide(table: &[u8], here: NodeId, ownership: Ownership, request: &Request) -> Decision {
+    let action = find_action(List(table), request).unwrap_or(&[REDIRECT]);
+    let text = || str::from_utf8(&action[1..]).unwrap_or_default().to_owned();
+    match action {
+        [REDIRECT] => Decision::to_owner(here, ownership, Decision::Redirect),
+        [REDIRECT, ..] => Decision::to_owner(here, ownership, |owner| Decision::RedirectTo(owner, text())),
+        [FORWARD] => Decision::to_owner(here, ownership, Decision::Forward),
+        [FORBIDDEN, ..] => Decision::Reject(Status::Forbidden, text()),
+        [TOO_MANY_REQUESTS, ..] => Decision::Reject(Status::TooManyRequests, text()),
+        _ => Decision::Reject(Status::Unavailable, text()),
+    }
+}
+
+fn find_action<'a>(table: List<'a>, request: &Request) -> Option<&'a [u8]> {
+    let by_client = network::with_key(request.client, |key| ranges::get(table.get(CLIENTS), key));
+    let path = prefix::normalize(&request.path, number(table.get(LONGEST_PREFIX)));
+    let by_path = ranges::get(table.get(PATHS), &path);
+    let (index, both) =
+        by_client.iter().zip(by_path).map(|(a, b)| a & b).enumerate().find(|(_, both)| *both != 0)?;
+    Some(List(table.get(ACTIONS)).get(index * 8 + both.trailing_zeros() as usize))
+}

@@ -1,0 +1,188 @@
+use super::*;
+use headwater_policy_sdk::v3::{Choice, Label, Status, Trigger, least_ratio};
+use proptest::prelude::*;
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+const GPU: &str = "[[place]]\nprefix = \"/gpu/\"\nrequire = { kind = \"gpu\" }\n";
+
+fn rules(text: &str) -> Rules {
+    Rules::load(Rules::configure(text).unwrap().save().unwrap())
+}
+
+fn node(id: NodeId, assigned: u64, labels: &[(&str, &str)]) -> Candidate {
+    let labels = labels.iter().map(|&(key, value)| Label { key: key.into(), value: value.into() }).collect();
+    Candidate { id, slots: 1, assigned, labels, load: None }
+}
+
+fn place(rules: &Rules, name: &str, nodes: &[Candidate]) -> Verdict {
+    rules.place(&Subject { name: name.into(), ..Subject::default() }, nodes)
+}
+
+fn route(rules: &Rules, client: &str, path: &str) -> Decision {
+    let request = Request { path: path.into(), client: client.parse().ok(), ..Request::default() };
+    rules.route(1, Operation::Read, Ownership::Opened(2), &request)
+}
+
+#[test]
+fn a_requirement_is_met_or_the_stream_is_refused() {
+    let nodes = [node(1, 0, &[("kind", "cpu")]), node(2, 0, &[]), node(3, 9, &[("kind", "gpu")])];
+    for text in [GPU.to_owned(), format!("\u{feff}{}", GPU.replace('\n', "\r\n"))] {
+        let rules = rules(&text);
+        assert_eq!(place(&rules, "/gpu/a", &nodes).choice, Choice::Node(3));
+        assert_eq!(place(&rules, "/gpus", &nodes).choice, Choice::Node(1));
+        let refusal = Verdict::refuse("rule \"/gpu/\" requires kind=gpu: no such node is available");
+        assert_eq!(place(&rules, "/gpu/a", &nodes[..2]), refusal);
+        assert_eq!(place(&rules, "/gpu/a", &[]), refusal);
+    }
+}
+
+#[test]
+fn the_permitted_node_with_the_most_preferred_labels_wins() {
+    let rules = rules(&format!("{GPU}prefer = {{ disk = 'ssd', zone = ['a', 'b'] }}"));
+    let (gpu, ssd, zone) = (("kind", "gpu"), ("disk", "ssd"), ("zone", "b"));
+    let nodes = [
+        node(1, 0, &[ssd, zone]),
+        node(2, 1, &[gpu]),
+        node(3, 2, &[gpu, zone]),
+        node(4, 3, &[gpu, ssd, zone]),
+    ];
+    for count in 2..=4 {
+        assert_eq!(place(&rules, "/gpu/a", &nodes[..count]).choice, Choice::Node(count as u64));
+    }
+}
+
+#[test]
+fn percent_encoding_does_not_bypass_a_rule() {
+    for prefix in ["/mü n/", "/m%c3%BC%20n/"] {
+        let rules =
+            rules(&format!("{GPU}[[route]]\nprefix = '/gpu/'\naction = 'forward'").replace("/gpu/", prefix));
+        for (name, matches) in [("/mü%20n/a", true), ("/%6d%C3%bc%20n/%FF", true), ("/mü%20n%2Fa", false)] {
+            assert_eq!(place(&rules, name, &[]).choice == Choice::Refuse, matches, "{name}");
+            assert_eq!(route(&rules, "", name) == Decision::Forward(2), matches, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_tenant_keeps_its_other_nodes_when_one_leaves() {
+    let rules = rules("[[place]]\nprefix = '/t/'\nnodes-per-tenant = 3");
+    let shard = |tenant: u32, size: u64| {
+        let mut nodes: Vec<_> = (0..size).map(|id| node(id, 0, &[])).collect();
+        let owners = (0..12).map(|stream| {
+            let verdict = place(&rules, &format!("/t/{tenant}/{stream}"), &nodes);
+            let Choice::Node(id) = verdict.choice else { panic!("{verdict:?}") };
+            nodes[id as usize].assigned += 1;
+            id
+        });
+        owners.collect::<BTreeSet<_>>()
+    };
+    for tenant in 0..20 {
+        assert_eq!((shard(tenant, 8).len(), shard(tenant, 2).len()), (3, 2));
+        assert!(shard(tenant, 8).difference(&shard(tenant, 7)).all(|id| *id == 7));
+    }
+    assert_eq!((0..20).flat_map(|tenant| shard(tenant, 8)).collect::<BTreeSet<_>>().len(), 8);
+}
+
+#[test]
+fn the_owner_wins_a_tie_in_a_rebalance() {
+    let subject = Subject { previous: Some(2), trigger: Trigger::Rebalance, ..Subject::default() };
+    let choice = |assigned| rules("").place(&subject, &[node(1, 5, &[]), node(2, assigned, &[])]).choice;
+    assert_eq!([choice(5), choice(6)], [Choice::Node(2), Choice::Node(1)]);
+}
+
+#[test]
+fn networks_match_only_their_own_ip_version() {
+    let rules = rules("[[route]]\nclients = ['0.0.0.0/0', 'fd00::/8', '::1']\naction = 'forward'");
+    for client in ["0.0.0.0", "255.255.255.255", "::ffff:1.2.3.4", "fdff::1", "::1"] {
+        assert_eq!(route(&rules, client, "/a"), Decision::Forward(2), "{client}");
+    }
+    for client in ["::", "::2", "fe00::", "unknown"] {
+        assert_eq!(route(&rules, client, "/a"), Decision::Redirect(2), "{client}");
+    }
+}
+
+#[test]
+fn only_the_request_fields_in_use_are_selected() {
+    assert_eq!(rules(GPU).request_fields(), RequestFields::default());
+    let client = RequestFields { client: true, ..RequestFields::default() };
+    assert_eq!(rules("[[route]]\nclients = '::1'").request_fields(), client);
+    assert!(rules("[[route]]\nprefix = '/a'").request_fields().path);
+}
+
+#[test]
+fn errors_name_the_line_and_the_cause() {
+    let place = |rest: &str| format!("[[place]]\nprefix = '/a'\n{rest}");
+    let route = |rest: &str| format!("[[route]]\n{rest}");
+    for (text, expected) in [
+        ("\n[[places]]".into(), "line 2: unknown key `places`, expected one of `place`, `route`"),
+        ("\n[place]".into(), "line 2: `place` must be a list of rules: write [[place]]"),
+        (place("requires = {}"), "line 3: unknown key `requires`"),
+        (place("requires.kind = 'a'"), "line 3: unknown key `requires`"),
+        (place("prefix = '/b'"), "line 3: duplicate key"),
+        (place("[[place]]"), "line 3: missing key `prefix`"),
+        (place("[[place]]\nprefix = '/%61'"), "line 4: an earlier rule has the same prefix"),
+        (place("require = 'kind=gpu'"), "line 3: `require` must be a table"),
+        (place("require = { gpu = true }"), "line 3: `gpu` must be a quoted string"),
+        (place("require = { a.b = 'c' }"), "line 3: `a` must be a string, not a table; quote"),
+        (place("prefer = { zone = [] }"), "line 3: `zone` must not be an empty list"),
+        (place(&format!("prefer.zone = {:?}", ["a"; 33])), "line 3: `prefer` must have at most"),
+        (place("nodes-per-tenant = 0"), "line 3: `nodes-per-tenant` must be a number from 1"),
+        (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
+        (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
+        (route("prefix = '/100%'"), "line 2: `prefix` must spell %"),
+        (route(&format!("prefix = '/{}'", "a".repeat(128))), "line 2: `prefix` must be at most 128"),
+        (route("clients = ['::1',\n'10/8']"), "line 3: invalid network \"10/8\": expected"),
+        (route("clients = '10.0.0.1/8'"), "line 2: invalid network \"10.0.0.1/8\": host bits"),
+        (route("clients = '10.0.0.0/33'"), "line 2: invalid network \"10.0.0.0/33\": the prefix"),
+        (route("clients = '::ffff:1.2.3.4'"), "line 2: invalid network \"::ffff:1.2.3.4\": write"),
+        (route(&format!("clients = {:?}", ["::1"; 1025])), "line 2: more than 1024 client networks"),
+        (route("action = 'proxy'"), "line 2: `action` must be \"redirect\""),
+        (route("address = 'http://a'"), "line 2: `address` must be a name"),
+        (route("status = 403"), "line 2: `status` must be used with action = \"reject\""),
+        (route("action = 'reject'\nstatus = 404"), "line 3: `status` must be the number 403"),
+        (route("").repeat(2), "line 2: unreachable rule"),
+        (route("").repeat(257), "line 257: more than 256 [[route]] rules"),
+    ] {
+        let error = Rules::configure(&text).err().expect(&text);
+        assert!(error.starts_with(expected), "{text}\n{error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn without_rules_the_lowest_ratio_wins(counts in prop::collection::vec((1..4u32, 0..9u64), 1..6)) {
+        let nodes: Vec<_> =
+            counts.iter().zip(1..).map(|(&(slots, n), id)| Candidate { slots, ..node(id, n, &[]) }).collect();
+        prop_assert_eq!(place(&rules(""), "/a", &nodes).choice, Choice::Node(least_ratio(&nodes).unwrap()));
+    }
+
+    #[test]
+    fn the_longest_prefix_applies(
+        prefixes in prop::collection::btree_set("/[ab/]{0,3}", 0..20).prop_map(Vec::from_iter).prop_shuffle(),
+        name in "/[ab/]{0,5}",
+    ) {
+        let text: String = prefixes.iter().map(|prefix| format!("[[place]]\nprefix = '{prefix}'\n")).collect();
+        let longest = prefixes.iter().filter(|prefix| name.starts_with(*prefix)).max();
+        let expected = longest.map_or("no rule matches".into(), |prefix| format!("rule {prefix:?}"));
+        prop_assert_eq!(place(&rules(&text), &name, &[]).reason, expected);
+    }
+
+    #[test]
+    fn the_first_matching_route_applies(
+        routes in prop::collection::vec((0..512u32, 0..10u32, "/[ab]{0,2}"), 0..40),
+        client in 0..512u32,
+        path in "/[ab]{0,3}",
+    ) {
+        let mut text = String::new();
+        for (index, (address, bits, prefix)) in routes.iter().enumerate() {
+            text += &format!("[[route]]\nprefix = '{prefix}'\naction = 'reject'\nreason = '{index}'\n");
+            text += &format!("clients = '{}/{}'\n", Ipv4Addr::from(address >> bits << bits), 32 - bits);
+        }
+        let expected = routes
+            .iter()
+            .position(|(address, bits, prefix)| address >> bits == client >> bits && path.starts_with(prefix))
+            .map_or(Decision::Redirect(2), |index| Decision::Reject(Status::Forbidden, index.to_string()));
+        prop_assert_eq!(route(&rules(&text), &Ipv4Addr::from(client).to_string(), &path), expected);
+    }
+}

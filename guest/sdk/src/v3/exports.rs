@@ -1,0 +1,206 @@
+//! Implements the exports of `wit/0.3.0/policy.wit` for a [`Policy`].
+
+#[allow(missing_docs, unsafe_code, clippy::all)]
+pub mod bindings {
+    wit_bindgen::generate!({
+        path: "../../wit/0.3.0",
+        // Generated macros are named after the world, and `policy` is taken by 0.2.0.
+        inline: "package headwater:sdk; world policy-v3 { include headwater:policy/policy@0.3.0; }",
+        world: "headwater:sdk/policy-v3",
+        generate_all,
+        skip: ["panic-buffer"],
+        pub_export_macro: true,
+        export_macro_name: "export_world",
+        default_bindings_module: "headwater_policy_sdk::v3::exports::bindings",
+    });
+}
+
+use super::{
+    Candidate, Choice, Decision, Label, Load, Operation, Ownership, Policy, Request, Status, Subject, Trigger,
+};
+use bindings::exports::headwater::policy::{about, configuration, placement, routing};
+use std::cell::OnceCell;
+use std::net::IpAddr;
+
+/// Storage for the loaded policy. `export_policy!` defines it, because statics cannot be generic.
+pub trait Instance {
+    /// The exported policy.
+    type Policy: Policy;
+
+    /// Gives access to the storage.
+    fn with<R>(call: impl FnOnce(&OnceCell<Self::Policy>) -> R) -> R;
+}
+
+fn with_policy<T: Instance, R>(call: impl FnOnce(&T::Policy) -> R) -> R {
+    T::with(|cell| call(cell.get().expect("the host calls `load` first")))
+}
+
+impl<T: Instance> about::Guest for T {
+    fn describe() -> about::Description {
+        use about::Needs;
+        let from = T::Policy::describe();
+        let flag = |set, flag| if set { flag } else { Needs::empty() };
+        let needs = flag(from.needs_labels, Needs::LABELS)
+            | flag(from.needs_load, Needs::LOAD)
+            | flag(from.needs_request, Needs::REQUEST);
+        about::Description { name: from.name, version: from.version, summary: from.summary, needs }
+    }
+}
+
+impl<T: Instance> configuration::Guest for T {
+    fn prepare(text: String) -> Result<configuration::Prepared, String> {
+        use configuration::RequestFields as Fields;
+        let policy = T::Policy::configure(&text)?;
+        let used = policy.request_fields();
+        let flag = |set, flag| if set { flag } else { Fields::empty() };
+        Ok(configuration::Prepared {
+            data: policy.save().unwrap_or_else(|| text.into_bytes()),
+            uses_request: used != super::RequestFields::default(),
+            fields: flag(used.path, Fields::PATH)
+                | flag(used.host, Fields::HOST)
+                | flag(used.client, Fields::CLIENT),
+            headers: used.headers,
+        })
+    }
+
+    fn load(data: Vec<u8>) {
+        assert!(T::with(|cell| cell.set(T::Policy::load(data)).is_ok()), "the host calls `load` once");
+    }
+}
+
+impl<T: Instance> placement::Guest for T {
+    fn place(subject: placement::Subject, candidates: Vec<placement::Candidate>) -> placement::Verdict {
+        let candidates: Vec<Candidate> = candidates.into_iter().map(Into::into).collect();
+        let verdict = with_policy::<T, _>(|policy| policy.place(&subject.into(), &candidates));
+        let choice = match verdict.choice {
+            Choice::Node(node) => placement::Choice::Node(node),
+            Choice::NoPreference => placement::Choice::NoPreference,
+            Choice::Refuse => placement::Choice::Refuse,
+        };
+        placement::Verdict { choice, reason: verdict.reason }
+    }
+}
+
+impl<T: Instance> routing::Guest for T {
+    fn route(here: u64, operation: routing::Operation, ownership: routing::Ownership) -> routing::Decision {
+        let request = Request::default();
+        with_policy::<T, _>(|policy| policy.route(here, operation.into(), ownership.into(), &request)).into()
+    }
+
+    fn route_request(
+        here: u64,
+        operation: routing::Operation,
+        ownership: routing::Ownership,
+        request: routing::Request,
+    ) -> routing::Decision {
+        let request = request.into();
+        with_policy::<T, _>(|policy| policy.route(here, operation.into(), ownership.into(), &request)).into()
+    }
+}
+
+fn labels(from: Vec<placement::Label>) -> Vec<Label> {
+    from.into_iter().map(|label| Label { key: label.key, value: label.value }).collect()
+}
+
+impl From<placement::Candidate> for Candidate {
+    fn from(from: placement::Candidate) -> Self {
+        let load = from.load.map(|load| {
+            let placement::Load { appends, bytes, open, memory, placed_since } = load;
+            Load { appends, bytes, open, memory, placed_since }
+        });
+        Self { id: from.id, slots: from.slots, assigned: from.assigned, labels: labels(from.labels), load }
+    }
+}
+
+impl From<placement::Subject> for Subject {
+    fn from(from: placement::Subject) -> Self {
+        Self {
+            id: from.id,
+            name: from.name,
+            content_type: from.content_type,
+            proposer: from.proposer,
+            proposer_labels: labels(from.proposer_labels),
+            previous: from.previous,
+            trigger: from.trigger.into(),
+        }
+    }
+}
+
+impl From<placement::Trigger> for Trigger {
+    fn from(from: placement::Trigger) -> Self {
+        match from {
+            placement::Trigger::FirstUse => Self::FirstUse,
+            placement::Trigger::Failover => Self::Failover,
+            placement::Trigger::Revival => Self::Revival,
+            placement::Trigger::Drain => Self::Drain,
+            placement::Trigger::Shutdown => Self::Shutdown,
+            placement::Trigger::Rebalance => Self::Rebalance,
+            placement::Trigger::Check => Self::Check,
+        }
+    }
+}
+
+impl From<routing::Operation> for Operation {
+    fn from(from: routing::Operation) -> Self {
+        match from {
+            routing::Operation::Create => Self::Create,
+            routing::Operation::Append => Self::Append,
+            routing::Operation::Read => Self::Read,
+            routing::Operation::Tail => Self::Tail,
+            routing::Operation::Inspect => Self::Inspect,
+            routing::Operation::Delete => Self::Delete,
+        }
+    }
+}
+
+impl From<routing::Ownership> for Ownership {
+    fn from(from: routing::Ownership) -> Self {
+        match from {
+            routing::Ownership::Unregistered => Self::Unregistered,
+            routing::Ownership::Unplaced => Self::Unplaced,
+            routing::Ownership::Placed(node) => Self::Placed(node),
+            routing::Ownership::Opened(node) => Self::Opened(node),
+            routing::Ownership::Closed(node) => Self::Closed(node),
+            routing::Ownership::Transferring(routing::Transfer { source, target }) => {
+                Self::Transferring { source, target }
+            }
+        }
+    }
+}
+
+impl From<routing::Request> for Request {
+    fn from(from: routing::Request) -> Self {
+        let client = from.client.map(|address| match address {
+            routing::IpAddress::V4(bits) => IpAddr::V4(bits.into()),
+            routing::IpAddress::V6((high, low)) => {
+                IpAddr::V6((u128::from(high) << 64 | u128::from(low)).into())
+            }
+        });
+        let headers = from.headers.into_iter().map(|header| (header.name, header.value)).collect();
+        Self { path: from.path, host: from.host, client, headers }
+    }
+}
+
+impl From<Status> for routing::Status {
+    fn from(from: Status) -> Self {
+        match from {
+            Status::Forbidden => Self::Forbidden,
+            Status::TooManyRequests => Self::TooManyRequests,
+            Status::Unavailable => Self::Unavailable,
+        }
+    }
+}
+
+impl From<Decision> for routing::Decision {
+    fn from(from: Decision) -> Self {
+        match from {
+            Decision::ServeHere => Self::ServeHere,
+            Decision::Redirect(node) => Self::Redirect(node),
+            Decision::Forward(node) => Self::Forward(node),
+            Decision::RedirectTo(node, name) => Self::RedirectTo(routing::NamedAddress { node, name }),
+            Decision::Reject(status, reason) => {
+                Self::Reject(routing::Rejection { status: status.into(), reason })
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The SDK for `headwater:policy@0.3.0`.
+//!
+//! ```
+//! use headwater_policy_sdk::v3::{Candidate, Description, Policy, Subject, Verdict, export_policy, least_ratio};
+//!
+//! pub struct InZone(String);
+//!
+//! impl Policy for InZone {
+//!     fn describe() -> Description {
+//!         Description::new("in-zone", "1.0.0", "Keeps all streams in one zone.").with_labels()
+//!     }
+//!
+//!     fn configure(text: &str) -> Result<Self, String> {
+//!         match text.trim() {
+//!             "" => Err("expected the name of a zone".into()),
+//!             zone => Ok(InZone(zone.into())),
+//!         }
+//!     }
+//!
+//!     fn place(&self, _: &Subject, candidates: &[Candidate]) -> Verdict {
+//!         match least_ratio(candidates.iter().filter(|node| node.label("zone") == Some(&self.0))) {
+//!             Some(node) => Verdict::node(node, "lowest ratio in the zone"),
+//!             None => Verdict::refuse(format!("no node in zone {}", self.0)),
+//!         }
+//!     }
+//! }
+//!
+//! export_policy!(InZone);
+//! ```
+
+#[cfg(target_arch = "wasm32")]
+#[doc(hidden)]
+pub mod exports;
+#[cfg(target_arch = "wasm32")]
+#[doc(hidden)]
+pub mod panic;
+mod types;
+
+#[doc(inline)]
+pub use crate::__export_v3 as export_policy;
+pub use crate::{Candidate, Label, Load, NodeId, Operation, Ownership, by_ratio, draw, least_ratio};
+pub use types::*;
+
+/// A configured policy. Every result must depend only on the configuration and the arguments.
+pub trait Policy: Sized + 'static {
+    /// Returns the policy's name and the inputs it needs.
+    fn describe() -> Description;
+
+    /// Parses the operator's configuration, which is empty if none was given. The operator sees the error.
+    fn configure(text: &str) -> Result<Self, String>;
+
+    /// Chooses a stream's owner. Candidates are sorted by id.
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict;
+
+    /// Routes a request, which is empty without [`Description::with_request`]. The default redirects to the
+    /// owner, and serves locally if there is none.
+    fn route(&self, here: NodeId, operation: Operation, ownership: Ownership, request: &Request) -> Decision {
+        let _ = (operation, request);
+        Decision::to_owner(here, ownership, Decision::Redirect)
+    }
+
+    /// Selects what [`route`](Self::route) reads under this configuration. Ignored without
+    /// [`Description::with_request`]. The default is everything except headers.
+    fn request_fields(&self) -> RequestFields {
+        RequestFields { path: true, host: true, client: true, headers: Vec::new() }
+    }
+
+    /// Serializes the configuration for [`load`](Self::load). The default, `None`, passes the original text.
+    ///
+    /// Each placement runs in a new instance. Override both methods if parsing the text there is too slow.
+    fn save(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Restores the policy in a new instance. The default calls [`configure`](Self::configure).
+    fn load(data: Vec<u8>) -> Self {
+        match str::from_utf8(&data).map(Self::configure) {
+            Ok(Ok(policy)) => policy,
+            _ => panic!("cannot load the configuration: a policy that overrides `save` must override `load`"),
+        }
+    }
+}
+
+/// Exports a [`Policy`] when the crate is built for `wasm32`. Does nothing on other targets.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __export_v3 {
+    ($policy:ty) => {
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            ::std::thread_local! {
+                static POLICY: ::std::cell::OnceCell<$policy> = const { ::std::cell::OnceCell::new() };
+            }
+
+            struct __Exported;
+
+            impl $crate::v3::exports::Instance for __Exported {
+                type Policy = $policy;
+
+                fn with<R>(call: impl FnOnce(&::std::cell::OnceCell<$policy>) -> R) -> R {
+                    POLICY.with(call)
+                }
+            }
+
+            // Generated bindings would free the list after returning it.
+            #[unsafe(export_name = "headwater:policy/diagnostics@0.3.0#panic-buffer")]
+            extern "C" fn panic_buffer() -> &'static $crate::v3::panic::List {
+                $crate::v3::panic::install_hook()
+            }
+
+            $crate::v3::exports::bindings::export_world! { __Exported with_types_in $crate::v3::exports::bindings }
+        };
+    };
+}
