@@ -582,6 +582,7 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     let status = coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
     ensure!(status["cluster_version"] == 14 && status["nodes"][1]["error"].is_string(), "{status}");
     coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/rebalance/auto", json!({ "enabled": true })).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
         ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
@@ -627,6 +628,12 @@ async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Resul
     coverage.call(node, 200, "DELETE", &pending, Value::Null).await?;
     source.arm("transfer.pending", "off").await?;
 
+    coverage.call(node, 200, "GET", &format!("/admin/explain?stream={stream}"), Value::Null).await?;
+    coverage.call(node, 400, "GET", "/admin/explain", Value::Null).await?;
+    coverage.call(node, 404, "GET", "/admin/explain?stream=/unknown", Value::Null).await?;
+    coverage.call(node, 200, "GET", "/admin/balance", Value::Null).await?;
+    coverage.call(node, 200, "POST", "/admin/rebalance/auto", json!({ "enabled": false })).await?;
+    coverage.call(node, 400, "POST", "/admin/rebalance/auto", json!({})).await?;
     coverage.call(node, 400, "POST", "/admin/rebalance", json!({ "dry": 1 })).await?;
     coverage.call(node, 200, "POST", "/admin/rebalance", json!({ "dry_run": true })).await?;
     node.admin().arm("rebalance.move", "pause").await?;
@@ -658,6 +665,10 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     coverage.call(node, 400, "POST", "/admin/policies/activate", json!({})).await?;
     coverage.call(node, 404, "POST", "/admin/policies/activate", digest("unknown")).await?;
     const SHADOW: &str = "/admin/policies/shadow";
+    for path in ["/admin/policies/activate", SHADOW] {
+        coverage.call(node, 422, "POST", path, json!({ "digest": "highest-id", "config": "x" })).await?;
+    }
+    coverage.call(node, 200, "GET", "/admin/policy-failures", Value::Null).await?;
     coverage.call(node, 400, "POST", SHADOW, json!({})).await?;
     coverage.call(node, 404, "POST", SHADOW, digest("unknown")).await?;
     coverage.call(node, 409, "POST", SHADOW, digest("least-ratio")).await?;

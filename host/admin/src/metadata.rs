@@ -25,6 +25,7 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
         Command::Evict { .. }
             | Command::RollBackPolicy { .. }
             | Command::CancelTransfer { .. }
+            | Command::SetAutoRebalance(headwater_metadata::AutoRebalance { enabled: false, .. })
             | Command::ActivatePolicy { policy: Digest::BUILTIN, .. }
     );
     let result = state.metadata.propose(command).await;

@@ -3,8 +3,9 @@
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
-    activation, cluster, health, metrics, nodes, pins, placements, policies, rebalance, removal, retention,
-    shadow, simulation, streams, subscriptions, transfers, upgrade,
+    activation, balance, cluster, explain, health, metrics, nodes, pins, placements, policies,
+    policy_failures, rebalance, removal, retention, shadow, simulation, streams, subscriptions, transfers,
+    upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -30,8 +31,12 @@ pub fn table() -> RouteTable {
             routes!(subscriptions::list),
             routes!(transfers::start, transfers::cancel),
             routes!(rebalance::progress, rebalance::start),
+            routes!(balance::set_auto),
+            routes!(balance::get),
+            routes!(explain::get),
             routes!(policies::list),
             routes!(policies::push, policies::remove),
+            routes!(policy_failures::list),
             routes!(activation::activate),
             routes!(activation::rollback),
             routes!(shadow::report, shadow::start, shadow::stop),

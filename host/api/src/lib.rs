@@ -7,8 +7,10 @@
 //!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to an older one.
 //! - Query types convert from and to a query string (without the `?`) with `FromStr` and `Display`.
 
+pub mod balance;
 pub mod cluster;
 mod exit;
+pub mod explain;
 pub mod health;
 pub mod nodes;
 mod phase;

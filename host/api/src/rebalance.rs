@@ -22,6 +22,9 @@ pub struct RebalancePlan {
     pub planned: u64,
     /// The first 1,000 transfers.
     pub moves: Vec<PlannedTransfer>,
+    /// Streams that must leave their node but have no permitted target.
+    #[serde(default)]
+    pub blocked: u64,
     /// Whether this was a dry run.
     pub dry_run: bool,
 }
@@ -36,6 +39,8 @@ pub struct PlannedTransfer {
     pub from: u64,
     /// Target node.
     pub to: u64,
+    /// Why the target was chosen, if the policy says.
+    pub reason: Option<String>,
 }
 
 /// Progress of the last rebalance started on a node.

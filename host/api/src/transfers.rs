@@ -15,9 +15,13 @@ pub struct TransferRequest {
     pub stream: String,
     /// Target node.
     pub to: u64,
+    /// Transfer the stream even if the policy forbids the target.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(default = false)]
+    pub force: bool,
 }
 
-/// Query of `DELETE /admin/transfer`.
+/// A query that names one stream.
 #[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct CancelTransferQuery {

@@ -2,7 +2,7 @@
 
 use super::*;
 use headwater_metadata::testing::*;
-use headwater_metadata::{Choice, Needs, Outcome, Position, StreamEpoch, Subject};
+use headwater_metadata::{Candidate, Choice, Needs, Outcome, Position, StreamEpoch, Subject, least_ratio};
 
 const NO_POLICY: Digest = Digest([9; 32]);
 

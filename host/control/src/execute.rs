@@ -3,14 +3,13 @@
 //! A failed action is retried after a delay for as long as the plan includes it.
 
 use super::maintenance::Job;
-use super::plan::{Action, Facts, MAX_CONCURRENT_TRANSFERS, plan};
-use super::{assignment, gc, movement, prune, report, rollback, shadow};
+use super::plan::{Action, Facts, plan};
+use super::{auto_rebalance, drain, gc, prune, recheck, report, rollback, shadow, violations};
 use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::count;
 use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
 use headwater_node_stream::{Streams, TransferOutcome};
-use headwater_policy::Planner;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -41,6 +40,10 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
     background.spawn(rollback::run(controller.clone()));
     background.spawn(shadow::run(controller.clone()));
     background.spawn(report::run(controller.clone(), streams.clone(), me.node));
+    background.spawn(recheck::transfers(controller.clone()));
+    background.spawn(recheck::refusals(controller.clone(), me.node));
+    background.spawn(violations::run(controller.clone()));
+    background.spawn(auto_rebalance::run(controller.clone()));
     let mut executor = Executor {
         retired_at: BTreeMap::new(),
         waits: BTreeMap::new(),
@@ -99,6 +102,7 @@ impl Executor {
             self.retired_at.entry(session).or_insert(now);
         }
         self.controller.movement.look(&view);
+        self.controller.movement.refusals.send_modify(|it| it.clear_if_idle(&view, self.me.node));
         self.track_arrivals(&view);
         let known_for =
             self.retired_at.iter().map(|(s, retired_at)| (*s, now.saturating_sub(*retired_at))).collect();
@@ -166,7 +170,7 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
             }
             proposed.is_ok()
         }
-        Action::Empty => drain(controller, streams.session()).await,
+        Action::Empty => drain::round(controller, streams.session().node).await,
         Action::PlaceAgain(stream) => {
             let proposed = controller.metadata.propose(Command::Place { stream }).await;
             if matches!(proposed, Ok(Outcome::Applied(_))) {
@@ -204,19 +208,6 @@ async fn hand_over(controller: &Controller, streams: &Streams, stream: StreamId)
     let done = why.is_none();
     controller.movement.note(stream, why);
     done
-}
-
-/// Proposes transfers for locally open streams, up to the concurrency limit.
-async fn drain(controller: &Arc<Controller>, me: Session) -> bool {
-    let (view, policies) = (controller.metadata.view(), controller.policies.clone());
-    let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(me.node).count());
-    let plan = move || assignment::away(&view, me.node, &Planner(&policies), capacity);
-    let planned = controller.env.spawn_blocking(plan).await;
-    // The drain may have been cancelled during planning.
-    if !controller.metadata.view().gives_away(me.node) {
-        return true;
-    }
-    movement::start(controller, planned.unwrap_or_default()).await > 0
 }
 
 /// Opens a transferred stream ahead of its next request. At the open stream limit this is left to the

@@ -2,8 +2,9 @@
 //!
 //! Safety does not depend on them. If two nodes act concurrently, the metadata log applies the change once.
 //!
-//! - `plan`, `assignment`: pure decisions
-//! - `execute`, `rebalance`: run planned actions and operator-requested rebalances
+//! - `plan`, `planner`, `assignment`: pure decisions
+//! - `execute`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
+//! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
@@ -11,6 +12,9 @@
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
+mod auto_rebalance;
+mod drain;
+mod evaluate;
 mod execute;
 mod gc;
 mod health;
@@ -18,12 +22,16 @@ mod maintenance;
 pub mod movement;
 mod pins;
 mod plan;
+pub mod planner;
 mod prune;
 pub mod rebalance;
+mod recheck;
 mod report;
 mod rollback;
 mod shadow;
+mod violations;
 
+pub use evaluate::EvaluateError;
 pub use execute::run;
 pub use gc::after as collect_after;
 pub use health::watch_store;

@@ -1,12 +1,17 @@
 //! Proposes stream transfers and tracks their counters, drain progress and failure reasons.
 
 use crate::Controller;
-use crate::assignment::{self, Move, Remaining};
+use crate::assignment::{self, Remaining};
+use crate::drain::Refusals;
+use crate::planner::Step;
 use headwater_env::count;
 use headwater_metadata::{Command, NodeId, Outcome, StreamId, View};
+use headwater_node_peer::BalanceReport;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 headwater_env::counters! {
@@ -20,7 +25,7 @@ headwater_env::counters! {
         completed,
         /// Transfers cancelled on request.
         cancelled,
-        /// Transfers cancelled because the target no longer accepts streams.
+        /// Transfers cancelled because the target no longer accepts streams or is no longer permitted.
         withdrawn,
         /// Transferred streams opened before their first request.
         preopened,
@@ -38,6 +43,11 @@ pub struct Movement {
     drain_start: Mutex<BTreeMap<NodeId, u64>>,
     /// Local streams whose transfer is blocked, with the reason. They are retried while they remain here.
     held: Mutex<BTreeMap<StreamId, String>>,
+    pub(crate) refusals: watch::Sender<Refusals>,
+    pub(crate) balance: Mutex<BalanceReport>,
+    pub(crate) automatic: AtomicU64,
+    /// Held during [`Controller::evaluate`].
+    pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The progress of a drain, as seen by one process.
@@ -86,7 +96,7 @@ impl Movement {
 
     /// Counts blocked local transfers by reason.
     pub fn held(&self) -> BTreeMap<String, u64> {
-        let mut held = BTreeMap::new();
+        let mut held = self.refusals.borrow().by_reason();
         for why in self.held.lock().values() {
             *held.entry(why.clone()).or_default() += 1;
         }
@@ -101,11 +111,29 @@ impl Movement {
     }
 }
 
+#[doc(hidden)]
+impl Movement {
+    /// Watches the streams that the policy keeps on this draining node.
+    pub fn watch_refusals(&self) -> watch::Receiver<Refusals> {
+        self.refusals.subscribe()
+    }
+
+    /// Policy violations and the state of automatic rebalancing. Empty except on the leader.
+    pub fn balance(&self) -> BalanceReport {
+        self.balance.lock().clone()
+    }
+
+    /// The number of automatic transfers that this process has completed as the leader.
+    pub fn automatic_transfers(&self) -> u64 {
+        self.automatic.load(Relaxed)
+    }
+}
+
 /// Proposes transfers concurrently and returns how many were accepted. A rejection is harmless: the stream
 /// moved or was deleted, or the target no longer accepts streams.
-pub async fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> usize {
+pub async fn start(controller: &Arc<Controller>, steps: Vec<Step>) -> usize {
     let mut proposals = JoinSet::new();
-    for it in moves {
+    for it in steps {
         let controller = controller.clone();
         proposals.spawn(async move { start_one(&controller, &it).await.is_ok() });
     }
@@ -113,9 +141,10 @@ pub async fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> usize {
 }
 
 /// Proposes one transfer.
-pub async fn start_one(controller: &Controller, it: &Move) -> Result<(), String> {
+pub async fn start_one(controller: &Controller, step: &Step) -> Result<(), String> {
+    let it = &step.transfer;
     let counters = &controller.movement.counters;
-    let why = match controller.metadata.propose(it.command()).await {
+    let why = match controller.metadata.propose(step.command.clone()).await {
         Ok(Outcome::Applied(_)) => {
             count(&counters.started);
             return Ok(());

@@ -3,16 +3,14 @@
 //! Each transfer is recorded in the metadata log first and performed by its source node. If this process
 //! dies, started transfers complete and the rest never start.
 
-use super::assignment::{self, Move};
 use super::movement;
 use super::plan::MAX_CONCURRENT_TRANSFERS;
-use crate::Controller;
-use headwater_metadata::{Candidate, Choice, Digest, NodeId, Ownership, Placement, StreamId, Subject};
-use headwater_policy::Planner;
+use crate::planner::{self, Damping, Options, Plan, Step};
+use crate::{Controller, EvaluateError};
+use headwater_metadata::{NodeId, Ownership, StreamId, View};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -61,7 +59,7 @@ pub static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new
 /// An error planning a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The planning task panicked.
+    /// The planning task panicked, or the policy is not compiled yet.
     #[error("rebalance planning task failed")]
     BrokeOff,
     /// Planning timed out.
@@ -73,62 +71,41 @@ pub enum PlanError {
 pub async fn plan(
     controller: &Arc<Controller>,
     has_time: impl Fn() -> bool + Send + Sync + 'static,
-) -> Result<Vec<Move>, PlanError> {
+) -> Result<Plan, PlanError> {
     let lock = ONE_AT_A_TIME.lock().await;
-    let (view, policies) = (controller.metadata.view(), controller.policies.clone());
+    // The planning thread holds the lock, because it can outlive this future.
+    let has_time = move || {
+        let _lock = &lock;
+        has_time()
+    };
+    match plan_with(controller, &controller.metadata.view(), None, has_time).await {
+        Ok(plan) if plan.timed_out => Err(PlanError::TooSlow),
+        Ok(plan) => Ok(plan),
+        Err(_) => Err(PlanError::BrokeOff),
+    }
+}
+
+/// Like [`plan`], but returns a partial plan on timeout.
+pub(crate) async fn plan_with(
+    controller: &Controller,
+    view: &Arc<View>,
+    damping: Option<Damping>,
+    has_time: impl Fn() -> bool + Send + 'static,
+) -> Result<Plan, EvaluateError> {
     let busy = match view.asked_policy() {
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
         _ => BTreeMap::new(),
     };
     let (built_in, _) = headwater_policy::builtin();
-    // Calling the policy for every stream is slow.
-    let plan = move || {
-        let _lock = lock;
-        with_time_limit(Planner(&policies), has_time, |placement| {
-            assignment::rebalance(&view, placement, built_in, &busy)
-        })
-    };
-    let planned = controller.env.spawn_blocking(plan);
-    planned.await.map_err(|_| PlanError::BrokeOff)?
-}
-
-fn with_time_limit(
-    placement: impl Placement,
-    has_time: impl Fn() -> bool + Send + Sync,
-    plan: impl FnOnce(&dyn Placement) -> Vec<Move>,
-) -> Result<Vec<Move>, PlanError> {
-    let placement = TimeLimited { placement, has_time, timed_out: AtomicBool::new(false) };
-    let moves = plan(&placement);
-    if placement.timed_out.into_inner() { Err(PlanError::TooSlow) } else { Ok(moves) }
-}
-
-/// Calls a policy until time runs out. After that it makes no more calls, and the plan must be discarded.
-struct TimeLimited<P, T> {
-    placement: P,
-    has_time: T,
-    timed_out: AtomicBool,
-}
-
-impl<P: Placement, T: Fn() -> bool + Send + Sync> Placement for TimeLimited<P, T> {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        if self.timed_out.load(Relaxed) || !(self.has_time)() {
-            self.timed_out.store(true, Relaxed);
-            return Choice::None;
-        }
-        self.placement.place(policy, subject, candidates)
-    }
-
-    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
-        self.placement.not_a_candidate(policy, named);
-    }
-
-    fn engine(&self) -> Digest {
-        self.placement.engine()
-    }
+    let planning = controller.evaluate_concurrently(view, move |view, placement| {
+        let options = Options { built_in, busy: &busy, damping: damping.as_ref(), has_time: &has_time };
+        planner::rebalance(view, placement, &options)
+    });
+    planning.await
 }
 
 /// Runs the transfers in the background. Returns false if a rebalance is already running here.
-pub fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> bool {
+pub fn start(controller: &Arc<Controller>, moves: Vec<Step>) -> bool {
     {
         let mut progress = controller.rebalance.0.lock();
         if progress.running {
@@ -159,9 +136,10 @@ pub fn start(controller: &Arc<Controller>, moves: Vec<Move>) -> bool {
 }
 
 /// Proposes a transfer and waits for it to finish.
-async fn transfer(controller: &Controller, it: Move) -> Result<(), String> {
+pub(crate) async fn transfer(controller: &Controller, step: Step) -> Result<(), String> {
     headwater_env::fail_point!("rebalance.move");
-    movement::start_one(controller, &it).await?;
+    movement::start_one(controller, &step).await?;
+    let it = step.transfer;
     let began = controller.env.clock.monotonic();
     loop {
         let view = controller.metadata.view();
@@ -187,35 +165,5 @@ fn arrived(stream: StreamId, ownership: Ownership, target: NodeId) -> Result<(),
             tracing::debug!(%stream, ?other, %target, "transfer did not reach its target");
             Err("the transfer was cancelled".to_owned())
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use headwater_metadata::testing::{Native, session, three};
-    use headwater_metadata::{Command, Needs, sha256};
-
-    #[test]
-    fn a_policy_is_asked_while_there_is_time() {
-        let mut cluster = three();
-        let by = session(1, 10);
-        for number in 0..9 {
-            cluster.open_stream(by, &format!("/{number}"));
-        }
-        let plan = |cluster: &headwater_metadata::testing::Cluster, has_time: bool| {
-            let view = cluster.state.view();
-            with_time_limit(
-                Native,
-                move || has_time,
-                |placement| assignment::rebalance(&view, placement, Digest::BUILTIN, &BTreeMap::new()),
-            )
-        };
-        assert_eq!(plan(&cluster, false).map(|moves| moves.len()), Ok(6), "nobody is asked");
-        let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
-        cluster.propose(by, Command::PutPolicy { name, version, needs, component: b"p".as_slice().into() });
-        cluster.propose(by, Command::ActivatePolicy { policy: sha256(b"p"), after: None });
-        assert_eq!(plan(&cluster, true).map(|moves| moves.len()), Ok(6));
-        assert_eq!(plan(&cluster, false), Err(PlanError::TooSlow));
     }
 }

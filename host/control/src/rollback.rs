@@ -3,6 +3,7 @@
 //! Each node counts its own faults. The first to reach the limit proposes the rollback, which applies once.
 
 use crate::Controller;
+use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Command, Digest, Outcome};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,7 +43,8 @@ pub async fn run(controller: Arc<Controller>) {
         }
         last = faults(&controller);
         let faults = window.faults(now);
-        if limit.is_none_or(|limit| faults < u64::from(limit)) {
+        let fails_closed = view.policy_settings().on_failure == OnFailure::Refuse;
+        if fails_closed || limit.is_none_or(|limit| faults < u64::from(limit)) {
             continue;
         }
         // As with a manual rollback, wait until the policy's decisions are persisted.

@@ -55,7 +55,7 @@ impl Cluster {
             slots: 1,
             labels: BTreeMap::new(),
             engine: Digest::BUILTIN,
-            protocol: 1,
+            protocol: version::to_protocol(version::LATEST).into(),
             wal: WalForm::Objects,
             lock: lock(session.node.0),
             evict_after,

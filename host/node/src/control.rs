@@ -42,12 +42,12 @@ pub mod movement {
 
     /// Proposes transfers concurrently and returns how many were accepted.
     pub async fn start(parts: &Arc<Parts>, moves: Vec<Move>) -> usize {
-        control::movement::start(&controller(parts), moves).await
+        control::movement::start(&controller(parts), moves.into_iter().map(Into::into).collect()).await
     }
 
     /// Proposes one transfer.
     pub async fn start_one(parts: &Parts, transfer: &Move) -> Result<(), String> {
-        control::movement::start_one(&controller(parts), transfer).await
+        control::movement::start_one(&controller(parts), &transfer.clone().into()).await
     }
 
     /// Cancels pending transfers and returns how many there were.
@@ -67,11 +67,11 @@ pub mod rebalance {
         parts: &Arc<Parts>,
         has_time: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Result<Vec<Move>, NotPlanned> {
-        control::rebalance::plan(&controller(parts), has_time).await
+        Ok(control::rebalance::plan(&controller(parts), has_time).await?.into_moves())
     }
 
     /// Runs the transfers in the background. Returns false if a rebalance is already running.
     pub fn start(parts: &Arc<Parts>, moves: Vec<Move>) -> bool {
-        control::rebalance::start(&controller(parts), moves)
+        control::rebalance::start(&controller(parts), moves.into_iter().map(Into::into).collect())
     }
 }

@@ -1,12 +1,12 @@
 //! The client side of node RPCs.
 
-use crate::rpc::{self, Rpc};
-use crate::{ForwardBody, PeerService, Peers};
+use crate::rpc::{self, Endpoint, FixedPath, Rpc};
+use crate::{BalanceReport, ForwardBody, PeerService, Peers};
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{Digest, Interest, NodeId, Position, StreamId, Tails};
 use headwater_node_stream::Busy;
-use headwater_policy::Findings;
+use headwater_policy::{Failure, Findings};
 use headwater_raft::{Metadata, PeerError};
 use http::{Request, StatusCode};
 use serde::de::DeserializeOwned;
@@ -75,6 +75,11 @@ impl PeerClient {
         self.broadcast(Rpc::Findings, || self.local.findings()).await
     }
 
+    /// See [`PeerService::policy_failures`].
+    pub async fn policy_failures(&self) -> PerNode<Vec<Failure>> {
+        self.broadcast(FixedPath(rpc::POLICY_FAILURES), || Some(self.local.policy_failures())).await
+    }
+
     /// The busiest streams of all nodes that respond.
     pub async fn busiest(&self) -> BTreeMap<StreamId, Busy> {
         self.broadcast(Rpc::Busiest, || self.local.busiest())
@@ -100,13 +105,22 @@ impl PeerClient {
         self.call(source, Rpc::AllHeld, async { Some(self.local.blocked_transfers()) }).await
     }
 
+    /// See [`PeerService::balance`].
+    pub async fn balance(&self, leader: NodeId) -> Result<BalanceReport, RpcError> {
+        self.call(leader, FixedPath(rpc::BALANCE), async { Some(self.local.balance()) }).await
+    }
+
     /// Whether a node is running and reachable.
     pub async fn is_reachable(&self, node: NodeId) -> bool {
         // The protocol has no ping. This RPC is cheap and always has a value.
         self.blocked_transfers(node).await.is_ok()
     }
 
-    async fn broadcast<T: DeserializeOwned>(&self, rpc: Rpc, local: impl Fn() -> Option<T>) -> PerNode<T> {
+    async fn broadcast<T: DeserializeOwned>(
+        &self,
+        rpc: impl Endpoint,
+        local: impl Fn() -> Option<T>,
+    ) -> PerNode<T> {
         let (view, local) = (self.metadata.view(), &local);
         let nodes = view.sessions().map(|live| live.session.node);
         let calls = nodes.map(|node| async move { (node, self.call(node, rpc, async { local() }).await) });
@@ -116,7 +130,7 @@ impl PeerClient {
     async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        rpc: Rpc,
+        rpc: impl Endpoint,
         local: impl Future<Output = Option<T>>,
     ) -> Result<T, RpcError> {
         let call = async {
@@ -146,7 +160,7 @@ pub async fn uncommitted_tails(
 fn send<T: DeserializeOwned>(
     peers: &dyn Peers,
     node: NodeId,
-    rpc: Rpc,
+    rpc: impl Endpoint,
     body: ForwardBody,
 ) -> BoxFuture<'_, Result<T, RpcError>> {
     Box::pin(async move {

@@ -3,12 +3,14 @@
 //! Both use the authenticated peer listener. [`PeerClient`] sends RPCs, and the server implements
 //! [`PeerService`] to handle them.
 
+mod balance;
 mod client;
 pub mod rpc;
 mod service;
 mod transport;
 mod watermark;
 
+pub use balance::{AutoReport, BalanceReport, StreamSample};
 pub use client::{PeerClient, PerNode, RpcError, announce_index, uncommitted_tails};
 pub use service::{PeerService, serve};
 pub use transport::{ForwardBody, Peers};

@@ -19,6 +19,9 @@ const SEEN: &str = "/seen/";
 const AHEAD: &str = "/ahead";
 const HELD: &str = "/held/";
 const ALL_HELD: &str = "/held";
+// `Rpc` is public and exhaustive, so further RPCs are identified by their path alone.
+pub(crate) const BALANCE: &str = "/balance";
+pub(crate) const POLICY_FAILURES: &str = "/policy-failures";
 
 /// The HTTP method of RPCs. The frontend never forwards it, so clients cannot send one.
 pub fn method() -> Method {
@@ -70,8 +73,25 @@ impl Rpc {
             _ => None,
         }
     }
+}
 
-    pub(crate) fn path(self) -> String {
+/// Identifies an RPC.
+pub(crate) trait Endpoint: Copy + Send + Sync + 'static {
+    fn path(self) -> String;
+}
+
+/// An RPC without parameters in its path.
+#[derive(Clone, Copy)]
+pub(crate) struct FixedPath(pub &'static str);
+
+impl Endpoint for FixedPath {
+    fn path(self) -> String {
+        self.0.to_owned()
+    }
+}
+
+impl Endpoint for Rpc {
+    fn path(self) -> String {
         match self {
             Rpc::ReadyPolicies => READY.to_owned(),
             Rpc::Settled => SETTLED.to_owned(),

@@ -1,12 +1,12 @@
 //! The server side of node RPCs.
 
-use crate::rpc::{Rpc, read_body, response, unsupported};
-use crate::{ForwardBody, Watermarks};
+use crate::rpc::{BALANCE, POLICY_FAILURES, Rpc, read_body, response, unsupported};
+use crate::{BalanceReport, ForwardBody, Watermarks};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
 use headwater_node_stream::Busy;
-use headwater_policy::Findings;
+use headwater_policy::{Failure, Findings};
 use http::{Request, Response};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +22,15 @@ pub trait PeerService: Send + Sync + 'static {
     fn busiest(&self) -> Option<Vec<(StreamId, Busy)>>;
     /// The shadow policy and its results.
     fn findings(&self) -> Option<(Digest, Findings)>;
+    /// Recent failed policy calls.
+    fn policy_failures(&self) -> Vec<Failure>;
     /// Why the last attempt to transfer a stream failed.
     fn blocked_transfer(&self, stream: StreamId) -> Option<String>;
     /// The number of blocked transfers by reason.
     fn blocked_transfers(&self) -> BTreeMap<String, u64>;
+    /// Policy violations and the state of automatic rebalancing. Empty except on the leader.
+    fn balance(&self) -> BalanceReport;
+
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
 }
@@ -36,7 +41,13 @@ pub async fn serve(
     watermarks: &Watermarks,
     request: Request<impl http_body::Body<Data = Bytes> + Unpin>,
 ) -> Response<ForwardBody> {
-    let Some(rpc) = Rpc::parse(request.uri().path()) else { return unsupported() };
+    let Some(rpc) = Rpc::parse(request.uri().path()) else {
+        return match request.uri().path() {
+            BALANCE => response(Some(service.balance())),
+            POLICY_FAILURES => response(Some(service.policy_failures())),
+            _ => unsupported(),
+        };
+    };
     match rpc {
         Rpc::ReadyPolicies => response(Some(service.ready_policies())),
         Rpc::Settled => response(service.settled_since()),

@@ -4,9 +4,9 @@ use arc_swap::ArcSwapOption;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
 use headwater_node_control::Movement;
-use headwater_node_peer::PeerService;
+use headwater_node_peer::{BalanceReport, PeerService};
 use headwater_node_stream::{Busy, Streams};
-use headwater_policy::{Findings, Policies};
+use headwater_policy::{Failure, Findings, Policies};
 use headwater_raft::Metadata;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -40,12 +40,20 @@ impl PeerService for LocalService {
         self.policies.findings()
     }
 
+    fn policy_failures(&self) -> Vec<Failure> {
+        self.policies.failures()
+    }
+
     fn blocked_transfer(&self, stream: StreamId) -> Option<String> {
         self.movement.why(stream)
     }
 
     fn blocked_transfers(&self) -> BTreeMap<String, u64> {
         self.movement.held()
+    }
+
+    fn balance(&self) -> BalanceReport {
+        self.movement.balance()
     }
 
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {

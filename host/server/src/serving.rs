@@ -296,6 +296,7 @@ async fn drain(parts: &Parts, streams: &Streams, session: Session, until: Durati
         }
         tracing::info!(%session, open = streams.open_count(), "shutting down: transferring streams to other nodes");
         let mut views = parts.metadata.views();
+        let mut refusals = parts.movement.watch_refusals();
         loop {
             views.borrow_and_update();
             let view = parts.metadata.view();
@@ -303,8 +304,19 @@ async fn drain(parts: &Parts, streams: &Streams, session: Session, until: Durati
             if left == 0 || !view.gives_away(session.node) || view.session_of(session.node) != Some(session) {
                 break;
             }
-            if views.changed().await.is_err() {
+            if refusals.borrow_and_update().cover(&view, session) {
+                tracing::warn!(
+                    left,
+                    "the policy permits no other node for the remaining streams; releasing them"
+                );
                 break;
+            }
+            tokio::select! {
+                biased;
+                changed = views.changed() => if changed.is_err() {
+                    break;
+                },
+                _ = refusals.changed() => {}
             }
         }
     };

@@ -4,6 +4,7 @@
 //! WAL formats. `HEADWATER_SEED` sets the first seed.
 
 mod archive;
+mod balance;
 mod clocks;
 mod distance;
 mod expiry;

@@ -20,6 +20,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     let mut text = Text::default();
     node(&mut text, &state);
     raft(&mut text, &state);
+    balance(&mut text, &state);
     policies(&mut text, &state);
     per_policy(&mut text, &state);
     let (gauges, counters): (Vec<_>, Vec<_>) = state
@@ -102,6 +103,35 @@ fn node(text: &mut Text, state: &AdminState) {
     );
 }
 
+fn balance(text: &mut Text, state: &AdminState) {
+    let (view, movement) = (state.metadata.view(), &state.controller.movement);
+    let report = movement.balance();
+    let violations = report.violations.map_or(0, |(_, found)| found.count);
+    for (name, help, value) in [
+        (
+            "headwater_refused_streams",
+            "Streams that the policy refused to place.",
+            view.refused().len() as u64,
+        ),
+        ("headwater_policy_violations", "On the leader, open streams on a forbidden node.", violations),
+        (
+            "headwater_rebalance_auto",
+            "1 while automatic rebalancing is on.",
+            view.auto_rebalance().enabled.into(),
+        ),
+        ("headwater_rebalance_pending", "On the leader, planned automatic transfers.", report.auto.pending),
+        (
+            "headwater_rebalance_unstable_streams",
+            "On the leader, streams for which the policy keeps changing its choice.",
+            report.auto.unstable.count,
+        ),
+    ] {
+        text.gauge(name, help, &[("", value)]);
+    }
+    let help = "Automatic transfers that this node completed as the leader.";
+    text.counter("headwater_rebalance_moves_total", help, &[("", movement.automatic_transfers())]);
+}
+
 fn raft(text: &mut Text, state: &AdminState) {
     let status = state.metadata.status();
     text.gauge("headwater_raft_term", "Current term.", &[("", status.term)]);
@@ -119,7 +149,8 @@ fn policies(text: &mut Text, state: &AdminState) {
     let counts = state.policies.counters();
     for (name, help, value) in [
         ("headwater_policy_placements_total", "Policy placement calls.", counts.placements),
-        ("headwater_policy_routes_total", "Policy routing calls.", counts.routes),
+        ("headwater_policy_routes_total", "Policy routing decisions, including cached ones.", counts.routes),
+        ("headwater_policy_rejections_total", "Requests rejected by routing.", state.policies.rejections()),
         (
             "headwater_policy_route_micros_total",
             "Microseconds spent in policy routing calls.",

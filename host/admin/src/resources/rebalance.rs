@@ -7,6 +7,7 @@ use crate::openapi::Conflict;
 use crate::policy_status::placement_problem;
 use crate::{Problem, deadline};
 use headwater_node_api::rebalance::{PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest};
+use headwater_node_control::planner::{Plan, Step};
 use headwater_node_control::rebalance::{self, NotPlanned, Progress};
 use http::StatusCode;
 
@@ -32,20 +33,28 @@ pub async fn start(
         return Err(Problem::conflict(format!("cannot rebalance: {reason}")));
     }
     let (_guard, has_time) = deadline::start(&state.env);
-    let transfers = rebalance::plan(&state.controller, has_time).await.map_err(|error| match error {
-        NotPlanned::BrokeOff => Problem::internal(error.to_string()),
-        NotPlanned::TooSlow => Problem::conflict(error.to_string()),
-    })?;
-    let listed = transfers.iter().take(MAX_LISTED_TRANSFERS).map(|transfer| PlannedTransfer {
-        stream: transfer.name.to_string(),
-        from: transfer.source.0,
-        to: transfer.target.0,
-    });
-    let plan = RebalancePlan { planned: transfers.len() as u64, moves: listed.collect(), dry_run };
+    let Plan { steps, blocked, .. } =
+        rebalance::plan(&state.controller, has_time).await.map_err(|error| match error {
+            NotPlanned::BrokeOff => Problem::internal(error.to_string()),
+            NotPlanned::TooSlow => Problem::conflict(error.to_string()),
+        })?;
+    let listed =
+        steps.iter().take(MAX_LISTED_TRANSFERS).map(|Step { transfer, reason, .. }| PlannedTransfer {
+            stream: transfer.name.to_string(),
+            from: transfer.source.0,
+            to: transfer.target.0,
+            reason: (!reason.is_empty()).then(|| reason.to_string()),
+        });
+    let plan = RebalancePlan {
+        planned: steps.len() as u64,
+        blocked: blocked.len() as u64,
+        moves: listed.collect(),
+        dry_run,
+    };
     if dry_run {
         return Ok((StatusCode::OK, Json(plan)));
     }
-    if !rebalance::start(&state.controller, transfers) {
+    if !rebalance::start(&state.controller, steps) {
         return Err(Problem::conflict(
             "a rebalance is already running on this node: GET /admin/rebalance shows its progress",
         ));

@@ -110,9 +110,10 @@ pub fn current(state: &AdminState, name: &str) -> Result<Json<Stream>, Problem> 
     Ok(Json(describe(&view, find(&view, name)?)))
 }
 
-fn describe(view: &View, stream: &model::Stream) -> Stream {
+pub fn describe(view: &View, stream: &model::Stream) -> Stream {
     let (ownership, owner, last_owner) = match stream.ownership {
         model::Ownership::Unplaced => (Ownership::Unplaced, None, None),
+        model::Ownership::Refused(previous) => (Ownership::Unplaced, None, previous.map(|node| node.0)),
         model::Ownership::Placed(node) => (Ownership::Placed, Some(node.0), None),
         model::Ownership::Opened(session) => (Ownership::Opened, Some(session.node.0), None),
         model::Ownership::Closed(node) => (Ownership::Released, None, Some(node.0)),

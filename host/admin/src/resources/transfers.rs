@@ -5,11 +5,13 @@ use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::{check_outcome, latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
-use crate::{Problem, deadline};
-use headwater_metadata::{Command, NodeId, Outcome, Rejection};
+use crate::{AdminState, Problem, deadline};
+use headwater_metadata::decision::Trigger;
+use headwater_metadata::{self as model, Command, NodeId, Outcome, Rejection, View};
 use headwater_node_api::streams::Stream;
 use headwater_node_api::transfers::{CancelTransferQuery, TransferRequest};
 use http::StatusCode;
+use std::sync::Arc;
 
 /// Transfer a stream to another node
 #[utoipa::path(
@@ -24,18 +26,19 @@ use http::StatusCode;
 )]
 pub async fn start(
     LocalNode(state): LocalNode,
-    Json(TransferRequest { stream: name, to }): Json<TransferRequest>,
+    Json(TransferRequest { stream: name, to, force }): Json<TransferRequest>,
 ) -> Result<(StatusCode, Json<Stream>), Problem> {
     let (_guard, has_time) = deadline::start(&state.env);
     let mut view = latest_view(&state).await;
     let result = loop {
         let stream = streams::find(&view, &name)?;
-        let command = Command::Transfer { stream: stream.id, epoch: stream.epoch, target: NodeId(to) };
+        let command = checked_command(&state, &view, stream, NodeId(to), force).await?;
         headwater_env::fail_point!(&format!("transfer.found{name}"));
         let result = state.metadata.propose(command).await;
-        // The request names no epoch, so retry if the stream was opened concurrently.
-        let stale_epoch = matches!(result, Ok(Outcome::Rejected(Rejection::StreamEpoch { .. })));
-        if !stale_epoch || !has_time() {
+        // Retry if the stream was opened or the constraints changed concurrently.
+        let stale =
+            matches!(result, Ok(Outcome::Rejected(Rejection::StreamEpoch { .. } | Rejection::StaleDecision)));
+        if !stale || !has_time() {
             break result;
         }
         view = state.metadata.view();
@@ -44,6 +47,38 @@ pub async fn start(
         state.controller.movement.count_started();
     }
     Ok((StatusCode::ACCEPTED, streams::current(&state, &name)?))
+}
+
+/// Fails if the policy forbids the target, unless `force` is set.
+async fn checked_command(
+    state: &AdminState,
+    view: &Arc<View>,
+    stream: &model::Stream,
+    target: NodeId,
+    force: bool,
+) -> Result<Command, Problem> {
+    let command = |trigger, reason: &str| view.transfer_command(stream, target, trigger, reason);
+    if !view.is_enforced() {
+        return Ok(command(Trigger::Manual, ""));
+    }
+    if view.node(target).is_none() {
+        return Err(Problem::conflict(Rejection::NoNode(target).to_string()));
+    }
+    let subject = stream.clone();
+    match state
+        .controller
+        .evaluate(view, move |view, placement| view.permits(placement, &subject, target))
+        .await
+    {
+        Ok(Ok(())) => Ok(command(Trigger::Manual, "")),
+        Ok(Err(reason)) if force => Ok(command(Trigger::Forced, &reason)),
+        Err(_) if force => Ok(command(Trigger::Forced, "")),
+        Ok(Err(reason)) => Err(Problem::conflict(format!(
+            "the policy forbids node {target} for {}: {reason}; use --force to transfer it anyway",
+            stream.name
+        ))),
+        Err(error) => Err(Problem::unavailable(format!("cannot check the transfer: {error}"))),
+    }
 }
 
 /// Cancel a pending transfer

@@ -109,7 +109,9 @@ impl Benchmark {
         let current: Stream = decode(&admin.get(&paths::admin_stream(stream)).await?)?;
         let to = u64::from(node.id);
         if current.owner != Some(to) {
-            admin.submit("/admin/transfer", &TransferRequest { stream: stream.to_owned(), to }).await?;
+            admin
+                .submit("/admin/transfer", &TransferRequest { stream: stream.to_owned(), to, force: false })
+                .await?;
         }
         let start = self.env.clock.monotonic();
         loop {

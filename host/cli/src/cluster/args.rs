@@ -5,6 +5,12 @@ use clap::Subcommand;
 use headwater_node_api::values::{duration, label, size};
 use std::time::Duration;
 
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Switch {
+    On,
+    Off,
+}
+
 /// Cluster administration commands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClusterCommand {
@@ -25,6 +31,13 @@ pub enum ClusterCommand {
         /// Accept the data loss in a damaged stream, so that it accepts appends again.
         #[arg(long)]
         accept_loss: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Show who chose a stream's owner and why, its recent moves, and what the policy would decide now.
+    Explain {
+        /// Stream name (its URL path).
+        name: String,
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -115,8 +128,11 @@ pub enum ClusterCommand {
         /// Wait for the transfer to complete.
         #[arg(long)]
         wait: bool,
+        /// Transfer the stream even if the policy forbids the target. A rebalance moves it away again.
+        #[arg(long)]
+        force: bool,
         /// Cancel a pending transfer.
-        #[arg(long, conflicts_with_all = ["to", "wait"])]
+        #[arg(long, conflicts_with_all = ["to", "wait", "force"])]
         cancel: bool,
         #[command(flatten)]
         admin: AdminArgs,
@@ -172,6 +188,19 @@ pub enum ClusterCommand {
         /// Print the planned transfers without starting them.
         #[arg(long)]
         dry_run: bool,
+        /// Show refused streams, policy violations and the state of automatic rebalancing.
+        #[arg(long, conflicts_with = "dry_run")]
+        status: bool,
+        /// Let the leader rebalance continuously. Initially off.
+        #[arg(long, value_name = "MODE", conflicts_with_all = ["dry_run", "status"])]
+        auto: Option<Switch>,
+        /// Maximum automatic transfers per minute. Initially 600.
+        #[arg(long, value_name = "N", requires = "auto", conflicts_with_all = ["dry_run", "status"])]
+        budget: Option<u32>,
+        /// Minimum time between automatic transfers of one stream. Initially 5m.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        #[arg(requires = "auto", conflicts_with_all = ["dry_run", "status"])]
+        cooldown: Option<Duration>,
         #[command(flatten)]
         admin: AdminArgs,
     },

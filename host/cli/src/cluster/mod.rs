@@ -1,6 +1,8 @@
 //! Cluster administration commands, which use only the admin API.
 
 mod args;
+mod balance;
+mod explain;
 mod nodes;
 mod rebalance;
 mod removal;
@@ -14,6 +16,7 @@ use crate::client::{AdminArgs, AdminClient};
 use crate::output::show;
 use headwater_env::Env;
 use headwater_node_api::Exit;
+use headwater_node_api::balance::AutoRebalanceRequest;
 use headwater_node_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_api::values::show_duration;
 
@@ -62,9 +65,9 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             }
             show(&streams::get(&client, &name).await?, admin.json);
         }
-        ClusterCommand::Transfer { name, to: Some(to), wait, cancel: _, admin } => {
+        ClusterCommand::Transfer { name, to: Some(to), wait, force, cancel: _, admin } => {
             let client = client(&admin)?;
-            let mut stream = streams::transfer(&client, &name, to).await?;
+            let mut stream = streams::transfer(&client, &name, to, force).await?;
             if wait {
                 stream = wait::for_transfer(&client, &env, &name, to).await?;
             }
@@ -81,7 +84,16 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             let request = TrimRequest { before, older_than: older_than.map(show_duration), keep };
             show(&streams::trim(&client(&admin)?, &name, &request).await?, admin.json);
         }
-        ClusterCommand::Rebalance { dry_run, admin } => {
+        ClusterCommand::Explain { name, admin } => explain::run(&client(&admin)?, &name, admin.json).await?,
+        ClusterCommand::Rebalance { auto: Some(mode), budget, cooldown, admin, .. } => {
+            let enabled = mode == args::Switch::On;
+            let request = AutoRebalanceRequest { enabled, budget, cooldown: cooldown.map(show_duration) };
+            show(&client(&admin)?.submit("/admin/rebalance/auto", &request).await?, admin.json);
+        }
+        ClusterCommand::Rebalance { status: true, admin, .. } => {
+            balance::status(&client(&admin)?, admin.json).await?
+        }
+        ClusterCommand::Rebalance { dry_run, admin, .. } => {
             rebalance::run(&client(&admin)?, &env, dry_run, admin.json).await?;
         }
     }

@@ -2,7 +2,7 @@
 
 use super::wait::POLL_INTERVAL;
 use crate::client::{AdminClient, decode};
-use crate::output::format::cell;
+use crate::output::format::{cell, plural};
 use crate::output::{out, print_json, print_table, show};
 use anyhow::ensure;
 use headwater_env::Env;
@@ -22,14 +22,18 @@ pub async fn run(client: &AdminClient, env: &Env, dry_run: bool, as_json: bool) 
     if !as_json {
         print_plan(&plan);
     }
+    if plan.blocked > 0 {
+        eprintln!("{} cannot move: no permitted node is available", plural(plan.blocked, "stream"));
+    }
     if dry_run { Ok(()) } else { wait(client, env, plan.planned, as_json).await }
 }
 
 fn print_plan(plan: &RebalancePlan) {
-    let row =
-        |PlannedTransfer { stream, from, to }: &PlannedTransfer| vec![cell(stream), cell(from), cell(to)];
+    let row = |PlannedTransfer { stream, from, to, reason }: &PlannedTransfer| {
+        vec![cell(stream), cell(from), cell(to), cell(reason)]
+    };
     if !plan.moves.is_empty() {
-        print_table(&["STREAM", "FROM", "TO"], &plan.moves.iter().map(row).collect::<Vec<_>>());
+        print_table(&["STREAM", "FROM", "TO", "REASON"], &plan.moves.iter().map(row).collect::<Vec<_>>());
     }
     out!("{} moves", plan.planned);
 }

@@ -51,6 +51,9 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(reason) = policy.without_effect {
         out!("          {reason}");
     }
+    if cluster.cluster_version >= Some(headwater_metadata::version::V15) {
+        super::balance::print_summary(client).await;
+    }
     let digest = short_digest(&cluster.state_digest);
     out!("state     {digest} at index {} ({})", cluster.applied_index, cell(cluster.standing));
     if let Some(reason) = cluster.behind {

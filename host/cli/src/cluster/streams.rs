@@ -15,8 +15,8 @@ pub async fn accept_loss(client: &AdminClient, name: &str) -> anyhow::Result<Val
     client.post(&format!("{}/accept-loss", paths::admin_stream(name)), &json!({})).await
 }
 
-pub async fn transfer(client: &AdminClient, name: &str, to: u64) -> anyhow::Result<Value> {
-    client.submit("/admin/transfer", &TransferRequest { stream: paths::stream(name), to }).await
+pub async fn transfer(client: &AdminClient, name: &str, to: u64, force: bool) -> anyhow::Result<Value> {
+    client.submit("/admin/transfer", &TransferRequest { stream: paths::stream(name), to, force }).await
 }
 
 pub async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow::Result<Value> {

@@ -1,0 +1,115 @@
+//! Explains a stream's owner from the replicated history and a fresh policy call.
+
+use super::streams;
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::{LocalNode, Query};
+use crate::metadata::latest_view;
+use crate::openapi::{BadRequest, NotFound};
+use crate::policy_status::policy_name;
+use headwater_metadata::decision::{Decision, Event, Trigger};
+use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
+use headwater_node_api::explain::{
+    Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger,
+};
+use headwater_node_api::transfers::CancelTransferQuery;
+
+/// Explain a stream's owner
+///
+/// Has no effect on the stream.
+#[utoipa::path(
+    get,
+    path = "/admin/explain",
+    operation_id = "explain",
+    params(CancelTransferQuery),
+    responses((status = 200, body = Explanation, description = "The explanation."), BadRequest, NotFound),
+)]
+pub async fn get(
+    LocalNode(state): LocalNode,
+    Query(query): Query<CancelTransferQuery>,
+) -> Result<Json<Explanation>, Problem> {
+    let view = latest_view(&state).await;
+    let stream = streams::find(&view, &query.stream)?;
+    let (subject, here) = (stream.clone(), state.node);
+    let evaluation =
+        state.controller.evaluate(&view, move |view, placement| evaluate(view, placement, &subject, here));
+    let (now, violation) = evaluation.await.ok().unzip();
+    Ok(Json(Explanation {
+        stream: streams::describe(&view, stream),
+        chosen: deciding_event(&view, stream).map(|event| describe_event(&view, event)),
+        history: view.history(stream.id).iter().map(|event| describe_event(&view, event)).collect(),
+        now,
+        violation: violation.flatten(),
+    }))
+}
+
+/// Returns the policy's decision, and its objection to the current owner.
+fn evaluate(
+    view: &View,
+    placement: &dyn Placement,
+    stream: &Stream,
+    here: NodeId,
+) -> (PlacementDecision, Option<String>) {
+    let is_assigned = matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_));
+    let owner = stream.ownership.last_node().filter(|_| is_assigned);
+    // As in a rebalance, the owner proposes and the stream does not count against it.
+    let mut candidates = view.choices();
+    for candidate in candidates.iter_mut().filter(|it| Some(it.id) == owner) {
+        candidate.assigned = candidate.assigned.saturating_sub(1);
+    }
+    let (trigger, active) = (view.trigger_for(stream), view.active_policy());
+    let decision = view.decide(placement, owner.unwrap_or(here), stream, &candidates, trigger);
+    let violation = owner.and_then(|owner| view.permits(placement, stream, owner).err());
+    (describe(view, &decision, trigger, active.policy, active.index), violation.map(|it| it.to_string()))
+}
+
+/// The last event that took effect, unless the stream has changed hands without one.
+fn deciding_event<'a>(view: &'a View, stream: &Stream) -> Option<&'a Event> {
+    let event = view.history(stream.id).iter().nth_back(usize::from(stream.transfer.is_some()))?;
+    let node = match stream.ownership {
+        Ownership::Refused(_) => None,
+        other => Some(other.last_node()?),
+    };
+    (event.decision.node == node).then_some(event)
+}
+
+fn describe_event(view: &View, event: &Event) -> PlacementEvent {
+    PlacementEvent {
+        index: event.index,
+        at_ms: event.at_ms,
+        from: event.from.map(|node| node.0),
+        decision: describe(view, &event.decision, event.trigger, event.policy, event.activation),
+    }
+}
+
+fn describe(
+    view: &View,
+    decision: &Decision,
+    trigger: Trigger,
+    policy: Digest,
+    activated_index: u64,
+) -> PlacementDecision {
+    PlacementDecision {
+        node: decision.node.map(|node| node.0),
+        trigger: match trigger {
+            Trigger::FirstUse => PlacementTrigger::FirstUse,
+            Trigger::Failover => PlacementTrigger::Failover,
+            Trigger::Revival => PlacementTrigger::Revival,
+            Trigger::Drain => PlacementTrigger::Drain,
+            Trigger::Shutdown => PlacementTrigger::Shutdown,
+            Trigger::Rebalance | Trigger::Check => PlacementTrigger::Rebalance,
+            Trigger::Manual => PlacementTrigger::Manual,
+            Trigger::Forced => PlacementTrigger::Forced,
+        },
+        by: match trigger {
+            Trigger::Manual | Trigger::Forced => Decider::Operator,
+            _ if decision.by == Digest::BUILTIN => Decider::Native,
+            _ => Decider::Policy,
+        },
+        reason: (!decision.reason.is_empty()).then(|| decision.reason.to_string()),
+        policy: policy_name(view, policy),
+        version: view.policy(policy).map(|policy| policy.version.to_string()),
+        digest: policy.to_string(),
+        activated_index,
+    }
+}

@@ -1,0 +1,89 @@
+//! `/admin/explain`.
+
+use crate::streams::Stream;
+use crate::string_enum::string_enum;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Why a stream is where it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Explanation {
+    /// The stream, with its owner and any pending transfer.
+    pub stream: Stream,
+    /// The decision behind its current owner or refusal. Null if none is recorded.
+    pub chosen: Option<PlacementEvent>,
+    /// Up to 5 recent decisions, oldest first. Empty before cluster version 15.
+    pub history: Vec<PlacementEvent>,
+    /// What the active policy would decide now. Null while this node compiles it.
+    pub now: Option<PlacementDecision>,
+    /// Why the active policy forbids the current owner, if it does.
+    pub violation: Option<String>,
+}
+
+/// A recorded placement, transfer or refusal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlacementEvent {
+    /// Log index.
+    pub index: u64,
+    /// Milliseconds since 1970, by the proposer's clock.
+    pub at_ms: u64,
+    /// The previous owner.
+    pub from: Option<u64>,
+    /// The decision.
+    pub decision: PlacementDecision,
+}
+
+/// A choice of owner, or a refusal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlacementDecision {
+    /// The chosen node. Null for a refusal.
+    pub node: Option<u64>,
+    /// Why a decision was needed.
+    pub trigger: PlacementTrigger,
+    /// Who decided.
+    pub by: Decider,
+    /// The reason, if one was given.
+    pub reason: Option<String>,
+    /// Name of the policy that was active.
+    pub policy: String,
+    /// The version that it declares. Null for the native rule or a removed policy.
+    pub version: Option<String>,
+    /// Its digest.
+    pub digest: String,
+    /// Log index of its activation, which identifies the configuration.
+    pub activated_index: u64,
+}
+
+string_enum! {
+    /// Why a stream needed a decision.
+    PlacementTrigger {
+        /// It never had an owner.
+        FirstUse = "first-use",
+        /// Its owner failed.
+        Failover = "failover",
+        /// It was released and is needed again.
+        Revival = "revival",
+        /// Its owner was draining.
+        Drain = "drain",
+        /// Its owner was shutting down.
+        Shutdown = "shutdown",
+        /// A rebalance, or a recheck after a policy or label change.
+        Rebalance = "rebalance",
+        /// An operator transferred it.
+        Manual = "manual",
+        /// An operator transferred it without the policy's permission.
+        Forced = "forced",
+    }
+}
+
+string_enum! {
+    /// The origin of a decision.
+    Decider {
+        /// The active policy.
+        Policy = "policy",
+        /// The native rule, because there was no policy, it had no preference or it failed.
+        Native = "native",
+        /// An operator.
+        Operator = "operator",
+    }
+}

@@ -1,0 +1,71 @@
+//! `headwater explain`.
+
+use crate::client::{AdminClient, decode};
+use crate::output::format::{cell, sanitize, short_digest};
+use crate::output::{out, print_json, print_table};
+use crate::paths;
+use headwater_node_api::explain::{Decider, Explanation, PlacementDecision, PlacementEvent};
+use headwater_node_api::transfers::CancelTransferQuery;
+use headwater_node_protocol::time;
+
+pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Result<()> {
+    let body = client
+        .get(&format!("/admin/explain?{}", CancelTransferQuery { stream: paths::stream(name) }))
+        .await?;
+    if as_json {
+        print_json(&body);
+        return Ok(());
+    }
+    let Explanation { stream, chosen, history, now, violation } = decode(&body)?;
+    out!("stream    {}", sanitize(&stream.name));
+    match (stream.owner, stream.last_owner) {
+        (Some(node), _) => out!("owner     node {node} ({})", cell(stream.ownership)),
+        (None, Some(node)) => out!("owner     none (last on node {node})"),
+        (None, None) => out!("owner     none"),
+    }
+    if let Some(transfer) = stream.transfer {
+        out!("transfer  pending, to node {}", transfer.target);
+    }
+    if let Some(reason) = violation {
+        out!("violation {}", sanitize(&reason));
+    }
+    print_decision("decided", chosen.map(|event| event.decision), "no decision is recorded");
+    print_decision("now", now, "unknown: this node cannot run the policy yet");
+    if !history.is_empty() {
+        out!("");
+        let rows: Vec<_> = history.iter().map(row).collect();
+        print_table(&["TIME", "TRIGGER", "FROM", "TO", "BY", "REASON"], &rows);
+    }
+    Ok(())
+}
+
+fn print_decision(label: &str, decision: Option<PlacementDecision>, otherwise: &str) {
+    let Some(decision) = decision else { return out!("{label:<9} {otherwise}") };
+    let result = decision.node.map_or_else(|| "refused".to_owned(), |node| format!("node {node}"));
+    let policy = format!(
+        "{} {} ({}, active from index {})",
+        sanitize(&decision.policy),
+        cell(&decision.version),
+        short_digest(&decision.digest),
+        decision.activated_index
+    );
+    match decision.by {
+        Decider::Operator => out!("{label:<9} {result}, by an operator ({})", cell(decision.trigger)),
+        Decider::Native if decision.version.is_none() => {
+            out!("{label:<9} {result}, by lowest assigned/slots")
+        }
+        Decider::Native => out!("{label:<9} {result}, by lowest assigned/slots under {policy}"),
+        _ => out!("{label:<9} {result}, by {policy}"),
+    }
+    if let Some(reason) = decision.reason {
+        out!("          {}", sanitize(&reason));
+    }
+}
+
+fn row(PlacementEvent { at_ms, from, decision, .. }: &PlacementEvent) -> Vec<String> {
+    let PlacementDecision { node, trigger, by, reason, policy, activated_index, .. } = decision;
+    let by =
+        if *by == Decider::Policy { format!("{}@{activated_index}", sanitize(policy)) } else { cell(by) };
+    let to = node.map_or_else(|| "refused".to_owned(), cell);
+    vec![time::format(*at_ms), cell(trigger), cell(from), to, by, cell(reason)]
+}

@@ -1,0 +1,63 @@
+//! Calls the active policy outside the state machine.
+
+use crate::Controller;
+use headwater_metadata::{Placement, Session, View};
+use headwater_policy::Planner;
+use std::sync::Arc;
+
+/// Why the policy could not be called. This is neither a permission nor a refusal.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum EvaluateError {
+    /// Compilation is in progress.
+    #[error("the active policy is not compiled on this node yet: retry")]
+    NotCompiled,
+    /// The task panicked.
+    #[error("the policy evaluation task failed")]
+    Panicked,
+}
+
+impl Controller {
+    /// Runs short `work` with the view's policy. Calls are serialized, because they share a pool of instances with
+    /// the state machine.
+    pub async fn evaluate<T: Send + 'static>(
+        &self,
+        view: &Arc<View>,
+        work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
+    ) -> Result<T, EvaluateError> {
+        let guard = self.movement.evaluation.clone().lock_owned().await;
+        let work = move |view: &View, placement: &dyn Placement| {
+            let _guard = guard;
+            work(view, placement)
+        };
+        self.evaluate_concurrently(view, work).await
+    }
+
+    /// Like [`Controller::evaluate`], for callers that bound their own concurrency.
+    pub(crate) async fn evaluate_concurrently<T: Send + 'static>(
+        &self,
+        view: &Arc<View>,
+        work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
+    ) -> Result<T, EvaluateError> {
+        let (view, policies) = (view.clone(), self.policies.clone());
+        if !Planner(&policies).is_ready(&view) {
+            return Err(EvaluateError::NotCompiled);
+        }
+        let task = self.env.spawn_blocking(move || work(&view, &Planner(&policies)));
+        task.await.map_err(|_| EvaluateError::Panicked)
+    }
+}
+
+/// The inputs of a policy other than stream counts and load. A change makes earlier results obsolete.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Topology {
+    constraints_index: u64,
+    candidates: Vec<(Option<Session>, u32)>,
+}
+
+impl Topology {
+    pub fn of(view: &View) -> Topology {
+        let candidates = view.candidates(Default::default());
+        let candidates = candidates.iter().map(|it| (view.session_of(it.id), it.slots)).collect();
+        Topology { constraints_index: view.constraints_index(), candidates }
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests of constraints and damping. `assignment_test.rs` covers shares.
+
+use super::*;
+use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
+use headwater_metadata::testing::{Cluster, Native, session, slots, three};
+use headwater_metadata::{Choice, Entry, Needs, Outcome, Position, Rejection, Subject, sha256, version};
+
+const COOLDOWN_MS: u64 = 300_000;
+
+struct Policy(fn(&PlaceRequest<'_>) -> Verdict);
+
+impl Placement for Policy {
+    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
+        unreachable!("planners call `decide`")
+    }
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        self.0(request)
+    }
+    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn engine(&self) -> Digest {
+        Digest::BUILTIN
+    }
+}
+
+const ONLY_3: Policy = Policy(|request| first(request, |it| it.id.0 == 3));
+const PREFER_3: Policy =
+    Policy(|request| first(request, |it| it.id.0 == 3 || request.trigger == Trigger::Check));
+
+/// Chooses the first permitted candidate.
+fn first(request: &PlaceRequest<'_>, permitted: impl Fn(&&Candidate) -> bool) -> Verdict {
+    let node = request.candidates.iter().find(permitted);
+    node.map_or_else(|| Verdict::Refuse("no match".into()), |it| Verdict::Node(it.id, "match".into()))
+}
+
+fn apply(cluster: &mut Cluster, node: u64, command: Command) {
+    let outcome = cluster.propose(session(node, 10), command);
+    assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+}
+
+/// Three nodes with this many open streams, under a policy that can refuse.
+fn cluster(counts: [u64; 3]) -> Cluster {
+    let mut cluster = three();
+    cluster.apply(Entry::Upgrade(version::V15));
+    for (node, count) in (1..).zip(counts) {
+        for number in 0..count {
+            cluster.open_stream(session(node, 10), &format!("/{node}/{number}"));
+        }
+    }
+    let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+    apply(&mut cluster, 1, Command::PutPolicy { name, version, needs, component: b"p".as_slice().into() });
+    let settings = Settings { can_refuse: true, ..Settings::default() };
+    apply(&mut cluster, 1, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None });
+    cluster
+}
+
+fn change_a_label(cluster: &mut Cluster) {
+    let labels = Some([("k".to_owned(), "v".to_owned())].into());
+    apply(cluster, 1, Command::SetNode { node: NodeId(1), slots: None, labels, draining: None });
+}
+
+/// Transfers stream 1 at time 0.
+fn transfer(cluster: &mut Cluster, target: u64, trigger: Trigger) {
+    let view = cluster.state.view();
+    let before = view.stream(StreamId(1)).unwrap();
+    let (stream, epoch, source) = (before.id, before.epoch, before.ownership.last_node().unwrap());
+    apply(cluster, 1, view.transfer_command(before, NodeId(target), trigger, ""));
+    apply(cluster, source.0, Command::Close { stream, epoch, end: Position(0), touched_ms: 0 });
+    apply(cluster, target, view.open_command(stream, epoch));
+}
+
+fn options() -> Options<'static> {
+    static IDLE: BTreeMap<StreamId, StreamLoad> = BTreeMap::new();
+    Options { built_in: Digest::BUILTIN, busy: &IDLE, damping: None, has_time: &|| true }
+}
+
+fn manual(cluster: &Cluster, policy: &dyn Placement) -> Plan {
+    rebalance(&cluster.state.view(), policy, &options())
+}
+
+fn automatic(cluster: &Cluster, policy: &dyn Placement, now_ms: u64) -> Plan {
+    let damping = Damping { now_ms, recent: [].into() };
+    rebalance(&cluster.state.view(), policy, &Options { damping: Some(&damping), ..options() })
+}
+
+fn targets(plan: &Plan) -> Vec<u64> {
+    plan.steps.iter().map(|step| step.transfer.target.0).collect()
+}
+
+#[test]
+fn only_a_custom_policy_can_time_out() {
+    let view = cluster([9, 0, 0]).state.view();
+    for (built_in, has_time, expected) in [
+        (sha256(b"p"), false, (6, false)),
+        (Digest::BUILTIN, true, (6, false)),
+        (Digest::BUILTIN, false, (0, true)),
+    ] {
+        let plan = rebalance(&view, &Native, &Options { built_in, has_time: &|| has_time, ..options() });
+        assert_eq!((plan.steps.len(), plan.timed_out), expected);
+    }
+}
+
+#[test]
+fn refusals_do_not_count_towards_the_drain_limit() {
+    let view = cluster([5, 0, 0]).state.view();
+    let policy = Policy(|request| first(request, |_| request.subject.id.0 > 3));
+    let plan = drain(&view, NodeId(1), &policy, (1..=5).map(StreamId), 1);
+    assert_eq!((plan.blocked.len(), targets(&plan)), (3, vec![2]));
+}
+
+#[test]
+fn violators_move_even_if_busy_or_are_reported_as_blocked() {
+    let mut cluster = cluster([2, 1, 9]);
+    let busy = [(StreamId(1), StreamLoad { appends: 1000, bytes: 0 })].into();
+    let plan = rebalance(&cluster.state.view(), &ONLY_3, &Options { busy: &busy, ..options() });
+    assert_eq!(targets(&plan), [3, 3, 3]);
+    assert!(plan.steps.iter().all(|step| step.fixes_violation));
+    apply(&mut cluster, 1, slots(3, 0));
+    let plan = manual(&cluster, &ONLY_3);
+    assert_eq!((plan.steps.len(), plan.blocked.len()), (0, 12));
+}
+
+#[test]
+fn a_node_over_a_limit_loses_only_its_excess() {
+    let at_most_4 = Policy(|request| first(request, |it| it.assigned < 4));
+    assert_eq!(targets(&manual(&cluster([6, 0, 0]), &at_most_4)), [2, 2]);
+}
+
+#[test]
+fn a_label_change_invalidates_the_plan() {
+    let mut cluster = cluster([1, 0, 0]);
+    let step = manual(&cluster, &ONLY_3).steps.remove(0);
+    change_a_label(&mut cluster);
+    assert_eq!(cluster.propose(session(1, 10), step.command), Outcome::Rejected(Rejection::StaleDecision));
+}
+
+#[test]
+fn small_differences_move_nothing_automatically() {
+    let damping = Damping { now_ms: 0, recent: [].into() };
+    for (counts, moves) in [([3, 3, 4], false), ([98, 100, 103], false), ([90, 100, 110], true)] {
+        let view = cluster(counts).state.view();
+        for built_in in [Digest::BUILTIN, sha256(b"p")] {
+            let plan = rebalance(&view, &Native, &Options { built_in, damping: Some(&damping), ..options() });
+            assert_eq!(!plan.steps.is_empty(), moves, "{counts:?}");
+        }
+    }
+}
+
+#[test]
+fn cooldown_follows_voluntary_moves_only() {
+    for (trigger, cooling) in [(Trigger::Rebalance, 1), (Trigger::Manual, 1), (Trigger::Shutdown, 0)] {
+        let mut cluster = cluster([1, 0, 0]);
+        transfer(&mut cluster, 2, trigger);
+        let plan = automatic(&cluster, &PREFER_3, COOLDOWN_MS - 1);
+        assert_eq!((plan.cooling_down, plan.steps.len() as u64), (cooling, 1 - cooling), "{trigger:?}");
+        assert_eq!(targets(&automatic(&cluster, &PREFER_3, COOLDOWN_MS)), [3]);
+        assert_eq!(targets(&manual(&cluster, &PREFER_3)), [3]);
+    }
+}
+
+#[test]
+fn a_violator_skips_the_cooldown_only_after_a_change_of_constraints() {
+    let mut cluster = cluster([1, 0, 0]);
+    transfer(&mut cluster, 2, Trigger::Forced);
+    assert!(automatic(&cluster, &ONLY_3, 1).steps.is_empty());
+    change_a_label(&mut cluster);
+    assert_eq!(targets(&automatic(&cluster, &ONLY_3, 1)), [3]);
+    assert!(automatic(&cluster, &PREFER_3, 1).steps.is_empty());
+}
+
+#[test]
+fn returns_to_an_earlier_owner_extend_the_cooldown_and_are_reported() {
+    let mut cluster = cluster([1, 0, 0]);
+    for (target, factor, unstable) in [(2, 1, 0), (1, 4, 0), (2, 16, 1), (1, 64, 1)] {
+        transfer(&mut cluster, target, Trigger::Rebalance);
+        let plan = automatic(&cluster, &PREFER_3, factor * COOLDOWN_MS - 1);
+        assert_eq!((plan.steps.len(), plan.unstable.count), (0, unstable));
+        assert_eq!(targets(&automatic(&cluster, &PREFER_3, factor * COOLDOWN_MS)), [3]);
+    }
+}

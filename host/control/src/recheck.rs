@@ -1,0 +1,92 @@
+//! The leader revisits pending transfers and refused streams when the policy's inputs change.
+//!
+//! Enforcement does not depend on this: a request rechecks an unopened stream by itself.
+
+use crate::Controller;
+use crate::evaluate::Topology;
+use futures_util::future::join_all;
+use headwater_env::count;
+use headwater_metadata::{Command, NodeId, Outcome, Ownership, StreamId};
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A refusal may depend on stream counts or load, so it is also retried periodically.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const BATCH_SIZE: usize = 64;
+
+/// Cancels pending transfers to nodes that the policy no longer permits. Runs until cancelled.
+pub async fn transfers(controller: Arc<Controller>) {
+    let Controller { env, metadata, movement, .. } = &*controller;
+    loop {
+        env.clock.sleep(POLL_INTERVAL).await;
+        let view = metadata.view();
+        if !view.is_enforced() || !metadata.status().is_leader {
+            continue;
+        }
+        let pending = view.transfers().filter_map(|stream| Some((stream.clone(), stream.transfer?.target)));
+        let unchecked: Vec<_> =
+            pending.filter(|(stream, target)| !view.is_approved(stream.id, *target)).collect();
+        for (stream, target) in unchecked {
+            let (name, id, epoch) = (stream.name.clone(), stream.id, stream.epoch);
+            let check =
+                controller.evaluate(&view, move |view, placement| view.permits(placement, &stream, target));
+            let Ok(Err(reason)) = check.await else { continue };
+            // An operator may have replaced the transfer in the meantime.
+            let unchanged = metadata.view().history(id) == view.history(id);
+            if unchanged
+                && let Ok(Outcome::Applied(_)) =
+                    metadata.propose(Command::CancelTransfer { stream: id, epoch }).await
+            {
+                tracing::info!(stream = %name, %target, %reason, "cancelled a transfer that the policy forbids");
+                count(&movement.counters.withdrawn);
+            }
+        }
+    }
+}
+
+/// Places refused streams once the policy accepts a node. Runs until cancelled.
+pub async fn refusals(controller: Arc<Controller>, me: NodeId) {
+    let Controller { env, metadata, .. } = &*controller;
+    let (mut tried, mut retry_at) = (Topology::default(), Duration::ZERO);
+    loop {
+        env.clock.sleep(POLL_INTERVAL).await;
+        let view = metadata.view();
+        if view.refused().len() == 0 || !metadata.status().is_leader {
+            retry_at = Duration::ZERO;
+            continue;
+        }
+        let topology = Topology::of(&view);
+        if topology == tried && env.clock.monotonic() < retry_at {
+            continue;
+        }
+        let refused: Vec<_> = view.refused().collect();
+        if place(&controller, me, &refused).await {
+            (tried, retry_at) = (topology, env.clock.monotonic() + RETRY_INTERVAL);
+        }
+    }
+}
+
+/// Calls the policy locally first, so that a lasting refusal adds nothing to the log. Returns false on failure.
+async fn place(controller: &Controller, me: NodeId, refused: &[StreamId]) -> bool {
+    for batch in refused.chunks(BATCH_SIZE) {
+        let (view, mut batch) = (controller.metadata.view(), batch.to_vec());
+        let accepted = controller.evaluate(&view, move |view, placement| {
+            let candidates = view.choices();
+            batch.retain(|id| {
+                let stream = view
+                    .stream(*id)
+                    .filter(|it| !it.deleted && matches!(it.ownership, Ownership::Refused(_)));
+                stream.is_some_and(|stream| view.choose(placement, me, stream, &candidates).is_some())
+            });
+            batch
+        });
+        let Ok(accepted) = accepted.await else { return false };
+        let proposals =
+            accepted.into_iter().map(|stream| controller.metadata.propose(Command::Place { stream }));
+        if join_all(proposals).await.iter().any(|it| matches!(it, Err(_) | Ok(Outcome::Rejected(_)))) {
+            return false;
+        }
+    }
+    true
+}
