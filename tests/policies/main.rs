@@ -6,12 +6,16 @@
     reason = "the tests stand around the nodes: they own real files, processes and sockets"
 )]
 
+mod balance;
+mod constraints;
+mod configured;
 mod hostile_policy;
 mod hot_swap;
 mod load;
 mod newcomer;
 mod placing;
 mod rollback;
+mod routing;
 mod shadow;
 mod swap;
 mod tools;

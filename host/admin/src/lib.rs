@@ -10,6 +10,7 @@ mod extract;
 mod listener;
 mod metadata;
 mod openapi;
+mod policy_settings;
 mod policy_status;
 mod problem;
 mod resources;

@@ -1,6 +1,7 @@
 //! Explains to an operator why the active policy is not in effect.
 
 use crate::AdminState;
+use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Digest, View};
 
 /// A policy's display name.
@@ -25,20 +26,24 @@ pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
     // The built-in component makes the same decisions as the fallback.
     if active == Digest::BUILTIN || active == headwater_policy::builtin().0 {
         None
-    } else if let Some(error) = state.policies.broken(active) {
+    } else if let Some(error) = state.policies.activation_error(view) {
+        let effect = match view.policy_settings().on_failure {
+            OnFailure::Fallback => "the built-in rule is used",
+            OnFailure::Refuse => "streams are refused",
+        };
         Some(format!(
-            "`{name}` cannot run in this version of headwater, so the built-in rule is used: rebuild, push and \
+            "`{name}` cannot run in this version of headwater, so {effect}: rebuild, push and \
              activate it, or activate another policy ({error})"
         ))
-    } else if view.common_engine().is_none() {
+    } else if view.asked_policy().is_none() {
         Some(format!(
             "the nodes do not run the same build of headwater, so the built-in rule places streams: `{name}` \
              resumes once all nodes run the same binary"
         ))
     } else if !state.policies.is_ready(active) {
-        Some(format!(
-            "`{name}` is not compiled on this node yet: placements are delayed and routing is unchanged"
-        ))
+        let routing =
+            if view.policy_settings().can_refuse { "requests wait" } else { "routing is unchanged" };
+        Some(format!("`{name}` is not compiled on this node yet: placements are delayed and {routing}"))
     } else if view.active_policy().is_suspended() {
         Some(suspension_message(view))
     } else {

@@ -14,6 +14,10 @@ use utoipa::{IntoParams, ToSchema};
 pub struct PolicyList {
     /// Digest of the active policy.
     pub active: String,
+    /// The settings of the active policy.
+    #[serde(default)]
+    #[schema(required)]
+    pub settings: PolicySettings,
     /// Digest of the policy that a rollback would activate.
     #[schema(required)]
     pub previous: Option<String>,
@@ -27,6 +31,72 @@ pub struct PolicyList {
     pub policies: Vec<Policy>,
     /// Recent changes.
     pub audit: Vec<AuditEntry>,
+}
+
+/// The settings that are activated and rolled back with a policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicySettings {
+    /// Log index of the activation.
+    pub version: u64,
+    /// The configuration. Empty if there is none.
+    pub config: String,
+    /// What happens when the policy fails.
+    pub on_failure: FailureMode,
+}
+
+/// What happens when a policy fails: the native rule decides (`fallback`) or the stream is refused (`refuse`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum FailureMode {
+    /// The native rule decides.
+    #[default]
+    Fallback,
+    /// The stream is refused.
+    Refuse,
+}
+
+impl FromStr for FailureMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "fallback" => Ok(Self::Fallback),
+            "refuse" => Ok(Self::Refuse),
+            _ => Err("expected `fallback` or `refuse`"),
+        }
+    }
+}
+
+/// Recent failed policy calls.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyFailures {
+    /// Distinct failures, oldest first.
+    pub failures: Vec<PolicyFailure>,
+    /// Nodes whose failures could not be fetched.
+    pub missing_nodes: Vec<u64>,
+}
+
+/// A failed policy call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyFailure {
+    /// Identifies the policy, the input and the message.
+    pub id: String,
+    /// Unix time of the last occurrence, in milliseconds.
+    pub at_ms: u64,
+    /// The nodes on which it occurred.
+    pub nodes: Vec<u64>,
+    /// Policy digest.
+    pub digest: String,
+    /// Policy name.
+    pub name: String,
+    /// The cause, as in the labels of `headwater_policy_fallbacks_total`.
+    pub cause: String,
+    /// The panic message and location, or a description of the failure.
+    pub message: String,
+    /// A summary of the input.
+    pub input: String,
+    /// A scenario file for `headwater policy test` that repeats the call.
+    pub scenario: String,
 }
 
 /// A stored policy.
@@ -151,7 +221,7 @@ pub struct PushedPolicy {
 }
 
 /// Activates a policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ActivateRequest {
     /// A digest, digest prefix or name.
@@ -160,6 +230,13 @@ pub struct ActivateRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1)]
     pub rollback_after: Option<NonZeroU32>,
+    /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config: Option<String>,
+    /// By default that of the active policy if it has the same name, else `fallback`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub on_failure: Option<FailureMode>,
 }
 
 /// Reactivates the previous policy.
@@ -183,6 +260,10 @@ pub struct ActivePolicy {
     pub name: String,
     /// Log index of the activation.
     pub activated_index: u64,
+    /// The settings of the active policy.
+    #[serde(default)]
+    #[schema(required)]
+    pub settings: PolicySettings,
     /// Why the policy is not in effect.
     #[schema(value_type = WithoutEffect)]
     pub without_effect: Option<String>,

@@ -11,6 +11,9 @@ use utoipa::ToSchema;
 pub struct ShadowRequest {
     /// A digest, digest prefix or name.
     pub digest: String,
+    /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config: Option<String>,
 }
 
 /// The policy under shadow evaluation.

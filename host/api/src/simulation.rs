@@ -20,6 +20,9 @@ pub struct SimulationRequest {
     /// The node that receives all requests. By default they are spread over the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proposer: Option<u64>,
+    /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config: Option<String>,
 }
 
 impl SimulationRequest {
@@ -29,7 +32,7 @@ impl SimulationRequest {
 
 impl Default for SimulationRequest {
     fn default() -> Self {
-        Self { streams: 1000, names: None, tenants: 10, proposer: None }
+        Self { streams: 1000, names: None, tenants: 10, proposer: None, config: None }
     }
 }
 

@@ -1,51 +1,91 @@
-//! Host bindings for `wit/policy.wit`, and conversions to and from the metadata types.
+//! Host bindings for both interface versions, and conversions from the metadata types.
 
-#[allow(missing_docs, clippy::all)]
-mod generated {
-    wasmtime::component::bindgen!({ path: "../../wit", world: "policy" });
-}
-
-pub(crate) use generated::exports::headwater::policy::about;
-pub(crate) use generated::exports::headwater::policy::placement as wit_placement;
-pub(crate) use generated::exports::headwater::policy::routing as wit_routing;
-pub(crate) use generated::{Policy, PolicyPre};
-
+use crate::placement::PlaceInput;
 use crate::routing::{Decision, Operation, Ownership};
-use headwater_metadata::{Candidate, NodeId, Subject};
-use std::collections::BTreeMap;
+use headwater_metadata::decision::Trigger;
+use headwater_metadata::{NodeId, Subject};
+use v2::routing as wit_routing;
 
-/// The package that the host speaks.
+/// The WIT package of policies.
 pub(crate) const PACKAGE: &str = "headwater:policy";
-/// The version of the package that the host speaks.
-pub(crate) const VERSION: &str = "0.2.0";
+/// The supported versions of the package.
+pub(crate) const VERSIONS: [&str; 2] = ["0.2.0", "0.3.0"];
 
-fn labels(from: &BTreeMap<String, String>) -> Vec<wit_placement::Label> {
-    from.iter().map(|(key, value)| wit_placement::Label { key: key.clone(), value: value.clone() }).collect()
+/// Generates the bindings of one version, with conversions for the records that all versions share.
+macro_rules! bindings {
+    ($module:ident, $path:tt) => {
+        pub(crate) mod $module {
+            #[allow(missing_docs, clippy::all)]
+            mod generated {
+                wasmtime::component::bindgen!({ path: $path, world: "policy" });
+            }
+
+            pub(crate) use generated::exports::headwater::policy::*;
+            pub(crate) use generated::{Policy, PolicyIndices};
+
+            pub(super) fn labels(from: &std::collections::BTreeMap<String, String>) -> Vec<placement::Label> {
+                from.iter().map(|(key, value)| placement::Label { key: key.clone(), value: value.clone() }).collect()
+            }
+
+            pub(crate) fn candidate(from: &headwater_metadata::Candidate) -> placement::Candidate {
+                placement::Candidate {
+                    id: from.id.0,
+                    slots: from.slots,
+                    assigned: from.assigned,
+                    labels: labels(&from.labels),
+                    load: from.load.map(|reported| placement::Load {
+                        appends: reported.load.appends,
+                        bytes: reported.load.bytes,
+                        open: reported.load.open,
+                        memory: reported.load.memory,
+                        placed_since: reported.placed_since,
+                    }),
+                }
+            }
+
+            pub(crate) fn description(from: about::Description) -> crate::Description {
+                let needs = headwater_metadata::Needs {
+                    labels: from.needs.contains(about::Needs::LABELS),
+                    load: from.needs.contains(about::Needs::LOAD),
+                };
+                crate::Description { name: from.name, version: from.version, summary: from.summary, needs }
+            }
+        }
+    };
 }
 
-pub(crate) fn subject(from: &Subject) -> wit_placement::Subject {
-    wit_placement::Subject {
+bindings!(v2, "../../wit");
+bindings!(v3, "../../wit/0.3.0");
+
+pub(crate) fn subject_v2(from: &Subject) -> v2::placement::Subject {
+    v2::placement::Subject {
         id: from.id.0,
         name: from.name.to_string(),
         content_type: from.content_type.to_string(),
         proposer: from.proposer.0,
-        proposer_labels: labels(&from.proposer_labels),
+        proposer_labels: v2::labels(&from.proposer_labels),
     }
 }
 
-pub(crate) fn candidate(from: &Candidate) -> wit_placement::Candidate {
-    wit_placement::Candidate {
+pub(crate) fn subject_v3(input: PlaceInput<'_>) -> v3::placement::Subject {
+    use v3::placement::Trigger as Wit;
+    let from = input.subject;
+    v3::placement::Subject {
         id: from.id.0,
-        slots: from.slots,
-        assigned: from.assigned,
-        labels: labels(&from.labels),
-        load: from.load.map(|reported| wit_placement::Load {
-            appends: reported.load.appends,
-            bytes: reported.load.bytes,
-            open: reported.load.open,
-            memory: reported.load.memory,
-            placed_since: reported.placed_since,
-        }),
+        name: from.name.to_string(),
+        content_type: from.content_type.to_string(),
+        proposer: from.proposer.0,
+        proposer_labels: v3::labels(&from.proposer_labels),
+        previous: input.previous.map(|node| node.0),
+        trigger: match input.trigger {
+            Trigger::FirstUse => Wit::FirstUse,
+            Trigger::Failover => Wit::Failover,
+            Trigger::Revival => Wit::Revival,
+            Trigger::Drain => Wit::Drain,
+            Trigger::Shutdown => Wit::Shutdown,
+            Trigger::Rebalance => Wit::Rebalance,
+            Trigger::Check | Trigger::Manual | Trigger::Forced => Wit::Check,
+        },
     }
 }
 

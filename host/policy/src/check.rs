@@ -2,16 +2,20 @@
 //!
 //! It must export the policy world, import nothing, and pass the inputs in `validation.rs` with half the fuel
 //! and a quarter of the memory and stack, which leaves headroom in production. This helps policy authors and
-//! is not a security boundary: a policy that fails later just falls back.
+//! is not a security boundary: a policy can still fail later.
 
-use crate::bindings::{self, PolicyPre};
+use crate::bindings::{self, v2, v3};
 use crate::code::{Budget, Code, CompileError, compile};
+use crate::config::{self, ConfigError};
 use crate::engine::{self, Guest, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
+use crate::fault::Fault;
 use crate::metering::escaped;
+use crate::program::{Instance, Linked};
 use crate::validation::{self, FuelUsed};
 use headwater_metadata::Needs;
+use headwater_metadata::decision::Config;
 use wasmtime::Engine;
-use wasmtime::component::{Component, Linker};
+use wasmtime::component::Component;
 
 /// The policy's self-description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +43,21 @@ pub struct Report {
     pub place_fuel: u64,
     /// Peak fuel used by a route during validation.
     pub route_fuel: u64,
+}
+
+/// A [`Report`] with the results that concern interface 0.3.0.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checked {
+    /// The results for any interface version.
+    pub report: Report,
+    /// Whether the component implements 0.3.0.
+    pub configurable: bool,
+    /// Whether routing receives the request under this configuration.
+    pub needs_request: bool,
+    /// The headers that routing receives.
+    pub headers: Vec<String>,
+    /// The policy's message if it cannot run without a configuration. Placement and routing are then untested.
+    pub missing_config: Option<String>,
 }
 
 /// Why a component was rejected.
@@ -89,7 +108,7 @@ pub enum CheckError {
     /// `describe` fails or says something that cannot be shown.
     #[error("invalid policy description: {0}")]
     Description(String),
-    /// It failed on the validation inputs.
+    /// It rejected its configuration or failed on the validation inputs.
     #[error("{0}")]
     Battery(String),
     /// A host error prevented validation. The component is not at fault.
@@ -99,7 +118,16 @@ pub enum CheckError {
 
 /// Checks a component as it is pushed, for a cluster of this many nodes. Blocks: it compiles.
 pub fn check(component: &[u8], nodes: usize) -> Result<Report, CheckError> {
-    validate(component, &compile_pushed(component)?, nodes, &|| true)
+    Ok(check_configured(component, None, nodes)?.report)
+}
+
+/// Like [`check`]. With a configuration, it also makes the checks of an activation.
+pub fn check_configured(
+    component: &[u8],
+    config: Option<&Config>,
+    nodes: usize,
+) -> Result<Checked, CheckError> {
+    validate(component, &compile_pushed(component)?, config, nodes, &|| true)
 }
 
 /// The first step of [`check`]: compiles the component.
@@ -112,15 +140,30 @@ pub(crate) fn compile_pushed(component: &[u8]) -> Result<Code, CheckError> {
 pub(crate) fn validate(
     component: &[u8],
     code: &Code,
+    config: Option<&Config>,
     nodes: usize,
     time: &dyn Fn() -> bool,
-) -> Result<Report, CheckError> {
+) -> Result<Checked, CheckError> {
     let (strict, standard) = (load(code, Limits::STRICT)?, load(code, Limits::STANDARD)?);
     let description = describe(&strict)?;
-    let FuelUsed { place_fuel, route_fuel } =
-        validation::run(&strict, &standard, nodes, description.needs, time)?;
-    let exports = exports(&strict);
-    Ok(Report { description, exports, size: component.len(), place_fuel, route_fuel })
+    let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
+        // A push has no configuration. The activation runs the inputs instead.
+        Err(ConfigError::Missing(message)) if config.is_none() => (Default::default(), Some(message)),
+        result => (result?, None),
+    };
+    let (exports, configurable) = (exports(&strict), strict.is_configurable());
+    let (strict, standard) = (strict.with(prepared.clone()), standard.with(prepared));
+    let FuelUsed { place_fuel, route_fuel } = match missing_config {
+        Some(_) => FuelUsed::default(),
+        None => validation::run(&strict, &standard, nodes, description.needs, time)?,
+    };
+    Ok(Checked {
+        report: Report { description, exports, size: component.len(), place_fuel, route_fuel },
+        configurable,
+        needs_request: strict.needs_request(),
+        headers: strict.headers().to_vec(),
+        missing_config,
+    })
 }
 
 impl From<CompileError> for CheckError {
@@ -146,14 +189,14 @@ pub(crate) fn check_header(component: &[u8]) -> Result<(), CheckError> {
 }
 
 /// Loads a component with the standard limits, without running the validation inputs.
-pub(crate) fn load_for_trial(component: &[u8]) -> Result<(PolicyPre<Guest>, Description), CheckError> {
+pub(crate) fn load_for_trial(component: &[u8]) -> Result<(Linked, Description), CheckError> {
     check_header(component)?;
-    let pre = load(&compile(component, Budget::PUSHED)?, Limits::STANDARD)?;
-    let description = describe(&pre)?;
-    Ok((pre, description))
+    let linked = load(&compile(component, Budget::PUSHED)?, Limits::STANDARD)?;
+    let description = describe(&linked)?;
+    Ok((linked, description))
 }
 
-fn load(code: &Code, limits: Limits) -> Result<PolicyPre<Guest>, CheckError> {
+fn load(code: &Code, limits: Limits) -> Result<Linked, CheckError> {
     let engine = engine::placement(limits).map_err(|error| CheckError::Host(error.to_string()))?;
     let component = code.load(&engine).map_err(|error| match is_host_error(&error) {
         true => CheckError::Host(format!("{error:#}")),
@@ -163,12 +206,11 @@ fn load(code: &Code, limits: Limits) -> Result<PolicyPre<Guest>, CheckError> {
     let exports = |error: wasmtime::Error| {
         other_version(&engine, &component).unwrap_or_else(|| CheckError::Exports(format!("{error:#}")))
     };
-    let linker = Linker::new(&engine);
-    let pre = linker.instantiate_pre(&component).and_then(PolicyPre::new).map_err(exports)?;
+    let linked = Linked::new(&component).map_err(exports)?;
     // Types are compared when an instance is made.
     let mut store = Guest::store(&engine, limits.memory, limits.place_fuel);
-    match pre.instantiate(&mut store) {
-        Ok(_) => Ok(pre),
+    match linked.instantiate(&mut store) {
+        Ok(_) => Ok(linked),
         Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}"))),
         Err(error) if error.is::<wasmtime::Trap>() => {
             Err(CheckError::Battery(format!("instantiation failed: {}", cause_of(&error).as_str())))
@@ -183,9 +225,9 @@ fn check_no_imports(engine: &Engine, component: &Component) -> Result<(), CheckE
     if imports.is_empty() { Ok(()) } else { Err(CheckError::Imports(imports)) }
 }
 
-fn exports(pre: &PolicyPre<Guest>) -> Vec<String> {
-    let kind = pre.instance_pre().component().component_type();
-    kind.exports(pre.engine()).map(|(name, _)| escaped(name)).collect()
+fn exports(linked: &Linked) -> Vec<String> {
+    let kind = linked.component().component_type();
+    kind.exports(linked.engine()).map(|(name, _)| escaped(name)).collect()
 }
 
 /// The component exports our interfaces, of another version.
@@ -197,17 +239,26 @@ pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<Ch
     let offered =
         kind.exports(engine).find_map(|(name, _)| version(name))?.unwrap_or("no version".to_owned());
     let named = |version: &str| format!("{}@{version}", bindings::PACKAGE);
-    (offered != bindings::VERSION)
-        .then(|| CheckError::OtherVersion { offered: named(&offered), wanted: named(bindings::VERSION) })
+    (!bindings::VERSIONS.contains(&offered.as_str())).then(|| CheckError::OtherVersion {
+        offered: named(&offered),
+        wanted: named(&bindings::VERSIONS.join(" and ")),
+    })
 }
 
-pub(crate) fn describe(pre: &PolicyPre<Guest>) -> Result<Description, CheckError> {
-    let mut store = Guest::store(pre.engine(), Limits::STRICT.memory, Limits::STRICT.place_fuel);
-    let about = pre
+pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
+    let mut store = Guest::store(linked.engine(), Limits::STRICT.memory, Limits::STRICT.place_fuel);
+    let about = linked
         .instantiate(&mut store)
-        .and_then(|policy| policy.headwater_policy_about().call_describe(&mut store))
+        .and_then(|instance| match instance {
+            Instance::V2(policy) => {
+                policy.headwater_policy_about().call_describe(&mut store).map(v2::description)
+            }
+            Instance::V3(policy) => {
+                policy.headwater_policy_about().call_describe(&mut store).map(v3::description)
+            }
+        })
         .map_err(|error| {
-            CheckError::Description(format!("describe failed: {}", cause_of(&error).as_str()))
+            CheckError::Description(format!("describe failed: {}", Fault::new(&store, &error)))
         })?;
     let word = |text: &str, max: usize| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
@@ -226,13 +277,5 @@ pub(crate) fn describe(pre: &PolicyPre<Guest>) -> Result<Description, CheckError
     if about.summary.len() > 500 || about.summary.chars().any(char::is_control) {
         return Err(CheckError::Description("the summary must be one line of up to 500 bytes".to_owned()));
     }
-    Ok(Description {
-        name: about.name,
-        version: about.version,
-        summary: about.summary,
-        needs: Needs {
-            labels: about.needs.contains(bindings::about::Needs::LABELS),
-            load: about.needs.contains(bindings::about::Needs::LOAD),
-        },
-    })
+    Ok(about)
 }

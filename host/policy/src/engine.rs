@@ -13,6 +13,7 @@ use std::fs::File;
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read};
 use std::sync::OnceLock;
+use wasmtime::component::WasmList;
 use wasmtime::error::OutOfMemory;
 use wasmtime::{
     Config, Engine, InstanceAllocationStrategy, OperatorCost, PoolConcurrencyLimitError,
@@ -172,7 +173,7 @@ pub(crate) fn fingerprint(engine: &Engine, limits: Limits) -> Digest {
     let mut sha = Sha(Sha256::new_with_prefix(b"headwater engine 1"));
     engine.precompile_compatibility_hash().hash(&mut sha);
     limits.hash(&mut sha);
-    crate::bindings::VERSION.hash(&mut sha);
+    crate::bindings::VERSIONS.hash(&mut sha);
     // Without them, filling the memory of an instance costs fuel.
     has_memory_images().hash(&mut sha);
     build().hash(&mut sha);
@@ -204,18 +205,21 @@ fn has_memory_images() -> bool {
     return false;
 }
 
-/// What belongs to one instance: the limiter of its memory.
+/// The host's state for one instance.
 pub(crate) struct Guest {
     memory: usize,
     /// What its memories have taken, together.
     taken: usize,
     /// The host had no memory for a growth that the limit allows: no other node need have seen that.
     pub(crate) host_failed: bool,
+    /// Where the guest writes a message before it traps.
+    pub(crate) panic_buffer: Option<WasmList<u8>>,
 }
 
 impl Guest {
     pub(crate) fn store(engine: &Engine, memory: usize, fuel: u64) -> Store<Guest> {
-        let mut store = Store::new(engine, Guest { memory, taken: 0, host_failed: false });
+        let mut store =
+            Store::new(engine, Guest { memory, taken: 0, host_failed: false, panic_buffer: None });
         store.limiter(|guest| guest);
         store.set_fuel(fuel).expect("the engine meters fuel");
         store

@@ -1,11 +1,13 @@
 //! Runs policies: WebAssembly components that decide placement and routing.
 //!
 //! A policy has no imports, and its fuel, memory and stack are bounded. When it fails, the native rule
-//! decides and a counter is incremented. This crate never uses the network, reads a clock only to time
+//! decides or the stream is refused. This crate never uses the network, reads a clock only to time
 //! policies, and uses the disk only for the compilation cache.
 //!
 //! - `policies.rs`: the node's policy registry. Start here
 //! - `engine.rs`, `bindings.rs`: engines, limits, fingerprint and WIT bindings
+//! - `program.rs`, `config.rs`: instances of both interface versions, and their configuration
+//! - `fault.rs`, `failures.rs`: panic messages and the log of failed calls
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
 //! - `shadow.rs`: evaluates a candidate policy without effect
@@ -16,15 +18,21 @@
 mod bindings;
 mod check;
 mod code;
+mod config;
 mod counters;
 mod engine;
+mod failures;
+mod fault;
 mod history;
 mod metering;
 mod placement;
 mod policies;
+mod program;
 mod routing;
 pub mod scenario;
 mod shadow;
+#[doc(hidden)]
+pub mod shipped;
 pub mod simulate;
 mod time_budget;
 mod trial;
@@ -38,8 +46,17 @@ pub use history::{History, PlacementRecord};
 pub use metering::all_is_metered;
 pub use policies::{HostFailure, NotReady, Options, Planner, Policies, Routed};
 pub use routing::{Decision, Memory, Operation, Ownership, native_route};
+#[doc(hidden)]
+pub use routing::{Action, RequestData, RequestSource, RouteOutcome, RouteRequest};
 pub use shadow::{Differences, Example, Findings, Tally};
 pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
+
+#[doc(hidden)]
+pub use {
+    check::{Checked, check_configured},
+    failures::Failure,
+    trial::{Decided, Loaded},
+};
 
 /// Alias of [`CheckError`].
 pub use check::CheckError as Refused;

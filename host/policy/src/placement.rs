@@ -1,58 +1,98 @@
 //! One placement call, on a fresh instance so that earlier calls cannot affect it.
 //!
-//! A guest error falls back to the native rule on every node; a host error makes apply wait. No clock is
-//! read, because timing differs between nodes.
+//! A guest error is the same on every node; a host error makes apply wait. No clock is read, because timing
+//! differs between nodes.
 
-use crate::bindings::{self, PolicyPre};
-use crate::counters::Cause;
-use crate::engine::{Guest, Limits, cause_of, check_fuel, is_host_error};
+use crate::bindings::{self, v2, v3};
+use crate::engine::{Guest, Limits};
+use crate::fault::{Fault, check_call};
+use crate::program::{Instance, Program};
+use headwater_metadata::decision::{MAX_REASON, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{Candidate, NodeId, Subject};
+use std::sync::Arc;
 use std::time::Duration;
+use wasmtime::Store;
 
 /// What a placement may take on average before it counts as a fault. The shipped policies need less than a hundredth.
 pub(crate) fn time(candidates: usize) -> Duration {
     Duration::from_millis(10) + Duration::from_micros(100) * u32::try_from(candidates).unwrap_or(u32::MAX)
 }
 
-/// Why a placement call failed.
-#[derive(Debug)]
-pub(crate) enum PlaceError {
-    /// The guest's own fault.
-    Guest(Cause),
-    /// The host lacked the named resource.
-    Host(String),
+/// The arguments of a placement call.
+#[derive(Clone, Copy)]
+pub(crate) struct PlaceInput<'a> {
+    pub subject: &'a Subject,
+    pub candidates: &'a [Candidate],
+    pub previous: Option<NodeId>,
+    pub trigger: Trigger,
+}
+
+impl<'a> From<&PlaceRequest<'a>> for PlaceInput<'a> {
+    fn from(request: &PlaceRequest<'a>) -> Self {
+        let PlaceRequest { subject, candidates, previous, trigger, .. } = *request;
+        PlaceInput { subject, candidates, previous, trigger }
+    }
 }
 
 /// The result and cost of a placement call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlaceResult {
-    /// `None` leaves the choice to the native rule.
+    /// `None` is a refusal or leaves the choice to the native rule.
     pub node: Option<NodeId>,
+    pub refused: bool,
+    pub reason: Arc<str>,
     /// Fuel used. Never part of the state: engines may differ in it.
     pub fuel: u64,
 }
 
-/// Asks the policy on a fresh instance.
-pub(crate) fn place(
-    pre: &PolicyPre<Guest>,
-    limits: Limits,
-    subject: &Subject,
-    candidates: &[Candidate],
-) -> Result<PlaceResult, PlaceError> {
-    let fuel = limits.place_fuel(candidates.len());
-    let mut store = Guest::store(pre.engine(), limits.memory, fuel);
-    let subject = bindings::subject(subject);
-    let candidates: Vec<_> = candidates.iter().map(bindings::candidate).collect();
-    let result = pre
-        .instantiate(&mut store)
-        .and_then(|policy| policy.headwater_policy_placement().call_place(&mut store, &subject, &candidates))
-        .and_then(|node| check_fuel(&store).map(|()| node));
-    if store.data().host_failed {
-        return Err(PlaceError::Host("memory for a guest".to_owned()));
+impl PlaceResult {
+    pub(crate) fn verdict(&self) -> Verdict {
+        match self.node {
+            Some(node) => Verdict::Node(node, self.reason.clone()),
+            None if self.refused => Verdict::Refuse(self.reason.clone()),
+            None => Verdict::NoPreference(self.reason.clone()),
+        }
     }
-    match result {
-        Ok(node) => Ok(PlaceResult { node: node.map(NodeId), fuel: fuel - store.get_fuel().unwrap_or(0) }),
-        Err(error) if is_host_error(&error) => Err(PlaceError::Host(format!("a free instance: {error:#}"))),
-        Err(error) => Err(PlaceError::Guest(cause_of(&error))),
+
+    /// Fails if the policy chose a node that is not a candidate.
+    pub(crate) fn validate(&self, candidates: &[Candidate]) -> Result<(), Fault> {
+        let invalid = self.node.filter(|node| candidates.iter().all(|candidate| candidate.id != *node));
+        invalid.map_or(Ok(()), |node| Err(Fault::not_a_candidate(node)))
+    }
+}
+
+/// Calls the policy on a fresh instance.
+pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) -> Result<PlaceResult, Fault> {
+    use v3::placement::Choice;
+    let fuel = limits.place_fuel(input.candidates.len());
+    let mut store = Guest::store(program.engine(), limits.memory, fuel);
+    let instance = program.instantiate(&mut store)?;
+    let result = call(&mut store, &instance, input);
+    let v3::placement::Verdict { choice, reason } = check_call(&store, result)?;
+    Ok(PlaceResult {
+        node: if let Choice::Node(node) = choice { Some(NodeId(node)) } else { None },
+        refused: matches!(choice, Choice::Refuse),
+        reason: reason[..reason.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ").into(),
+        fuel: fuel - store.get_fuel().unwrap_or(0),
+    })
+}
+
+fn call(
+    store: &mut Store<Guest>,
+    instance: &Instance,
+    input: PlaceInput<'_>,
+) -> wasmtime::Result<v3::placement::Verdict> {
+    use v3::placement::{Choice, Verdict};
+    match instance {
+        Instance::V2(policy) => {
+            let candidates: Vec<_> = input.candidates.iter().map(v2::candidate).collect();
+            let subject = bindings::subject_v2(input.subject);
+            let node = policy.headwater_policy_placement().call_place(store, &subject, &candidates)?;
+            Ok(Verdict { choice: node.map_or(Choice::NoPreference, Choice::Node), reason: String::new() })
+        }
+        Instance::V3(policy) => {
+            let candidates: Vec<_> = input.candidates.iter().map(v3::candidate).collect();
+            policy.headwater_policy_placement().call_place(store, &bindings::subject_v3(input), &candidates)
+        }
     }
 }

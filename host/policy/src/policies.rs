@@ -1,34 +1,38 @@
-//! The node's policy registry: received components, compiled code and the active routing policy.
-//!
-//! Apply calls placement by digest; routing uses the active policy. A guest fault is counted and falls back
-//! to the native rule. A slow placement is only counted, because timing differs between nodes. A host error
-//! makes placement retry and eventually stops the node, because a different result would fork the state.
+//! The node's policy registry: received components, compiled code and prepared configurations.
 
-use crate::bindings::PolicyPre;
-use crate::check::{CheckError, Report, compile_pushed, describe, other_version, validate};
-use crate::code::{Budget, Code, CompilationCache, CompileError, compile, compile_in_process};
+mod activation;
+#[cfg(test)]
+mod configured_test;
+mod place;
+
+pub(crate) use activation::Activation;
+pub use place::Planner;
+
+use crate::check::{CheckError, Checked, Report, compile_pushed, describe, other_version, validate};
+use crate::code::{Budget, Code, CompilationCache, CompileError, compile};
+use crate::config::{ConfigCache, ConfigError, Prepared};
 use crate::counters::{Cause, Counters, Counts};
-use crate::engine::{self, EngineError, Guest, Limits};
+use crate::engine::{self, EngineError, Limits};
+use crate::failures::{Failure, FailureLog};
+use crate::fault::Fault;
 use crate::history::{PlacementRecord, Recorder};
-use crate::placement::{self, PlaceError};
-use crate::routing::{
-    Decision, Memory, Operation, Ownership, Pool, RouteRequest, native_route, validate_decision,
-};
+use crate::program::Linked;
+use crate::routing::Decision;
 use crate::shadow::{Findings, Shadow};
 use crate::time_budget::TimeBudget;
 use crate::trial::Trial;
-use crate::{builtin, digest_of};
+use crate::{builtin, digest_of, validation};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use headwater_env::{Backoff, Clock, Env, count};
-use headwater_metadata::{Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, Subject};
+use headwater_env::{Clock, Env, count};
+use headwater_metadata::decision::Config;
+use headwater_metadata::{Digest, NodeId};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use wasmtime::Engine;
-use wasmtime::component::Linker;
 
 /// Apply timed out waiting for a host resource.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -96,13 +100,21 @@ pub struct Routed {
 }
 
 struct Compiled {
-    placement: PolicyPre<Guest>,
-    routing: Pool,
+    placement: Linked,
+    routing: Linked,
+    configs: ConfigCache,
+}
+
+impl Compiled {
+    fn prepare(&self, config: &Config) -> Result<Arc<Prepared>, ConfigError> {
+        // The routing engine has no instance limit, so this takes no instance away from apply.
+        self.configs.get_or_prepare(&self.routing, config)
+    }
 }
 
 /// A policy whose component this node has received.
-struct PolicyEntry {
-    digest: Digest,
+pub(crate) struct PolicyEntry {
+    pub(crate) digest: Digest,
     component: Bytes,
     compiled: OnceLock<Result<Compiled, Arc<str>>>,
     /// Held while it is compiled.
@@ -135,7 +147,17 @@ impl PolicyEntry {
         }
     }
 
-    fn fault(&self, cause: Cause) {
+    /// Blocks unless the configuration is cached.
+    fn configure(&self, config: &Config) -> Result<(&Compiled, Arc<Prepared>), NotReady> {
+        let compiled = self.ready()?;
+        match compiled.prepare(config) {
+            Ok(prepared) => Ok((compiled, prepared)),
+            Err(error @ ConfigError::Host(_)) => Err(NotReady::TooCostly(self.digest, error.to_string())),
+            Err(error) => Err(NotReady::Broken(self.digest, error.to_string().into())),
+        }
+    }
+
+    pub(crate) fn fault(&self, cause: Cause) {
         // To leave a choice open is no fault, and neither is what the machine lacks.
         if !matches!(cause, Cause::NoAnswer | Cause::Host) {
             count(&self.faults);
@@ -148,15 +170,17 @@ pub struct Policies {
     placement: Engine,
     routing: Engine,
     fingerprint: Digest,
-    options: Options,
+    pub(crate) options: Options,
     arrived: Mutex<BTreeMap<Digest, Arc<PolicyEntry>>>,
     arrival: Condvar,
     /// Held while something that nobody waits for compiles: one at a time, one core.
     compiler: Mutex<()>,
-    active: ArcSwapOption<PolicyEntry>,
-    shadow: ArcSwapOption<Shadow>,
-    counters: Counters,
+    pub(crate) active: ArcSwapOption<Activation>,
+    pub(crate) shadow: ArcSwapOption<Shadow>,
+    pub(crate) counters: Counters,
     history: Recorder,
+    place_failures: FailureLog,
+    route_failures: FailureLog,
 }
 
 impl Policies {
@@ -176,6 +200,8 @@ impl Policies {
             shadow: ArcSwapOption::empty(),
             counters: Counters::default(),
             history: Recorder::default(),
+            place_failures: FailureLog::default(),
+            route_failures: FailureLog::default(),
         };
         let (digest, component) = builtin();
         policies.arrive(digest, Bytes::from_static(component));
@@ -197,11 +223,22 @@ impl Policies {
         nodes: usize,
         time: &dyn Fn() -> bool,
     ) -> Result<Report, CheckError> {
+        Ok(self.check_pushed(component, nodes, time)?.report)
+    }
+
+    /// Like [`Policies::check`], with all results.
+    #[doc(hidden)]
+    pub fn check_pushed(
+        &self,
+        component: &[u8],
+        nodes: usize,
+        time: &dyn Fn() -> bool,
+    ) -> Result<Checked, CheckError> {
         let code = {
             let _one_at_a_time = self.compiler.lock();
             compile_pushed(component)?
         };
-        let report = validate(component, &code, nodes, time)?;
+        let report = validate(component, &code, None, nodes, time)?;
         self.cache_code(digest_of(component), &code);
         Ok(report)
     }
@@ -243,74 +280,10 @@ impl Policies {
         self.find(digest)?.compiled.get()?.as_ref().err().cloned()
     }
 
-    /// Whether the policy that routes has failed so often here, or taken so long, that it is asked only now and then.
-    pub fn routing_is_suspended(&self) -> bool {
-        let active = self.active.load();
-        let compiled = active.as_ref().and_then(|arrived| arrived.ready().ok());
-        compiled.is_some_and(|compiled| compiled.routing.is_suspended())
-    }
-
     /// Every policy that is ready.
     pub fn ready(&self) -> Vec<Digest> {
         let arrived = self.arrived.lock();
         arrived.values().filter(|a| a.ready().is_ok()).map(|a| a.digest).collect()
-    }
-
-    /// From now on this policy routes. Requests in flight finish on the one before.
-    pub fn set_active(&self, digest: Digest) -> Result<(), NotReady> {
-        let arrived = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
-        arrived.ready()?;
-        self.swap(Some(arrived));
-        Ok(())
-    }
-
-    /// From now on the native rule routes.
-    pub fn set_native(&self) {
-        self.swap(None);
-    }
-
-    /// Has this one route, and the one before give back its instances.
-    fn swap(&self, next: Option<Arc<PolicyEntry>>) {
-        let set_inactive = |arrived: &Option<Arc<PolicyEntry>>, inactive| {
-            if let Some(Ok(compiled)) = arrived.as_ref().and_then(|arrived| arrived.compiled.get()) {
-                compiled.routing.set_inactive(inactive);
-            }
-        };
-        set_inactive(&next, false);
-        let digest = next.as_ref().map(|next| next.digest);
-        let before = self.active.swap(next);
-        if before.as_ref().map(|before| before.digest) != digest {
-            set_inactive(&before, true);
-        }
-    }
-
-    /// The policy that routes; `None` is the native rule.
-    pub fn active(&self) -> Option<Digest> {
-        self.active.load().as_ref().map(|arrived| arrived.digest)
-    }
-
-    /// From now on this policy is asked beside the one that decides, for what node `here` does; with `None`
-    /// no longer. Findings begin anew with each policy.
-    pub fn set_shadow(&self, policy: Option<Digest>, here: NodeId) -> Result<(), NotReady> {
-        if self.shadow.load().as_ref().map(|shadow| shadow.policy) == policy {
-            return Ok(());
-        }
-        let Some(digest) = policy else {
-            self.shadow.store(None);
-            return Ok(());
-        };
-        let arrived = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
-        let compiled = arrived.ready()?;
-        let (placement, routing) = (compiled.placement.clone(), compiled.routing.component());
-        self.shadow.store(Some(Arc::new(Shadow::new(digest, here, placement, routing))));
-        Ok(())
-    }
-
-    /// Tells the shadow, if there is one, where a request went. Costs next to nothing.
-    pub fn routed(&self, operation: Operation, ownership: Ownership, decision: Decision) {
-        if let Some(shadow) = self.shadow.load().as_ref() {
-            shadow.routed(operation, ownership, decision);
-        }
     }
 
     /// Evaluates queued decisions with the shadow policy while `time` returns true. Blocks; call it
@@ -345,60 +318,75 @@ impl Policies {
         }
     }
 
-    /// Where a request goes. Never blocks. `is_node` says whether a node exists that a policy names.
-    pub fn route(
-        &self,
-        here: NodeId,
-        operation: Operation,
-        ownership: Ownership,
-        is_node: impl Fn(NodeId) -> bool,
-    ) -> Routed {
-        self.route_with(Memory::Kept, here, operation, ownership, is_node)
-    }
-
-    /// The same, and says what the policy may remember.
-    pub fn route_with(
-        &self,
-        memory: Memory,
-        here: NodeId,
-        operation: Operation,
-        ownership: Ownership,
-        is_node: impl Fn(NodeId) -> bool,
-    ) -> Routed {
-        let active = self.active.load();
-        let Some((arrived, Ok(compiled))) = active.as_ref().and_then(|a| Some((a, a.compiled.get()?))) else {
-            return Routed { decision: native_route(here, ownership), policy: None, fallback: None };
-        };
-        count(&self.counters.routes);
-        let (clock, counters) = (&*self.options.clock, &self.counters);
-        let request = RouteRequest { here, operation, ownership, memory };
-        let result = compiled.routing.route_timed(clock, counters, request);
-        let decision = result.and_then(|decision| validate_decision(decision, here, is_node));
-        let policy = Some(arrived.digest);
-        match decision {
-            Ok(decision) => Routed { decision, policy, fallback: None },
-            Err(cause) => {
-                arrived.fault(cause);
-                let times = self.counters.route_fell_back(cause);
-                if should_log(times) {
-                    let (policy, cause) = (arrived.digest, cause.as_str());
-                    tracing::warn!(
-                        %policy, cause, times,
-                        "policy routing failed; falling back to the native rule"
-                    );
-                }
-                Routed { decision: native_route(here, ownership), policy, fallback: Some(cause) }
-            }
-        }
-    }
-
     /// A policy that is ready, to be tried out beside what it does for the cluster.
     pub fn trial(&self, digest: Digest) -> Result<Trial, NotReady> {
-        let arrived = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
-        let placement = &arrived.ready()?.placement;
-        let described =
-            describe(placement).map_err(|why| NotReady::Broken(digest, why.to_string().into()))?;
-        Ok(Trial::new(placement.clone(), described))
+        self.trial_configured(digest, &Config::default())
+    }
+
+    /// Like [`Policies::trial`], with a configuration.
+    #[doc(hidden)]
+    pub fn trial_configured(&self, digest: Digest, config: &Config) -> Result<Trial, NotReady> {
+        let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
+        let (compiled, prepared) = entry.configure(config)?;
+        let description = describe(&compiled.placement)
+            .map_err(|error| NotReady::Broken(digest, error.to_string().into()))?;
+        Ok(Trial::new(compiled.placement.with(prepared), description))
+    }
+
+    /// Whether a policy is compiled and implements interface 0.3.0.
+    #[doc(hidden)]
+    pub fn is_configurable(&self, digest: Digest) -> bool {
+        self.find(digest)
+            .is_some_and(|entry| entry.ready().is_ok_and(|compiled| compiled.placement.is_configurable()))
+    }
+
+    /// Validates a configuration for a compiled policy and runs the validation inputs with it. Blocks.
+    #[doc(hidden)]
+    pub fn check_config(
+        &self,
+        digest: Digest,
+        config: &Config,
+        nodes: usize,
+        time: &dyn Fn() -> bool,
+    ) -> Result<(), CheckError> {
+        let not_ready = |error: NotReady| CheckError::Host(error.to_string());
+        let entry = self.find(digest).ok_or(NotReady::NotArrived(digest)).map_err(not_ready)?;
+        let compiled = entry.ready().map_err(not_ready)?;
+        let (prepared, needs) = (compiled.prepare(config)?, describe(&compiled.routing)?.needs);
+        let (first, second) = (compiled.placement.with(prepared.clone()), compiled.routing.with(prepared));
+        validation::run(&first, &second, nodes, needs, time).map(drop)
+    }
+
+    /// Recent failed calls on this node.
+    #[doc(hidden)]
+    pub fn failures(&self) -> Vec<Failure> {
+        [self.place_failures.to_vec(), self.route_failures.to_vec()].concat()
+    }
+
+    /// Logs a failed routing call. `describe` returns a summary of the input and a scenario.
+    pub(crate) fn record_failure(
+        &self,
+        policy: Digest,
+        fault: &Fault,
+        describe: impl FnOnce() -> (String, String),
+    ) {
+        self.record_in(&self.route_failures, policy, fault, describe);
+    }
+
+    fn record_in(
+        &self,
+        log: &FailureLog,
+        policy: Digest,
+        fault: &Fault,
+        describe: impl FnOnce() -> (String, String),
+    ) {
+        // These do not depend on the input.
+        if matches!(fault.cause, Cause::Host | Cause::Suspended | Cause::Slow | Cause::Broken) {
+            return;
+        }
+        let (input, scenario) = describe();
+        let (cause, message) = (fault.cause.as_str().to_owned(), fault.to_string());
+        log.record(Failure { policy, at_ms: self.options.clock.wall_ms(), cause, message, input, scenario });
     }
 
     /// The placements that this node applied last, the oldest first.
@@ -479,188 +467,25 @@ impl Policies {
     }
 
     fn load(&self, code: &Code) -> wasmtime::Result<Compiled> {
-        let pre = |engine: &Engine| {
+        let link = |engine: &Engine| {
             let component = code.load(engine)?;
-            // The linker stays empty: a policy reaches nothing but its arguments.
-            let pre = Linker::new(engine).instantiate_pre(&component).and_then(PolicyPre::new);
             // It was fine when it was pushed; nodes may have been upgraded since.
-            pre.map_err(|error| match other_version(engine, &component) {
+            Linked::new(&component).map_err(|error| match other_version(engine, &component) {
                 Some(refused) => error.context(refused.to_string()),
                 None => error,
             })
         };
         Ok(Compiled {
-            placement: pre(&self.placement)?,
-            routing: Pool::new(pre(&self.routing)?, Limits::STANDARD, self.options.routing_instances),
+            placement: link(&self.placement)?,
+            routing: link(&self.routing)?,
+            configs: ConfigCache::default(),
         })
     }
-
-    /// Waits for a policy's component, up to the configured timeout.
-    fn await_arrival(&self, digest: Digest) -> Option<Arc<PolicyEntry>> {
-        let mut arrived = self.arrived.lock();
-        if !arrived.contains_key(&digest) {
-            count(&self.counters.waits);
-            tracing::warn!(policy = %digest, "placement is waiting for the policy component");
-            self.arrival.wait_while_for(&mut arrived, |a| !a.contains_key(&digest), self.options.patience);
-        }
-        arrived.get(&digest).cloned()
-    }
-
-    /// Retries host errors with exponential backoff, up to the configured timeout.
-    fn retry_host_errors<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(250));
-        let mut waited = Duration::ZERO;
-        loop {
-            match attempt() {
-                Err(missing) if waited < self.options.patience => {
-                    count(&self.counters.waits);
-                    tracing::warn!(%missing, "placement is waiting for host resources");
-                    let delay = backoff.next_delay();
-                    sleep_blocking(delay);
-                    waited += delay;
-                }
-                done => return done,
-            }
-        }
-    }
-
-    fn fell_back(&self, policy: Digest, cause: Cause) {
-        let times = self.counters.placement_fell_back(cause);
-        if should_log(times) {
-            let cause = cause.as_str();
-            tracing::warn!(%policy, cause, times, "policy placement failed; falling back to the native rule");
-        }
-    }
-
-    fn stop(&self, policy: Digest, missing: String) -> ! {
-        let failure = HostFailure { policy, missing };
-        tracing::error!(%failure, "fatal policy host failure; stopping the node");
-        (self.options.on_host_failure)(&failure);
-        panic!("{failure}");
-    }
-}
-
-/// Uses real time even in a simulation: apply is waiting for real resources, on its own thread.
-#[allow(clippy::disallowed_methods)]
-fn sleep_blocking(pause: Duration) {
-    std::thread::sleep(pause);
 }
 
 /// Rate-limits logging, since a broken policy fails on every request.
-fn should_log(times: u64) -> bool {
+pub(crate) fn should_log(times: u64) -> bool {
     times.is_power_of_two()
-}
-
-impl Placement for Policies {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        count(&self.counters.placements);
-        let Some(arrived) = self.await_arrival(policy) else {
-            self.stop(policy, "the component to be replicated".to_owned());
-        };
-        // The other nodes have a result, so this one must compute it however long that takes.
-        let compile = |component: &[u8]| match compile(component, Budget::URGENT) {
-            Err(CompileError::TooCostly(_) | CompileError::Host(_)) => compile_in_process(component),
-            done => done,
-        };
-        let compiled = match self.retry_host_errors(|| self.compiled(&arrived, compile)) {
-            Ok(Ok(compiled)) => compiled,
-            Ok(Err(_)) => {
-                arrived.fault(Cause::Broken);
-                self.fell_back(policy, Cause::Broken);
-                return Choice::Fault;
-            }
-            Err(missing) => self.stop(policy, missing),
-        };
-        let place = || {
-            let start = self.options.clock.monotonic();
-            match placement::place(&compiled.placement, Limits::STANDARD, subject, candidates) {
-                Ok(result) => {
-                    let took = self.options.clock.monotonic().saturating_sub(start);
-                    if !arrived.time.spend(took, placement::time(candidates.len())) {
-                        // Keep the result, because the other nodes have the same one.
-                        arrived.fault(Cause::Slow);
-                    }
-                    Ok(Ok(result.node))
-                }
-                Err(PlaceError::Guest(cause)) => Ok(Err(cause)),
-                Err(PlaceError::Host(missing)) => Err(missing),
-            }
-        };
-        match self.retry_host_errors(place) {
-            Ok(Ok(Some(node))) => Choice::Node(node),
-            Ok(Ok(None)) => {
-                self.counters.placement_fell_back(Cause::NoAnswer);
-                Choice::None
-            }
-            Ok(Err(cause)) => {
-                arrived.fault(cause);
-                self.fell_back(policy, cause);
-                Choice::Fault
-            }
-            Err(missing) => self.stop(policy, missing),
-        }
-    }
-
-    fn arrived(&self, policy: Digest, component: &Bytes) {
-        self.arrive(policy, component.clone());
-    }
-
-    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
-        if let Some(arrived) = self.find(policy) {
-            arrived.fault(Cause::NotACandidate);
-        }
-        let times = self.counters.placement_fell_back(Cause::NotACandidate);
-        if should_log(times) {
-            tracing::warn!(%policy, %named, times, "the policy chose a node that is not a candidate");
-        }
-    }
-
-    fn suspended(&self, policy: Digest) {
-        if let Some(arrived) = self.find(policy) {
-            arrived.fault(Cause::Suspended);
-        }
-        self.fell_back(policy, Cause::Suspended);
-    }
-
-    fn placed(
-        &self,
-        state: &State,
-        stream: &Arc<Stream>,
-        proposer: NodeId,
-        candidates: &[Candidate],
-        chosen: Chosen,
-    ) {
-        self.history.record(stream, proposer, candidates, chosen);
-        if let Some(shadow) = self.shadow.load().as_ref() {
-            shadow.placed(state, proposer, stream, chosen.node);
-        }
-    }
-
-    fn engine(&self) -> Digest {
-        self.fingerprint
-    }
-}
-
-/// Asks policies what they would do, for plans: nothing of it is counted, and nothing has to wait.
-pub struct Planner<'a>(pub &'a Policies);
-
-impl Placement for Planner<'_> {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        let arrived = self.0.find(policy);
-        let Some(Ok(compiled)) = arrived.as_ref().and_then(|arrived| arrived.compiled.get()) else {
-            return Choice::Fault;
-        };
-        match placement::place(&compiled.placement, Limits::STANDARD, subject, candidates) {
-            Ok(result) => result.node.map_or(Choice::None, Choice::Node),
-            Err(_) => Choice::Fault,
-        }
-    }
-
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-
-    fn engine(&self) -> Digest {
-        self.0.fingerprint
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The built-in policy on this node's engines.
 
 use super::*;
-use headwater_metadata::StreamId;
+use crate::routing::{Operation, Ownership};
+use headwater_metadata::{Candidate, Choice, Placement, StreamId, Subject};
 
 fn policies() -> Policies {
     Policies::new(Options::default()).expect("engines")

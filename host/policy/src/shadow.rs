@@ -3,14 +3,18 @@
 //! Decisions are recorded in bounded queues; overflow is skipped and counted. `judge` calls the candidate
 //! later, off the request path. Its results are only compared and reported.
 
-use crate::bindings::PolicyPre;
 use crate::counters::{Cause, Counters};
-use crate::engine::{Guest, Limits};
-use crate::placement::{self, PlaceError};
-use crate::routing::{Decision, Memory, Operation, Ownership, Pool, RouteRequest, validate_decision};
+use crate::engine::Limits;
+use crate::placement::{self, PlaceInput};
+use crate::program::Program;
+use crate::routing::{
+    Action, Decision, Memory, Operation, Ownership, Pool, RequestData, RequestSource, RouteRequest,
+    validate_action,
+};
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{add, count};
-use headwater_metadata::{Digest, NodeId, State, Stream, View};
+use headwater_metadata::decision::Config;
+use headwater_metadata::{Digest, NodeId, State, Stream, View, least_ratio};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,7 +43,8 @@ pub struct Findings {
 pub struct Tally {
     /// The candidate decides the same.
     pub agreed: u64,
-    /// By what it does instead: `other-node`, `serve-here`, `redirect`, `forward`, or why it fails.
+    /// By what it does instead: `other-node`, `serve-here`, `redirect`, `forward`, `other-address`, `refuse`,
+    /// `reject`, or why it fails.
     pub differed: BTreeMap<String, Differences>,
 }
 
@@ -103,18 +108,19 @@ struct Placed {
     node: NodeId,
 }
 
-#[derive(Clone, Copy)]
 struct Routed {
     operation: Operation,
     ownership: Ownership,
-    decision: Decision,
+    action: Action,
+    request: Option<Box<RequestData>>,
 }
 
 /// A candidate on one node.
 pub(crate) struct Shadow {
     pub(crate) policy: Digest,
+    pub(crate) config: Config,
     here: NodeId,
-    placement: PolicyPre<Guest>,
+    placement: Program,
     routing: Pool,
     /// Of the candidate's own: the node's show what decides.
     counters: Counters,
@@ -127,12 +133,14 @@ pub(crate) struct Shadow {
 impl Shadow {
     pub(crate) fn new(
         policy: Digest,
+        config: Config,
         here: NodeId,
-        placement: PolicyPre<Guest>,
-        routing: PolicyPre<Guest>,
+        placement: Program,
+        routing: Program,
     ) -> Shadow {
         Shadow {
             policy,
+            config,
             here,
             placement,
             routing: Pool::new(routing, Limits::STANDARD, 1),
@@ -156,8 +164,21 @@ impl Shadow {
     }
 
     /// Notes a route.
-    pub(crate) fn routed(&self, operation: Operation, ownership: Ownership, decision: Decision) {
-        if self.routed.push(Routed { operation, ownership, decision }).is_err() {
+    pub(crate) fn routed(
+        &self,
+        operation: Operation,
+        ownership: Ownership,
+        action: &Action,
+        request: Option<&dyn RequestSource>,
+    ) {
+        let request = request.filter(|_| self.placement.needs_request());
+        let capture = || Routed {
+            operation,
+            ownership,
+            action: action.clone(),
+            request: request.map(|request| Box::new(RequestData::capture(request, &self.placement))),
+        };
+        if self.routed.is_full() || self.routed.push(capture()).is_err() {
             count(&self.skipped);
         }
     }
@@ -188,44 +209,57 @@ impl Shadow {
         let Placed { state, stream, node } = placed;
         let needs = state.policy(self.policy).map(|policy| policy.needs).unwrap_or_default();
         let (subject, candidates) = (state.subject(needs, self.here, stream), state.candidates(needs));
-        let result = match placement::place(&self.placement, Limits::STANDARD, &subject, &candidates) {
-            Ok(result) => match result.node {
-                Some(named) if named == *node => return Ok(None),
-                Some(named) if candidates.iter().any(|it| it.id == named) => ("other-node", Some(named)),
-                Some(named) => (Cause::NotACandidate.as_str(), Some(named)),
-                None => (Cause::NoAnswer.as_str(), None),
+        let (previous, trigger) = (stream.ownership.last_node(), state.trigger_for(stream));
+        let input = PlaceInput { subject: &subject, candidates: &candidates, previous, trigger };
+        let is_v3 = self.placement.linked().is_configurable();
+        // In 0.3.0, "no preference" is a regular verdict, so its effect is compared.
+        let default = least_ratio::choose(&candidates).filter(|_| is_v3);
+        let (kind, candidate) = match placement::place(&self.placement, Limits::STANDARD, input) {
+            Ok(result) if result.refused => ("refuse", format!("refuse: {}", result.reason)),
+            Ok(result) => match (result.node.or(default), result.validate(&candidates)) {
+                (Some(named), _) if named == *node => return Ok(None),
+                (Some(named), Ok(())) => ("other-node", format!("node {named}")),
+                (Some(named), Err(fault)) => (fault.cause.as_str(), format!("node {named}")),
+                (None, _) => failed(Cause::NoAnswer),
             },
-            Err(PlaceError::Guest(cause)) => (cause.as_str(), None),
-            Err(PlaceError::Host(_)) => return Err(()),
+            Err(fault) if fault.cause == Cause::Host => return Err(()),
+            Err(fault) if is_v3 => (fault.cause.as_str(), fault.to_string()),
+            Err(fault) => failed(fault.cause),
         };
-        let (kind, named) = result;
-        let example = Example {
-            asked: format!("place {} for node {}", stream.name, self.here),
-            decided: format!("node {node}"),
-            candidate: named.map_or_else(|| kind.to_owned(), |named| format!("node {named}")),
-        };
-        Ok(Some((kind, example)))
+        let asked = format!("place {} for node {}", stream.name, self.here);
+        Ok(Some((kind, Example { asked, decided: format!("node {node}"), candidate })))
     }
 
     fn route(&self, routed: Routed, is_node: impl Fn(NodeId) -> bool) -> Option<(&'static str, Example)> {
-        let Routed { operation, ownership, decision } = routed;
-        let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept };
+        let Routed { operation, ownership, action, request: data } = routed;
+        let request = data.as_deref().map(|data| data as &dyn RequestSource);
+        let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept, request };
         let result = self.routing.route(&self.counters, request);
-        let (kind, candidate) = match result.and_then(|result| validate_decision(result, self.here, is_node))
-        {
-            Ok(result) => (instead(decision, result)?, format!("{result:?}")),
-            Err(cause) => (cause.as_str(), cause.as_str().to_owned()),
+        let (kind, candidate) = match result.map(|result| validate_action(result, self.here, is_node)) {
+            Ok(Ok(result)) => (instead(&action, &result)?, result.to_string()),
+            Ok(Err(cause)) => failed(cause),
+            Err(fault) if self.placement.linked().is_configurable() => {
+                (fault.cause.as_str(), fault.to_string())
+            }
+            Err(fault) => failed(fault.cause),
         };
-        let asked = format!("{operation:?} at node {}, {ownership:?}", self.here);
-        Some((kind, Example { asked, decided: format!("{decision:?}"), candidate }))
+        let path = data.map(|data| format!(" {}", data.path)).unwrap_or_default();
+        let asked = format!("{operation:?}{path} at node {}, {ownership:?}", self.here);
+        Some((kind, Example { asked, decided: action.to_string(), candidate }))
     }
 }
 
-/// What the candidate does in place of what was decided.
-fn instead(decided: Decision, candidate: Decision) -> Option<&'static str> {
+fn failed(cause: Cause) -> (&'static str, String) {
+    (cause.as_str(), cause.as_str().to_owned())
+}
+
+/// Classifies how the shadow policy's action differs from the actual one.
+fn instead(decided: &Action, candidate: &Action) -> Option<&'static str> {
     use Decision::{Forward, Here, Redirect};
-    match (decided, candidate) {
-        (decided, candidate) if decided == candidate => None,
+    match (decided.decision(), candidate.decision()) {
+        _ if decided == candidate => None,
+        _ if matches!(candidate, Action::Reject(..)) => Some("reject"),
+        (Redirect(one), Redirect(other)) if one == other => Some("other-address"),
         (Redirect(_), Redirect(_)) | (Forward(_), Forward(_)) => Some("other-node"),
         (_, Here) => Some("serve-here"),
         (_, Redirect(_)) => Some("redirect"),

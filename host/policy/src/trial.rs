@@ -1,17 +1,18 @@
 //! Runs a policy against described nodes, without a cluster but with the same limits and fallback. Used by
 //! `scenario/` and `simulate/`.
 
-use crate::bindings::PolicyPre;
 use crate::check::{CheckError, Description, load_for_trial};
 use crate::counters::{Cause, Counters};
-use crate::engine::{Guest, Limits};
-use crate::placement::{self, PlaceError};
-use crate::routing::{
-    Decision, Memory, Operation, Ownership, Pool, RouteRequest, native_route, validate_decision,
-};
+use crate::engine::Limits;
+use crate::fault::Fault;
+use crate::placement::{self, PlaceInput, PlaceResult};
+use crate::program::{Linked, Program};
+use crate::routing::Pool;
+use headwater_metadata::decision::{Config, OnFailure, Trigger};
 use headwater_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A node as a person describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -93,7 +94,7 @@ impl Node {
 /// Who takes a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// The node; `None` when there is no candidate.
+    /// The node; `None` when there is no candidate or the policy refuses.
     pub node: Option<NodeId>,
     /// Why it was the native rule that decided, when it was.
     pub fallback: Option<Cause>,
@@ -104,24 +105,86 @@ pub struct Placed {
 #[error("cannot allocate {0}")]
 pub struct ResourceError(String);
 
-/// A policy to try out.
-pub struct Trial {
-    placement: PolicyPre<Guest>,
-    routing: Pool,
-    counters: Counters,
+/// A placement with its reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decided {
+    /// The node. `None` after a refusal, and without candidates.
+    pub node: Option<NodeId>,
+    /// Why the policy did not decide, if it did not.
+    pub fallback: Option<Cause>,
+    /// Whether the stream is refused.
+    pub refused: bool,
+    /// The policy's reason, or the message of its failure.
+    pub reason: Arc<str>,
+}
+
+/// A compiled component, to try with any number of configurations.
+pub struct Loaded {
+    linked: Linked,
     description: Description,
 }
 
-impl Trial {
-    /// Loads a component. Blocks: it compiles.
-    pub fn load(component: &[u8]) -> Result<Trial, CheckError> {
-        let (placement, description) = load_for_trial(component)?;
-        Ok(Trial::new(placement, description))
+impl Loaded {
+    /// Compiles a component. Blocks.
+    pub fn new(component: &[u8]) -> Result<Loaded, CheckError> {
+        let (linked, description) = load_for_trial(component)?;
+        Ok(Loaded { linked, description })
     }
 
-    pub(crate) fn new(placement: PolicyPre<Guest>, description: Description) -> Trial {
+    /// The policy's self-description.
+    pub fn description(&self) -> &Description {
+        &self.description
+    }
+
+    /// Configures the policy.
+    pub fn trial(&self, config: &Config) -> Result<Trial, CheckError> {
+        Ok(Trial::new(self.linked.configure(config)?, self.description.clone()))
+    }
+}
+
+/// A policy to try out.
+pub struct Trial {
+    placement: Program,
+    pub(crate) routing: Pool,
+    pub(crate) counters: Counters,
+    description: Description,
+    pub(crate) on_failure: OnFailure,
+}
+
+impl Trial {
+    /// Loads a component without a configuration. Blocks: it compiles.
+    pub fn load(component: &[u8]) -> Result<Trial, CheckError> {
+        Trial::load_configured(component, &Config::default())
+    }
+
+    /// Loads and configures a component.
+    #[doc(hidden)]
+    pub fn load_configured(component: &[u8], config: &Config) -> Result<Trial, CheckError> {
+        Loaded::new(component)?.trial(config)
+    }
+
+    /// The same component with another configuration.
+    #[doc(hidden)]
+    pub fn configured(&self, config: &Config) -> Result<Trial, CheckError> {
+        let program = self.placement.linked().configure(config)?;
+        Ok(Trial::new(program, self.description.clone()).with_on_failure(self.on_failure))
+    }
+
+    /// Sets what a failed placement means.
+    #[doc(hidden)]
+    pub fn with_on_failure(self, on_failure: OnFailure) -> Trial {
+        Trial { on_failure, ..self }
+    }
+
+    pub(crate) fn new(placement: Program, description: Description) -> Trial {
         let routing = Pool::new(placement.clone(), Limits::STANDARD, 1);
-        Trial { placement, routing, counters: Counters::default(), description }
+        Trial {
+            placement,
+            routing,
+            counters: Counters::default(),
+            description,
+            on_failure: OnFailure::Fallback,
+        }
     }
 
     /// The policy's self-description.
@@ -154,36 +217,35 @@ impl Trial {
     /// Asks for an owner as apply does: without candidates nobody is asked, and when the policy fails the
     /// native rule decides.
     pub fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Result<Placed, ResourceError> {
-        if candidates.is_empty() {
-            return Ok(Placed { node: None, fallback: None });
-        }
-        let cause = match placement::place(&self.placement, Limits::STANDARD, subject, candidates) {
-            Ok(result) => match result.node {
-                Some(node) if candidates.iter().any(|candidate| candidate.id == node) => {
-                    return Ok(Placed { node: Some(node), fallback: None });
-                }
-                Some(_) => Cause::NotACandidate,
-                None => Cause::NoAnswer,
-            },
-            Err(PlaceError::Guest(cause)) => cause,
-            Err(PlaceError::Host(missing)) => return Err(ResourceError(missing)),
-        };
-        Ok(Placed { node: least_ratio::choose(candidates), fallback: Some(cause) })
+        let Decided { node, fallback, .. } = self.decide(subject, candidates, None, Trigger::FirstUse)?;
+        Ok(Placed { node, fallback })
     }
 
-    /// Asks where a request goes, among these nodes.
-    pub fn route(
+    /// Like [`Trial::place`], for any trigger and with the reason.
+    #[doc(hidden)]
+    pub fn decide(
         &self,
-        here: NodeId,
-        operation: Operation,
-        ownership: Ownership,
-        is_node: impl Fn(NodeId) -> bool,
-    ) -> (Decision, Option<Cause>) {
-        let request = RouteRequest { here, operation, ownership, memory: Memory::Kept };
-        let result = self.routing.route(&self.counters, request);
-        match result.and_then(|decision| validate_decision(decision, here, is_node)) {
-            Ok(decision) => (decision, None),
-            Err(cause) => (native_route(here, ownership), Some(cause)),
+        subject: &Subject,
+        candidates: &[Candidate],
+        previous: Option<NodeId>,
+        trigger: Trigger,
+    ) -> Result<Decided, ResourceError> {
+        if candidates.is_empty() {
+            return Ok(Decided::default());
         }
+        let input = PlaceInput { subject, candidates, previous, trigger };
+        let result = placement::place(&self.placement, Limits::STANDARD, input);
+        let (cause, refused, reason) = match result
+            .and_then(|result| result.validate(candidates).map(|()| result))
+        {
+            Ok(PlaceResult { node: None, refused: false, reason, .. }) => (Cause::NoAnswer, false, reason),
+            Ok(PlaceResult { node, refused, reason, .. }) => {
+                return Ok(Decided { node, fallback: None, refused, reason });
+            }
+            Err(Fault { cause: Cause::Host, message }) => return Err(ResourceError(message.to_string())),
+            Err(Fault { cause, message }) => (cause, self.on_failure == OnFailure::Refuse, message),
+        };
+        let node = least_ratio::choose(candidates).filter(|_| !refused);
+        Ok(Decided { node, fallback: Some(cause), refused, reason })
     }
 }

@@ -1,13 +1,28 @@
 //! Test inputs that a pushed policy must pass: clusters of up to ten times the current size, and every kind
 //! of route. Results must be identical across instances, and for placement across two engines.
 
-use crate::bindings::PolicyPre;
 use crate::check::CheckError;
-use crate::engine::{self, Guest, Limits, cause_of};
-use crate::placement::{self, PlaceError};
-use crate::routing::{Decision, Operation, Ownership};
+use crate::counters::Cause;
+use crate::engine::{Guest, Limits};
+use crate::fault::{Fault, check_call};
+use crate::placement::{self, PlaceInput};
+use crate::program::{Instance, Program};
+use crate::routing::{self, Action, Memory, Operation, Ownership, RequestData, RouteRequest};
+use headwater_metadata::decision::Trigger;
 use headwater_metadata::{Candidate, Load, Needs, NodeId, Reported, StreamId, Subject};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use wasmtime::Store;
+
+/// The triggers that allow any number of candidates.
+const TRIGGERS: [Trigger; 6] = [
+    Trigger::FirstUse,
+    Trigger::Failover,
+    Trigger::Revival,
+    Trigger::Drain,
+    Trigger::Shutdown,
+    Trigger::Rebalance,
+];
 
 /// The most fuel that one call of each kind used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,32 +33,35 @@ pub(crate) struct FuelUsed {
 
 /// Runs all inputs, as long as `time` returns true.
 pub(crate) fn run(
-    strict: &PolicyPre<Guest>,
-    standard: &PolicyPre<Guest>,
+    strict: &Program,
+    standard: &Program,
     nodes: usize,
     needs: Needs,
     time: &dyn Fn() -> bool,
 ) -> Result<FuelUsed, CheckError> {
     let mut used = FuelUsed::default();
     let largest = nodes.max(1) * 10;
-    for size in [0, 1, 2, 3, 7, nodes, largest] {
-        for variant in 0..4 {
+    // Interface 0.3.0 guarantees at least one candidate.
+    let smallest = usize::from(strict.linked().is_configurable());
+    let mut triggers = TRIGGERS.into_iter().cycle();
+    for size in [0, 1, 2, 3, 7, nodes, largest].into_iter().filter(|size| *size >= smallest) {
+        for (variant, trigger) in (0..4).zip(&mut triggers) {
             check_deadline(time)?;
             let (subject, candidates) = case(size, variant, needs);
+            let trigger = if size == 1 && variant == 3 { Trigger::Check } else { trigger };
+            let previous = (trigger != Trigger::FirstUse).then_some(NodeId(1 + variant));
+            let input = PlaceInput { subject: &subject, candidates: &candidates, previous, trigger };
             let call = format!("placing a stream on one of {size} nodes");
-            let place = |pre, limits| {
-                placement::place(pre, limits, &subject, &candidates)
-                    .map_err(|error| check_error(&call, error))
+            let place = |program, limits| {
+                placement::place(program, limits, input).map_err(|fault| check_error(&call, &fault))
             };
             let result = place(strict, Limits::STRICT)?;
             let again = place(strict, Limits::STRICT)?;
             let elsewhere = place(standard, Limits::STANDARD)?;
-            if result != again || result.node != elsewhere.node {
+            if result != again || result.verdict() != elsewhere.verdict() {
                 return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
             }
-            if let Some(node) = result.node.filter(|node| candidates.iter().all(|c| c.id != *node)) {
-                return Err(CheckError::Battery(format!("{call}: node {node} is not a candidate")));
-            }
+            result.validate(&candidates).map_err(|fault| CheckError::Battery(format!("{call}: {fault}")))?;
             used.place_fuel = used.place_fuel.max(result.fuel);
         }
     }
@@ -55,13 +73,14 @@ fn check_deadline(time: &dyn Fn() -> bool) -> Result<(), CheckError> {
     if time() { Ok(()) } else { Err(CheckError::TooCostly("policy validation timed out".to_owned())) }
 }
 
-/// Converts a failed placement, described by `call`.
-fn check_error(call: &str, error: PlaceError) -> CheckError {
-    match error {
-        PlaceError::Guest(cause) => {
-            CheckError::Battery(format!("{call}: failed with half of the runtime limits: {}", cause.as_str()))
-        }
-        PlaceError::Host(missing) => CheckError::Host(missing),
+/// Converts the failure of the call that `call` describes.
+fn check_error(call: &str, fault: &Fault) -> CheckError {
+    match fault.cause {
+        Cause::Host => CheckError::Host(fault.to_string()),
+        cause => CheckError::Battery(format!(
+            "{call}: failed with half of the runtime limits: {} ({fault})",
+            cause.as_str()
+        )),
     }
 }
 
@@ -103,25 +122,26 @@ fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
 }
 
 /// Asks every kind of route, on an instance of its own and on one that is used for all.
-fn routes(pre: &PolicyPre<Guest>, time: &dyn Fn() -> bool) -> Result<u64, CheckError> {
+fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckError> {
     let mut max = 0;
     let mut warm = None;
-    for (here, operation, ownership) in every_route() {
+    let requests = requests(program);
+    for ((here, operation, ownership), request) in every_route().zip(requests.iter().cycle()) {
         let call = format!("routing {operation:?} of a stream that is {ownership:?} at node {here}");
         check_deadline(time)?;
-        let invoke = |instance: &mut Option<Instance>| {
-            let result = route(pre, instance, here, operation, ownership);
-            result.map_err(|why| CheckError::Battery(format!("{call}: {why}")))
-        };
+        let request =
+            RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        let invoke =
+            |instance: &mut _| route(program, instance, request).map_err(|fault| check_error(&call, &fault));
         let (decision, fuel) = invoke(&mut None)?;
         let (again, _) = invoke(&mut warm)?;
         if decision != again {
             return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
         }
-        if let Decision::Redirect(node) | Decision::Forward(node) = decision
+        if let Some(node) = decision.node()
             && (node == here || !NODES.contains(&node))
         {
-            return Err(CheckError::Battery(format!("{call}: invalid routing decision {decision:?}")));
+            return Err(CheckError::Battery(format!("{call}: invalid routing decision {decision}")));
         }
         max = max.max(fuel);
     }
@@ -143,34 +163,36 @@ fn every_route() -> impl Iterator<Item = (NodeId, Operation, Ownership)> {
     })
 }
 
-type Instance = (wasmtime::Store<Guest>, crate::bindings::Policy);
+/// Requests with each kind of client address, with and without the headers that the policy names.
+fn requests(program: &Program) -> [RequestData; 3] {
+    let request = |client: IpAddr| RequestData {
+        path: "/tenant-1/streams%20with/a-name".to_owned(),
+        host: "streams.example:4437".to_owned(),
+        client: Some(client),
+        headers: program.headers().iter().map(|name| (name.clone(), "1".to_owned())).collect(),
+    };
+    [
+        request([192, 0, 2, 1].into()),
+        request([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()),
+        RequestData { path: "/tenant-1".to_owned(), ..RequestData::default() },
+    ]
+}
 
 fn route(
-    pre: &PolicyPre<Guest>,
-    instance: &mut Option<Instance>,
-    here: NodeId,
-    operation: Operation,
-    ownership: Ownership,
-) -> Result<(Decision, u64), String> {
+    program: &Program,
+    instance: &mut Option<(Store<Guest>, Instance)>,
+    request: RouteRequest<'_>,
+) -> Result<(Action, u64), Fault> {
     let limits = Limits::STRICT;
-    let mut invoke = || {
-        if instance.is_none() {
-            let mut store = Guest::store(pre.engine(), limits.memory, limits.route_fuel);
-            let policy = pre.instantiate(&mut store)?;
-            *instance = Some((store, policy));
+    let (store, instance) = match instance {
+        Some(instance) => instance,
+        None => {
+            let mut store = Guest::store(program.engine(), limits.memory, limits.route_fuel);
+            let created = program.instantiate(&mut store)?;
+            instance.insert((store, created))
         }
-        let (store, policy) = instance.as_mut().expect("instantiated above");
-        store.set_fuel(limits.route_fuel)?;
-        let decision = policy.headwater_policy_routing().call_route(
-            &mut *store,
-            here.0,
-            operation.into(),
-            ownership.into(),
-        )?;
-        engine::check_fuel(store)?;
-        Ok((decision.into(), limits.route_fuel - store.get_fuel()?))
     };
-    invoke().map_err(|error: wasmtime::Error| {
-        format!("failed with half of the runtime limits: {}", cause_of(&error).as_str())
-    })
+    let result =
+        store.set_fuel(limits.route_fuel).and_then(|()| routing::call(store, instance, program, request));
+    Ok((check_call(store, result)?, limits.route_fuel - store.get_fuel().unwrap_or(0)))
 }

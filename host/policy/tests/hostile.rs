@@ -532,7 +532,7 @@ fn wsm_07_components_of_other_times_and_worlds_are_refused_for_what_they_are() {
     let refused = check(released, 3).expect_err("refused").to_string();
     assert_eq!(
         refused,
-        "this component exports headwater:policy@0.1.0, this host runs headwater:policy@0.2.0"
+        "this component exports headwater:policy@0.1.0, this host runs headwater:policy@0.2.0 and 0.3.0"
     );
 
     // In a cluster that was upgraded it is in the log.

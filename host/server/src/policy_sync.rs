@@ -1,10 +1,10 @@
 //! Keeps this node's routing and shadow policies in sync with the metadata.
 //!
-//! Placement switches inside apply. Routing switches once the policy is compiled, and uses the previous
-//! policy until then, so requests never wait.
+//! Placement switches inside apply. Routing switches once the policy is compiled and configured.
 
 use bytes::Bytes;
 use headwater_env::{Backoff, Env};
+use headwater_metadata::decision::Config;
 use headwater_metadata::{Digest, NodeId, View};
 use headwater_policy::{NotReady, Policies};
 use headwater_raft::Metadata;
@@ -32,9 +32,8 @@ pub async fn follow(
     let mut due = env.clock.monotonic() + backoff.next_delay();
     loop {
         let view = metadata.view();
-        activate_routing(&view, &policies);
-        // Retried when compilation finishes. A broken shadow policy is ignored.
-        let _ = policies.set_shadow(view.active_policy().shadow, here);
+        sync_routing(&env, &view, &policies).await;
+        sync_shadow(&env, &view, &policies, here).await;
         unload_removed(&view, &policies, &mut known);
         tokio::select! {
             biased;
@@ -103,9 +102,9 @@ async fn compile_by(
     }
 }
 
-fn activate_routing(view: &View, policies: &Policies) {
+async fn sync_routing(env: &Env, view: &View, policies: &Arc<Policies>) {
     let wanted = view.active_policy().policy;
-    if policies.active().unwrap_or(Digest::BUILTIN) == wanted {
+    if policies.routes_with(view) {
         return;
     }
     if wanted == Digest::BUILTIN {
@@ -113,12 +112,39 @@ fn activate_routing(view: &View, policies: &Policies) {
         tracing::info!("routing by the native rule");
         return;
     }
-    match policies.set_active(wanted) {
+    let settings = view.policy_settings().clone();
+    let activate = move |policies: &Policies| policies.activate(wanted, &settings);
+    match configure(env, policies, wanted, &view.policy_settings().config, activate).await {
         Ok(()) => tracing::info!(policy = %wanted, "routing by policy"),
         // Retried when compilation finishes.
         Err(NotReady::NotArrived(_) | NotReady::NotCompiled(_) | NotReady::TooCostly(..)) => {}
         Err(NotReady::Broken(..)) => policies.set_native(),
     }
+}
+
+async fn sync_shadow(env: &Env, view: &View, policies: &Arc<Policies>, here: NodeId) {
+    let (wanted, config) = (view.active_policy().shadow, view.shadow_config().clone());
+    if !policies.shadows_with(wanted, &config) {
+        let start = move |policies: &Policies| policies.set_shadow_configured(wanted, &config, here);
+        // Retried when compilation finishes. A broken shadow policy is ignored.
+        let _ =
+            configure(env, policies, wanted.unwrap_or(Digest::BUILTIN), view.shadow_config(), start).await;
+    }
+}
+
+/// Runs `switch`, on a blocking thread if the policy has yet to validate `config`.
+async fn configure(
+    env: &Env,
+    policies: &Arc<Policies>,
+    policy: Digest,
+    config: &Config,
+    switch: impl FnOnce(&Policies) -> Result<(), NotReady> + Send + 'static,
+) -> Result<(), NotReady> {
+    if !policies.needs_preparation(policy, config) {
+        return switch(policies);
+    }
+    let policies = policies.clone();
+    env.spawn_blocking(move || switch(&policies)).await.unwrap_or(Err(NotReady::NotCompiled(policy)))
 }
 
 /// Unloads policies that the cluster has removed.

@@ -4,9 +4,10 @@ use super::policies::resolve;
 use crate::body::{Json, RawBody};
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{Conflict, NotFound};
+use crate::openapi::{Conflict, NotFound, Refused};
 use crate::policy_status::{policy_name, without_effect};
-use crate::{AdminState, Problem};
+use crate::{AdminState, Problem, policy_settings};
+use headwater_metadata::decision::{OnFailure, Settings};
 use headwater_metadata::{Command, Digest, View};
 use headwater_node_api::policies::{ActivateRequest, ActivePolicy, RollbackRequest};
 use std::num::NonZeroU32;
@@ -27,7 +28,7 @@ const CONCURRENT_ACTIVATION: &str = "another policy was activated at the same ti
     request_body = ActivateRequest,
     responses(
         (status = 200, body = ActivePolicy, description = "This node is running the policy."),
-        NotFound, Conflict,
+        NotFound, Conflict, Refused,
     ),
 )]
 pub async fn activate(
@@ -37,21 +38,43 @@ pub async fn activate(
     let view = latest_view(&state).await;
     headwater_env::fail_point!(&format!("policy.activate.{}", request.digest));
     let policy = resolve(&view, &request.digest)?;
-    let active_index = view.active_policy().index;
-    wait_for_snapshots(&state, policy, active_index).await?;
-    wait_for_compilation(&state, policy).await?;
+    let mut settings =
+        policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
     let faults = request.rollback_after.map(NonZeroU32::get);
-    if policy != Digest::BUILTIN {
-        // Proposed even if the view already has this limit, because the view may be stale.
-        propose(&state, Command::LimitFaults { policy, faults }).await?;
-    } else if faults.is_some() {
+    if faults.is_some() && policy == Digest::BUILTIN {
         return Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"));
     }
-    let after = (policy != Digest::BUILTIN).then_some(active_index);
-    switch(&state, policy, Command::ActivatePolicy { policy, after }).await
+    if faults.is_some() && settings.on_failure == OnFailure::Refuse {
+        return Err(Problem::bad(
+            "automatic rollback is not allowed with `--on-failure refuse`, because it would lift the policy's \
+             constraints: omit `--rollback-after` or pass `--on-failure fallback`",
+        ));
+    }
+    let active = view.active_policy();
+    wait_for_snapshots(&state, policy, active.index).await?;
+    wait_for_compilation(&state, policy).await?;
+    policy_settings::validate(&state, policy, &settings.config).await?;
+    settings.can_refuse = state.policies.is_configurable(policy);
+    // A policy accepts no limit while it is active and fails closed.
+    let limit_last =
+        faults.is_some() && active.policy == policy && view.policy_settings().on_failure == OnFailure::Refuse;
+    if policy != Digest::BUILTIN && !limit_last {
+        // Proposed even if the view already has this limit, because the view may be stale.
+        propose(&state, Command::LimitFaults { policy, faults }).await?;
+    }
+    let after = (policy != Digest::BUILTIN).then_some(active.index);
+    let command = match settings == Settings::default() {
+        true => Command::ActivatePolicy { policy, after },
+        false => Command::ActivateConfigured { policy, settings: settings.clone(), after },
+    };
+    let response = switch(&state, policy, &settings, command).await?;
+    if limit_last {
+        propose(&state, Command::LimitFaults { policy, faults }).await?;
+    }
+    Ok(response)
 }
 
-/// Reactivate the previous policy
+/// Reactivate the previous policy with its settings
 ///
 /// Each call goes back one more step, skipping policies that were rolled back.
 #[utoipa::path(
@@ -73,14 +96,15 @@ pub async fn rollback(LocalNode(state): LocalNode, body: RawBody) -> Result<Json
     {
         return Ok(Json(describe(&state, active.policy)));
     }
-    let previous = active
-        .previous()
+    let (previous, settings) = view
+        .rollback_stack()
+        .pop()
         .ok_or_else(|| Problem::conflict("cannot roll back: no policy was active before this one"))?;
     wait_for_snapshots(&state, previous, active.index).await?;
     wait_for_compilation(&state, previous).await?;
     // The index makes concurrent rollbacks take effect only once.
     let command = Command::RollBackPolicy { policy: active.policy, index: active.index, faults: 0 };
-    switch(&state, previous, command).await
+    switch(&state, previous, &settings, command).await
 }
 
 /// Whether `reference` identifies the active policy. A name shared by several versions is ambiguous, because an
@@ -98,12 +122,22 @@ fn is_active(view: &View, reference: &str) -> Result<bool, Problem> {
 }
 
 /// Proposes `command` and waits until this node routes with `policy`.
-async fn switch(state: &AdminState, policy: Digest, command: Command) -> Result<Json<ActivePolicy>, Problem> {
+async fn switch(
+    state: &AdminState,
+    policy: Digest,
+    settings: &Settings,
+    command: Command,
+) -> Result<Json<ActivePolicy>, Problem> {
     propose(state, command).await?;
     let deadline = state.env.clock.monotonic() + STEP_TIMEOUT;
-    while state.policies.active().unwrap_or(Digest::BUILTIN) != policy {
-        if state.metadata.view().active_policy().policy != policy {
+    loop {
+        let view = state.metadata.view();
+        if view.active_policy().policy != policy || view.policy_settings() != settings {
             return Err(Problem::conflict(CONCURRENT_ACTIVATION));
+        }
+        // The response explains why a policy cannot route.
+        if state.policies.routes_with(&view) || state.policies.cannot_route(&view) {
+            break;
         }
         if state.env.clock.monotonic() > deadline {
             return Err(Problem::unavailable(
@@ -123,6 +157,7 @@ fn describe(state: &AdminState, policy: Digest) -> ActivePolicy {
         digest: policy.to_string(),
         name: policy_name(&view, policy),
         activated_index: view.active_policy().index,
+        settings: policy_settings::describe(&view),
         without_effect: without_effect(state, &view),
     }
 }

@@ -6,14 +6,14 @@ use crate::metadata::{latest_view, propose};
 use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_status::without_effect;
 use crate::state::RouterState;
-use crate::{AdminState, Problem};
+use crate::{AdminState, Problem, policy_settings};
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
 use headwater_metadata::{Command, Digest, PolicyChange, View};
 use headwater_node_api::policies::{
     AuditAction, AuditEntry, Policy, PolicyInputs, PolicyList, PushQuery, PushedPolicy, RemovedPolicy,
 };
-use headwater_policy::{CheckError, Report};
+use headwater_policy::{CheckError, Checked, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -58,6 +58,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
     let active = view.active_policy();
     Json(PolicyList {
         active: active.policy.to_string(),
+        settings: policy_settings::describe(&view),
         previous: active.previous().map(|digest| digest.to_string()),
         shadow: active.shadow.map(|digest| digest.to_string()),
         without_effect: without_effect(&state, &view),
@@ -103,7 +104,7 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
     request_body(
         content = inline(serde_json::Value),
         content_type = "application/wasm",
-        description = "A WebAssembly component that exports the world of wit/policy.wit.",
+        description = "A WebAssembly component that exports headwater:policy@0.2.0 or 0.3.0.",
     ),
     responses((status = 201, body = PushedPolicy, description = "The policy is stored."), Conflict, Refused),
 )]
@@ -113,7 +114,11 @@ pub async fn push(
     Query(query): Query<PushQuery>,
     RawBody(component): RawBody,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
-    let Report { description, size, .. } = validate(&state, &name, &component, query.trusted).await?;
+    let checked = validate(&state, &name, &component, query.trusted).await?;
+    if checked.configurable {
+        policy_settings::require_finalized(&*latest_view(&state).await, "headwater:policy@0.3.0")?;
+    }
+    let Report { description, size, .. } = checked.report;
     let (digest, built_in) = (headwater_policy::digest_of(&component), headwater_policy::builtin().0);
     let view = state.metadata.view();
     if digest != built_in && view.policy_by_name(&name).is_some_and(|policy| policy.digest == built_in) {
@@ -144,23 +149,36 @@ async fn validate(
     name: &str,
     component: &Bytes,
     trusted: bool,
-) -> Result<Report, Problem> {
+) -> Result<Checked, Problem> {
     if !trusted && let Err(error) = headwater_policy::all_is_metered(component) {
         return Err(reject(state, name, component, &error).await);
     }
+    let bytes = component.clone();
+    match run_validation(state, move |policies, nodes, has_time| {
+        policies.check_pushed(&bytes, nodes, has_time)
+    })
+    .await?
+    {
+        Ok(checked) => Ok(checked),
+        Err(error) => Err(reject(state, name, component, &error).await),
+    }
+}
+
+/// Runs `check` on a blocking thread, with the cluster size and a deadline.
+pub async fn run_validation<T: Send + 'static>(
+    state: &AdminState,
+    check: impl FnOnce(&Policies, usize, &dyn Fn() -> bool) -> T + Send + 'static,
+) -> Result<T, Problem> {
     let nodes = state.metadata.view().nodes().count();
-    let (policies, clock, bytes) = (state.policies.clone(), state.env.clock.clone(), component.clone());
+    let (policies, clock) = (state.policies.clone(), state.env.clock.clone());
     let lock = VALIDATION_LOCK.lock().await;
     let task = state.env.spawn_blocking(move || {
         let _lock = lock;
         // Starts at the first call, because compilation has its own time limit.
         let deadline = LazyCell::new(|| clock.monotonic() + VALIDATION_TIMEOUT);
-        policies.check(&bytes, nodes, &|| clock.monotonic() < *deadline)
+        check(&policies, nodes, &|| clock.monotonic() < *deadline)
     });
-    match task.await.map_err(|_| Problem::internal("policy validation task failed"))? {
-        Ok(report) => Ok(report),
-        Err(error) => Err(reject(state, name, component, &error).await),
-    }
+    task.await.map_err(|_| Problem::internal("policy validation task failed"))
 }
 
 /// Records a failed validation in the audit log, unless the host was at fault.
@@ -211,6 +229,14 @@ pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
     let matches: Vec<_> = view.policies().map(|policy| policy.digest).filter(has_prefix).collect();
     match matches.as_slice() {
         [digest] => Ok(*digest),
+        [] if headwater_policy::shipped::get(reference)
+            .is_some_and(|it| it != headwater_policy::builtin().1) =>
+        {
+            Err(Problem::absent(format!(
+                "the cluster has no policy `{reference}`: add it with `headwater policy push builtin:{reference} \
+                 --name {reference}`"
+            )))
+        }
         [] => Err(Problem::absent(format!(
             "the cluster has no policy `{reference}`. `native` is the built-in rule; `headwater policy push \
              builtin --name least-ratio` restores the built-in component"

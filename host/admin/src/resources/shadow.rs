@@ -2,12 +2,12 @@
 
 use super::activation::wait_for_compilation;
 use super::policies::resolve;
-use crate::Problem;
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{Conflict, NotFound};
+use crate::openapi::{Conflict, NotFound, Refused};
 use crate::policy_status::policy_name;
+use crate::{Problem, policy_settings};
 use headwater_metadata::Command;
 use headwater_node_api::shadow::{
     Difference, Differences, NoShadowPolicy, ShadowPolicy, ShadowReport, ShadowRequest, Tally,
@@ -22,16 +22,23 @@ use headwater_policy::{Example, Findings};
     request_body = ShadowRequest,
     responses(
         (status = 200, body = ShadowPolicy, description = "Every node starts evaluating the policy."),
-        NotFound, Conflict,
+        NotFound, Conflict, Refused,
     ),
 )]
 pub async fn start(
     LocalNode(state): LocalNode,
     Json(request): Json<ShadowRequest>,
 ) -> Result<Json<ShadowPolicy>, Problem> {
-    let policy = resolve(&*latest_view(&state).await, &request.digest)?;
+    let view = latest_view(&state).await;
+    let policy = resolve(&view, &request.digest)?;
+    let config = policy_settings::requested(&view, policy, request.config.as_deref(), None)?.config;
     wait_for_compilation(&state, policy).await?;
-    propose(&state, Command::ShadowPolicy { policy: Some(policy) }).await?;
+    policy_settings::validate(&state, policy, &config).await?;
+    let command = match config.is_empty() {
+        true => Command::ShadowPolicy { policy: Some(policy) },
+        false => Command::ShadowConfigured { policy, config },
+    };
+    propose(&state, command).await?;
     let name = policy_name(&state.metadata.view(), policy);
     tracing::info!(%name, %policy, "shadow evaluation started");
     Ok(Json(ShadowPolicy { digest: policy.to_string(), name }))

@@ -5,7 +5,7 @@ use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam};
-use crate::{Problem, deadline};
+use crate::{Problem, deadline, policy_settings};
 use headwater_metadata::{Digest, View};
 use headwater_node_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
 use headwater_node_control::rebalance;
@@ -39,6 +39,7 @@ pub async fn run(
     }
     let view = latest_view(&state).await;
     let digest = resolve(&view, &reference)?;
+    let settings = policy_settings::requested(&view, digest, request.config.as_deref(), None)?;
     let (component_digest, component) = match view.policy(digest) {
         Some(policy) => (digest, policy.component.clone()),
         // The built-in component is equivalent to the native rule.
@@ -60,7 +61,10 @@ pub async fn run(
         // Held until the work ends, even if the request is cancelled.
         let _lock = lock;
         policies.prepare(component_digest, component).map_err(|error| error.to_string())?;
-        let trial = policies.trial(component_digest).map_err(|error| error.to_string())?;
+        let trial = policies
+            .trial_configured(component_digest, &settings.config)
+            .map_err(|error| error.to_string())?;
+        let trial = trial.with_on_failure(settings.on_failure);
         let result = simulate_while(&trial, &setup, &has_time).map_err(|error| error.to_string())?;
         Ok(describe(digest, &setup, &result.steps[0]))
     });

@@ -3,6 +3,7 @@
 use super::{build, new, simulate, test};
 use crate::client::AdminArgs;
 use clap::{Args, Subcommand};
+use headwater_node_api::policies::FailureMode;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
@@ -32,8 +33,11 @@ pub enum OfflineCommand {
     Build(build::BuildArgs),
     /// Validate a component as a cluster would, and describe it (offline).
     Check {
-        /// Component file, or `builtin` for the built-in policy.
+        /// Component file, `builtin` for the default policy, or `builtin:NAME` for a shipped one.
         file: PathBuf,
+        /// Configuration file to validate and test the component with.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
         /// Size of the target cluster. The component is tested with ten times as many nodes.
         #[arg(long, default_value_t = 3)]
         nodes: usize,
@@ -53,7 +57,7 @@ pub enum ClusterCommand {
     List,
     /// Upload a component. It has no effect until it is activated.
     Push {
-        /// Component file, or `builtin` for the built-in policy.
+        /// Component file, `builtin` for the default policy, or `builtin:NAME` for a shipped one.
         file: PathBuf,
         /// Policy name.
         #[arg(long)]
@@ -67,6 +71,13 @@ pub enum ClusterCommand {
     Activate {
         /// Policy digest, digest prefix or name. A name selects its most recent upload.
         policy: String,
+        /// Configuration file. Defaults to the active configuration if the active policy has the same name.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// Whether the native rule decides or the stream is refused when the policy fails. Defaults to the
+        /// active setting if the active policy has the same name, else to `fallback`.
+        #[arg(long, value_name = "fallback|refuse")]
+        on_failure: Option<FailureMode>,
         /// Roll back automatically after this many faults within a minute on any one node.
         #[arg(long, value_name = "FAULTS")]
         rollback_after: Option<NonZeroU32>,
@@ -75,24 +86,39 @@ pub enum ClusterCommand {
     Shadow {
         /// Policy digest, digest prefix or name.
         policy: Option<String>,
+        /// Configuration file. Defaults to the active configuration if the active policy has the same name.
+        #[arg(long, value_name = "FILE", requires = "policy", conflicts_with = "stop")]
+        config: Option<PathBuf>,
         /// Stop evaluating the shadow policy.
         #[arg(long, conflicts_with = "policy")]
         stop: bool,
     },
-    /// Reactivate the previous policy. Repeat to go further back.
+    /// Reactivate the previous policy and its settings. Repeat to go further back.
     Rollback {
         /// Roll back only if this policy is still active, which guards against a concurrent automatic
         /// rollback. A digest, a digest prefix, or a name that the active policy does not share with others.
         policy: Option<String>,
     },
-    /// Show the audit log of policy changes.
-    Log,
+    /// Print the configuration of the active policy.
+    Config,
+    /// Show policy changes and recent failed calls.
+    Log {
+        /// Show only failed calls. Required to get them with --json.
+        #[arg(long)]
+        failures: bool,
+        /// Print a failed call as a scenario file for `policy test`.
+        #[arg(long, value_name = "ID", conflicts_with = "failures")]
+        export: Option<String>,
+    },
     /// Print a node's recent placements as JSON, for `simulate --replay`.
     History,
     /// Predict where a policy would place the next streams, given the current cluster state.
     Forecast {
         /// Policy digest, digest prefix or name.
         policy: String,
+        /// Configuration file. Defaults to the active configuration if the active policy has the same name.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
         /// Number of streams to place.
         #[arg(long, default_value_t = 1000)]
         streams: u64,

@@ -1,12 +1,15 @@
 //! `headwater policy check`: validates and describes a component.
 
 use crate::output::{out, print_json};
+use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
+use headwater_policy::Checked;
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
-pub fn run(component: &[u8], nodes: usize, as_json: bool) -> anyhow::Result<Exit> {
-    let report = headwater_policy::check(component, nodes)?;
+pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: bool) -> anyhow::Result<Exit> {
+    let Checked { report, needs_request, headers, missing_config, .. } =
+        headwater_policy::check_configured(component, config, nodes)?;
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
     let place_limit = limits.place_fuel(nodes.max(1) * 10);
@@ -16,7 +19,9 @@ pub fn run(component: &[u8], nodes: usize, as_json: bool) -> anyhow::Result<Exit
             "name": description.name,
             "version": description.version,
             "summary": description.summary,
-            "needs": { "labels": description.needs.labels, "load": description.needs.load },
+            "needs": { "labels": description.needs.labels, "load": description.needs.load, "request": needs_request },
+            "headers": headers,
+            "missing_config": missing_config,
             "digest": digest,
             "exports": report.exports,
             "size": report.size,
@@ -29,11 +34,19 @@ pub fn run(component: &[u8], nodes: usize, as_json: bool) -> anyhow::Result<Exit
     out!("digest       {digest}");
     out!("size         {} bytes of {}", report.size, headwater_policy::MAX_COMPONENT_BYTES);
     out!("exports      {}", report.exports.join(", "));
-    let needs: Vec<_> = [("labels", description.needs.labels), ("load", description.needs.load)]
-        .into_iter()
-        .filter_map(|(input, needed)| needed.then_some(input))
-        .collect();
+    let needs: Vec<_> =
+        [("labels", description.needs.labels), ("load", description.needs.load), ("request", needs_request)]
+            .into_iter()
+            .filter_map(|(input, needed)| needed.then_some(input))
+            .collect();
     out!("needs        {}", if needs.is_empty() { "nothing".to_owned() } else { needs.join(", ") });
+    if !headers.is_empty() {
+        out!("headers      {}", headers.join(", "));
+    }
+    if let Some(message) = missing_config {
+        out!("placement and routing are untested without --config: {message}");
+        return Ok(Exit::Done);
+    }
     out!("place        {} fuel of {place_limit}", report.place_fuel);
     out!("route        {} fuel of {}", report.route_fuel, limits.route_fuel);
     out!("no imports; deterministic across fresh instances and two engines");

@@ -1,26 +1,49 @@
 //! Reads the input files of the policy commands.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use headwater_env::Env;
-use headwater_policy::Trial;
-use headwater_policy::scenario::Scenario;
+use headwater_metadata::decision::{Config, MAX_CONFIG};
+use headwater_policy::scenario::Suite;
+use headwater_policy::{Trial, shipped};
 use std::path::Path;
 
-/// Reads a component. The path `builtin` selects the built-in policy.
+/// Reads a component. The path `builtin` selects the default policy, and `builtin:NAME` a shipped one.
 pub fn read_component(env: &Env, file: &Path) -> anyhow::Result<Vec<u8>> {
     if file == Path::new("builtin") {
         return Ok(headwater_policy::builtin().1.to_vec());
     }
-    read(env, file)
+    let Some(name) = file.to_str().and_then(|path| path.strip_prefix("builtin:")) else {
+        return read(env, file);
+    };
+    shipped::get(name).map(<[u8]>::to_vec).with_context(|| {
+        format!(
+            "unknown shipped policy {name:?}: expected one of {}",
+            Vec::from_iter(shipped::names()).join(", ")
+        )
+    })
 }
 
-/// Reads and compiles a component.
-pub fn load_policy(env: &Env, file: &Path) -> anyhow::Result<Trial> {
-    Trial::load(&read_component(env, file)?).with_context(|| format!("cannot load policy {}", file.display()))
+/// Reads a configuration. Without a file it is empty.
+pub fn read_config(env: &Env, file: Option<&Path>) -> anyhow::Result<Config> {
+    let Some(file) = file else { return Ok(Config::default()) };
+    let text = read_text(env, file)?;
+    ensure!(
+        text.len() <= MAX_CONFIG,
+        "configuration {} has {} bytes, but the limit is {MAX_CONFIG}",
+        file.display(),
+        text.len()
+    );
+    Ok(Config::new(&text))
 }
 
-pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Scenario> {
-    Scenario::parse(&read_text(env, file)?).with_context(|| format!("invalid scenario {}", file.display()))
+/// Reads, compiles and configures a component.
+pub fn load_policy(env: &Env, file: &Path, config: &Config) -> anyhow::Result<Trial> {
+    Trial::load_configured(&read_component(env, file)?, config)
+        .with_context(|| format!("cannot load policy {}", file.display()))
+}
+
+pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Suite> {
+    Suite::parse(&read_text(env, file)?).with_context(|| format!("invalid scenario {}", file.display()))
 }
 
 pub fn read_text(env: &Env, file: &Path) -> anyhow::Result<String> {

@@ -11,11 +11,13 @@ use headwater_node_api::simulation::{SimulatedNode, Simulation, SimulationReques
 pub async fn run(
     client: &AdminClient,
     policy: &str,
+    config: Option<String>,
     streams: u64,
     names: Option<&str>,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let request = SimulationRequest { streams, names: names.map(paths::stream), ..Default::default() };
+    let request =
+        SimulationRequest { streams, config, names: names.map(paths::stream), ..Default::default() };
     let body = client.submit(&format!("{}/simulate", paths::admin_policy(policy)), &request).await?;
     if as_json {
         print_json(&body);

@@ -22,6 +22,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     }
     rows.extend(list.policies.iter().map(|policy| row(&list, policy)));
     print_table(&["DIGEST", "STATE", "NAME", "VERSION", "SIZE", "READY ON", "FAULTS"], &rows);
+    super::config::print_summary(&list.settings);
     if let Some(reason) = list.without_effect {
         eprintln!("{reason}");
     }

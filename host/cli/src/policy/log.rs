@@ -7,7 +7,7 @@ use headwater_metadata::Digest;
 use headwater_node_api::policies::{AuditAction, AuditEntry, PolicyList};
 use headwater_node_protocol::time;
 
-/// Prints the audit log, oldest entry first.
+/// Prints the audit log, oldest entry first, and then recent failures.
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
     if as_json {
@@ -16,6 +16,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     }
     let rows: Vec<_> = decode::<PolicyList>(&body)?.audit.iter().map(row).collect();
     print_table(&["TIME", "NODE", "DIGEST", "POLICY", "WHAT"], &rows);
+    super::failures::append(client).await;
     Ok(())
 }
 

@@ -4,13 +4,16 @@ mod args;
 mod bars;
 mod build;
 mod check;
+mod config;
 mod deploy;
+mod failures;
 mod files;
 mod forecast;
 mod list;
 mod log;
 mod new;
 mod report;
+mod sdk;
 mod shadow;
 mod simulate;
 mod test;
@@ -23,11 +26,12 @@ use args::{ClusterCommand, OfflineCommand, PolicyCommand};
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::policies::ActivateRequest;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Exceeds the server's own timeout for a cluster-wide change, so that its more specific error arrives first.
 /// The server abandons the operation if the client disconnects.
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(90);
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a policy command.
 pub async fn run(args: PolicyArgs, env: Env) -> anyhow::Result<Exit> {
@@ -41,12 +45,13 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
     match command {
         OfflineCommand::New(new) => new::run(&new, env, as_json),
         OfflineCommand::Build(build) => build::run(&build, env, as_json),
-        OfflineCommand::Check { file, nodes, trusted } => {
+        OfflineCommand::Check { file, config, nodes, trusted } => {
             let component = files::read_component(env, &file)?;
             if !trusted {
                 headwater_policy::all_is_metered(&component)?;
             }
-            check::run(&component, nodes, as_json)
+            let config = config.map(|file| files::read_config(env, Some(&file))).transpose()?;
+            check::run(&component, config.as_ref(), nodes, as_json)
         }
         OfflineCommand::Test(test) => test::run(&test, env, as_json),
         OfflineCommand::Simulate(simulate) => simulate::run(&simulate, env, as_json),
@@ -56,28 +61,36 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
 async fn run_on_cluster(command: ClusterCommand, admin: &AdminArgs, env: Env) -> anyhow::Result<Exit> {
     let as_json = admin.json;
     let client = AdminClient::new(env.clone(), admin)?;
+    let read_config = |file: Option<PathBuf>| {
+        file.map(|file| files::read_config(&env, Some(&file)).map(|config| config.text().to_owned()))
+            .transpose()
+    };
     match command {
         ClusterCommand::List => list::run(&client, as_json).await?,
         ClusterCommand::Push { file, name, trusted } => {
             deploy::push(client, files::read_component(&env, &file)?, &name, trusted, as_json).await?;
         }
-        ClusterCommand::Shadow { policy: Some(policy), .. } => {
-            shadow::start(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;
+        ClusterCommand::Shadow { policy: Some(policy), config, .. } => {
+            shadow::start(&client.timeout(ROLLOUT_TIMEOUT), policy, read_config(config)?, as_json).await?;
         }
-        ClusterCommand::Shadow { policy: None, stop } => {
+        ClusterCommand::Shadow { policy: None, stop, .. } => {
             shadow::show_or_stop(&client.timeout(ROLLOUT_TIMEOUT), stop, as_json).await?;
         }
-        ClusterCommand::Activate { policy, rollback_after } => {
-            let request = ActivateRequest { digest: policy, rollback_after };
+        ClusterCommand::Activate { policy, config, on_failure, rollback_after } => {
+            let request =
+                ActivateRequest { digest: policy, rollback_after, config: read_config(config)?, on_failure };
             deploy::activate(&client.timeout(ROLLOUT_TIMEOUT), &request, as_json).await?;
         }
         ClusterCommand::Rollback { policy } => {
             deploy::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;
         }
-        ClusterCommand::Log => log::run(&client, as_json).await?,
+        ClusterCommand::Config => config::run(&client, as_json).await?,
+        ClusterCommand::Log { export: Some(id), .. } => failures::export(&client, &id, as_json).await?,
+        ClusterCommand::Log { failures: true, .. } => failures::list(&client, as_json).await?,
+        ClusterCommand::Log { .. } => log::run(&client, as_json).await?,
         ClusterCommand::History => print_json(&client.get("/admin/placements").await?),
-        ClusterCommand::Forecast { policy, streams, names } => {
-            forecast::run(&client, &policy, streams, names.as_deref(), as_json).await?;
+        ClusterCommand::Forecast { policy, config, streams, names } => {
+            forecast::run(&client, &policy, read_config(config)?, streams, names.as_deref(), as_json).await?;
         }
         ClusterCommand::Remove { policy } => deploy::remove(&client, &policy, as_json).await?,
     }

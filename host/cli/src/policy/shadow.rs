@@ -8,8 +8,13 @@ use headwater_node_api::shadow::{ShadowPolicy, ShadowReport, ShadowRequest, Tall
 
 const PATH: &str = "/admin/policies/shadow";
 
-pub async fn start(client: &AdminClient, policy: String, as_json: bool) -> anyhow::Result<()> {
-    let body = client.submit(PATH, &ShadowRequest { digest: policy }).await?;
+pub async fn start(
+    client: &AdminClient,
+    policy: String,
+    config: Option<String>,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    let body = client.submit(PATH, &ShadowRequest { digest: policy, config }).await?;
     let ShadowPolicy { digest, name } = decode(&body)?;
     let message = format!("{name} is the shadow policy; see its results with `headwater policy shadow`");
     print_result(&body, &digest, &message, as_json);

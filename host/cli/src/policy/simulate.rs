@@ -1,6 +1,6 @@
 //! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots.
 
-use super::files::{load_policy, read_scenario, read_text};
+use super::files::{load_policy, read_config, read_scenario, read_text};
 use super::report;
 use crate::output::{out, print_json};
 use crate::paths;
@@ -18,8 +18,11 @@ use std::path::{Path, PathBuf};
 /// Arguments of `headwater policy simulate`.
 #[derive(Args, Clone, Debug)]
 pub struct SimulateArgs {
-    /// Component file, or `builtin` for the built-in policy.
+    /// Component file, `builtin` for the default policy, or `builtin:NAME` for a shipped one.
     file: PathBuf,
+    /// Configuration file of the policy.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Comma-separated nodes: NAME, NAME:SLOTS or NAME:SLOTS:LABEL=VALUE. A numeric name is the node ID. Use
     /// --nodes-from for label values that contain commas.
     #[arg(long, value_name = "NODES", default_value = "1,2,3")]
@@ -51,6 +54,9 @@ pub struct SimulateArgs {
     /// Compare with another component file, or `builtin`.
     #[arg(long, value_name = "FILE")]
     against: Option<PathBuf>,
+    /// Configuration file of the --against policy.
+    #[arg(long, value_name = "FILE", requires = "against")]
+    against_config: Option<PathBuf>,
     /// Replay the output of `headwater policy history`, and compare with the recorded placements or with
     /// --against.
     #[arg(
@@ -66,8 +72,9 @@ pub struct SimulateArgs {
 /// Runs the simulation, or two of them side by side.
 pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let mut setup = setup(args, env)?;
-    let policy = load_policy(env, &args.file)?;
-    let against = args.against.as_ref().map(|file| load_policy(env, file)).transpose()?;
+    let policy = load_policy(env, &args.file, &read_config(env, args.config.as_deref())?)?;
+    let against_config = read_config(env, args.against_config.as_deref())?;
+    let against = args.against.as_ref().map(|file| load_policy(env, file, &against_config)).transpose()?;
     let (simulated, other) = match &args.replay {
         Some(file) => {
             let history: History = serde_json::from_str(&read_text(env, file)?)

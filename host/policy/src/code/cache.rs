@@ -54,7 +54,7 @@ impl CompilationCache {
             return None;
         }
         file.drain(..TAG_BYTES + HEADER_BYTES);
-        Some(Code(file))
+        Some(Code(file.into()))
     }
 
     /// Stores code and evicts the entries of components that are no longer `known`.

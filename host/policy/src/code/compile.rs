@@ -6,12 +6,14 @@
 
 use super::Code;
 use crate::engine::{self, Limits};
+use headwater_metadata::Digest;
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, nice, setrlimit};
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The argument that selects compiler mode.
@@ -102,19 +104,27 @@ fn serve(budget: Budget) -> io::Result<ExitCode> {
 /// Compiles a component. Blocks, up to the budget; without a process that has one nothing is compiled.
 pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, CompileError> {
     if !USE_SUBPROCESS.load(Relaxed) {
-        // Nodes that share a process, as in a simulation, compile the built-in policy once.
-        if component == crate::builtin().1 {
-            static BUILTIN: OnceLock<Code> = OnceLock::new();
-            if let Some(code) = BUILTIN.get() {
-                return Ok(code.clone());
-            }
-            return compile_in_process(component).map(|code| BUILTIN.get_or_init(|| code).clone());
-        }
-        return compile_in_process(component);
+        return compile_shared(component);
     }
     compile_in_subprocess(component, budget).unwrap_or_else(|error| {
         Err(CompileError::Host(format!("failed to run the compiler process: {error}")))
     })
+}
+
+/// Compiles a component once for all nodes in this process, such as those of a simulation.
+fn compile_shared(component: &[u8]) -> Result<Code, CompileError> {
+    static RECENT: Mutex<VecDeque<(Digest, Code)>> = Mutex::new(VecDeque::new());
+    let digest = crate::digest_of(component);
+    if let Some((_, code)) = RECENT.lock().iter().find(|(known, _)| *known == digest) {
+        return Ok(code.clone());
+    }
+    let code = compile_in_process(component)?;
+    let mut recent = RECENT.lock();
+    recent.push_back((digest, code.clone()));
+    while recent.iter().map(|(_, code)| code.0.len()).sum::<usize>() > MAX_CODE_BYTES {
+        recent.pop_front();
+    }
+    Ok(code)
 }
 
 /// Compiles a component in this process, however long that takes.
@@ -127,7 +137,7 @@ pub(crate) fn compile_in_process(component: &[u8]) -> Result<Code, CompileError>
         let (size, max) = (code.len() >> 20, MAX_CODE_BYTES >> 20);
         return Err(CompileError::Invalid(format!("compiles to {size} MiB of code, the limit is {max}")));
     }
-    Ok(Code(code))
+    Ok(Code(code.into()))
 }
 
 fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<Code, CompileError>> {
@@ -147,7 +157,7 @@ fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<
         text.lines().filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ")
     };
     Ok(match done.status.code() {
-        Some(0) => Ok(Code(done.stdout)),
+        Some(0) => Ok(Code(done.stdout.into())),
         Some(code) if code == i32::from(EXIT_INVALID) => Err(CompileError::Invalid(stderr())),
         _ => Err(CompileError::TooCostly(match done.status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::KILL | Signal::XCPU) => {
@@ -188,6 +198,14 @@ mod tests {
         compile_in_process(
             &wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"),
         )
+    }
+
+    #[test]
+    fn a_process_compiles_each_component_once() {
+        let code = |name| compile(crate::shipped::get(name).unwrap(), Budget::REPLICATED).unwrap().0;
+        let (first, other) = (code("highest-id"), code("least-ratio"));
+        assert!(std::sync::Arc::ptr_eq(&first, &code("highest-id")));
+        assert!(first != other);
     }
 
     #[test]

@@ -26,12 +26,13 @@ pub use cache::CompilationCache;
 pub use compile::compiler;
 pub(crate) use compile::{Budget, CompileError, compile, compile_in_process, program};
 
+use std::sync::Arc;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
 /// Machine code of one component, for all engines of this program.
 #[derive(Clone)]
-pub(crate) struct Code(Vec<u8>);
+pub(crate) struct Code(Arc<[u8]>);
 
 impl Code {
     /// Gives it to an engine. wasmtime refuses what was made for other settings.

@@ -18,6 +18,7 @@ pub use parse::ParseError as Unclear;
 use crate::check::Description;
 use crate::counters::Cause;
 use crate::trial::{Node, ResourceError, Trial};
+use headwater_metadata::decision::Trigger;
 use headwater_metadata::{Candidate, NodeId, StreamId, Subject};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -135,6 +136,8 @@ pub fn simulate_while(
         let what = world.apply_event(event)?;
         if setup.rebalance {
             world.place_all_again()?;
+        } else {
+            world.retry_refused()?;
         }
         let moved = before.iter().zip(world.owners()).filter(|(was, is)| was.is_some() && *was != is).count();
         steps.push(world.step(what, moved as u64)?);
@@ -152,6 +155,8 @@ struct Stream {
     tenant: u64,
     proposer: u64,
     owner: Option<u64>,
+    /// The previous owner and the trigger of a placement that was refused.
+    refused: Option<(Option<u64>, Trigger)>,
 }
 
 /// Numbers in an order without a pattern, the same in every run (splitmix64): taken in turn, tenants and
@@ -188,8 +193,9 @@ impl World<'_> {
                 tenant,
                 proposer: proposers.get(proposer as usize).copied().unwrap_or_default(),
                 owner: None,
+                refused: None,
             });
-            self.place(number as usize)?;
+            self.place(number as usize, Trigger::FirstUse)?;
         }
         Ok(())
     }
@@ -234,7 +240,16 @@ impl World<'_> {
     fn place_those_of(&mut self, node: u64) -> Result<(), SimulateError> {
         for index in 0..self.streams.len() {
             if self.streams[index].owner == Some(node) {
-                self.place(index)?;
+                self.place(index, Trigger::Failover)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn retry_refused(&mut self) -> Result<(), SimulateError> {
+        for index in 0..self.streams.len() {
+            if let Some((_, trigger)) = self.streams[index].refused {
+                self.place(index, trigger)?;
             }
         }
         Ok(())
@@ -243,15 +258,16 @@ impl World<'_> {
     /// One after the other, each counted where it is until it moves. A stream that is on a node which
     /// takes nothing new is asked about like the others.
     fn place_all_again(&mut self) -> Result<(), SimulateError> {
-        (0..self.streams.len()).try_for_each(|index| self.place(index))
+        (0..self.streams.len()).try_for_each(|index| self.place(index, Trigger::Rebalance))
     }
 
-    fn place(&mut self, index: usize) -> Result<(), SimulateError> {
+    fn place(&mut self, index: usize, trigger: Trigger) -> Result<(), SimulateError> {
         if !(self.time)() {
             return Err(SimulateError::TooSlow);
         }
         let stream = &mut self.streams[index];
         let before = stream.owner.take();
+        let (previous, trigger) = stream.refused.unwrap_or((before, trigger));
         let name = self.names.replace("{tenant}", &(stream.tenant + 1).to_string());
         let labels = self.nodes.iter().find(|named| named.node.id == stream.proposer);
         let subject = Subject {
@@ -262,11 +278,15 @@ impl World<'_> {
             proposer_labels: labels.map(|named| self.policy.visible(&named.node.labels)).unwrap_or_default(),
         };
         self.count(before, -1);
-        let placed = self.policy.place(&subject, &self.candidates())?;
-        let owner = placed.node.map(|node| node.0);
+        let current = self.nodes.iter().map(|named| &named.node).find(|node| Some(node.id) == before);
+        let trigger = if current.is_some_and(|node| node.draining) { Trigger::Drain } else { trigger };
+        let placed = self.policy.decide(&subject, &self.candidates(), previous.map(NodeId), trigger)?;
+        // A refusal does not take a stream from a live owner.
+        let owner = if placed.refused { current.map(|node| node.id) } else { placed.node.map(|node| node.0) };
         self.count(owner, 1);
         self.streams[index].owner = owner;
-        if let Some(cause) = placed.fallback {
+        self.streams[index].refused = (placed.refused && owner.is_none()).then_some((previous, trigger));
+        if let Some(cause) = placed.fallback.filter(|_| !placed.refused) {
             *self.fallbacks.entry(cause).or_default() += 1;
         }
         Ok(())

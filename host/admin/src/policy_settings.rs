@@ -1,0 +1,81 @@
+//! Resolves and validates the settings of an activation, a shadow policy or a simulation.
+
+use crate::policy_status::policy_name;
+use crate::resources::policies::run_validation;
+use crate::{AdminState, Problem};
+use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
+use headwater_metadata::version::V15;
+use headwater_metadata::{Digest, View};
+use headwater_node_api::policies::{FailureMode, PolicySettings};
+use headwater_policy::CheckError;
+use http::StatusCode;
+
+/// Combines the requested settings with their defaults. The caller sets `can_refuse`.
+pub fn requested(
+    view: &View,
+    policy: Digest,
+    config: Option<&str>,
+    on_failure: Option<FailureMode>,
+) -> Result<Settings, Problem> {
+    if let Some(size) = config.map(str::len).filter(|size| *size > MAX_CONFIG) {
+        let detail = format!("the configuration has {size} bytes, but the limit is {MAX_CONFIG}");
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+    }
+    // An update must not lift constraints just because the request did not repeat them.
+    let is_update = policy_name(view, policy) == policy_name(view, view.active_policy().policy);
+    let defaults = if is_update { view.policy_settings().clone() } else { Settings::default() };
+    let on_failure = match on_failure {
+        Some(FailureMode::Fallback) => OnFailure::Fallback,
+        Some(FailureMode::Refuse) => OnFailure::Refuse,
+        None => defaults.on_failure,
+    };
+    let settings =
+        Settings { config: config.map_or(defaults.config, Config::new), on_failure, can_refuse: false };
+    if settings != Settings::default() {
+        if policy == Digest::BUILTIN {
+            return Err(Problem::bad("the native rule takes no configuration and never fails"));
+        }
+        require_finalized(view, "a policy configuration or `--on-failure refuse`")?;
+    }
+    Ok(settings)
+}
+
+/// Fails while the cluster may contain nodes that do not support `feature`.
+pub fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
+    if view.version() < V15 {
+        return Err(Problem::conflict(format!(
+            "{feature} requires cluster version {V15}, but the cluster is at {}: upgrade all nodes and run \
+             `headwater upgrade finalize`",
+            view.version()
+        )));
+    }
+    Ok(())
+}
+
+/// Tests a compiled policy with a configuration.
+pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
+    if config.is_empty() && !state.policies.is_configurable(policy) {
+        return Ok(());
+    }
+    let config = config.clone();
+    let result = run_validation(state, move |policies, nodes, has_time| {
+        policies.check_config(policy, &config, nodes, has_time)
+    });
+    result.await?.map_err(|error| match error {
+        CheckError::Host(_) => Problem::unavailable(error.to_string()),
+        _ => Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
+    })
+}
+
+/// The settings of the active policy.
+pub fn describe(view: &View) -> PolicySettings {
+    let settings = view.policy_settings();
+    PolicySettings {
+        version: view.active_policy().index,
+        config: settings.config.text().to_owned(),
+        on_failure: match settings.on_failure {
+            OnFailure::Fallback => FailureMode::Fallback,
+            OnFailure::Refuse => FailureMode::Refuse,
+        },
+    }
+}

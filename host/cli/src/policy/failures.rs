@@ -1,0 +1,59 @@
+//! The failed calls in `headwater policy log`.
+
+use super::config::print_file;
+use crate::client::{AdminClient, decode};
+use crate::output::format::{cell, short_digest};
+use crate::output::{out, print_json};
+use anyhow::Context;
+use headwater_node_api::policies::{PolicyFailure, PolicyFailures};
+use headwater_node_protocol::time;
+use serde_json::json;
+
+pub async fn list(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+    match fetch(client).await? {
+        failures if as_json => print_json(&json!(failures)),
+        failures if failures.is_empty() => out!("no recent failures"),
+        failures => print(&failures),
+    }
+    Ok(())
+}
+
+/// Prints any failures below the audit log. An error is only a warning, because older nodes lack the endpoint.
+pub async fn append(client: &AdminClient) {
+    match fetch(client).await {
+        Ok(failures) if failures.is_empty() => {}
+        Ok(failures) => {
+            out!("");
+            print(&failures);
+        }
+        Err(error) => eprintln!("cannot list failed calls: {error:#}"),
+    }
+}
+
+pub async fn export(client: &AdminClient, id: &str, as_json: bool) -> anyhow::Result<()> {
+    let failure = fetch(client).await?.into_iter().find(|failure| failure.id == id);
+    let failure = failure
+        .with_context(|| format!("no recent failure has the id {id:?}: see `headwater policy log`"))?;
+    match as_json {
+        true => print_json(&json!(failure)),
+        false => print_file(&failure.scenario),
+    }
+    Ok(())
+}
+
+async fn fetch(client: &AdminClient) -> anyhow::Result<Vec<PolicyFailure>> {
+    let PolicyFailures { failures, missing_nodes } = decode(&client.get("/admin/policy-failures").await?)?;
+    if !missing_nodes.is_empty() {
+        eprintln!("cannot fetch failed calls from these nodes: {}", cell(missing_nodes));
+    }
+    Ok(failures)
+}
+
+fn print(failures: &[PolicyFailure]) {
+    for PolicyFailure { id, at_ms, nodes, digest, name, message, input, .. } in failures {
+        let (time, digest) = (time::format(*at_ms), short_digest(digest));
+        out!("failure {}  {time}  {} ({digest})  nodes {}", cell(id), cell(name), cell(nodes));
+        out!("  {}\n  {}", cell(input), cell(message));
+    }
+    eprintln!("to reproduce a failure: headwater policy log --export ID > failure.toml");
+}

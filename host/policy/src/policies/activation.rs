@@ -1,0 +1,120 @@
+//! Selects the policies that route and shadow on this node.
+
+use super::{NotReady, Policies, PolicyEntry};
+use crate::engine::Limits;
+use crate::routing::Pool;
+use crate::shadow::Shadow;
+use headwater_metadata::decision::{Config, Settings};
+use headwater_metadata::{Digest, NodeId, State};
+use std::sync::Arc;
+
+/// The policy that routes. Its instances are freed with it.
+pub(crate) struct Activation {
+    pub entry: Arc<PolicyEntry>,
+    pub settings: Settings,
+    pub routing: Pool,
+}
+
+impl Activation {
+    /// Whether this is the active policy of `state`, with the same settings.
+    pub(crate) fn matches(&self, state: &State) -> bool {
+        self.entry.digest == state.active_policy().policy && self.settings == *state.policy_settings()
+    }
+}
+
+impl Policies {
+    /// Routes with this policy from now on. Requests in flight finish on the previous one.
+    pub fn set_active(&self, digest: Digest) -> Result<(), NotReady> {
+        self.activate(digest, &Settings::default())
+    }
+
+    /// Routes with the native rule from now on.
+    pub fn set_native(&self) {
+        self.active.store(None);
+    }
+
+    /// The policy that routes. `None` is the native rule.
+    pub fn active(&self) -> Option<Digest> {
+        self.active.load().as_ref().map(|active| active.entry.digest)
+    }
+
+    /// Whether the policy that routes is only probed, because it keeps failing or is too slow.
+    pub fn routing_is_suspended(&self) -> bool {
+        self.active.load().as_ref().is_some_and(|active| active.routing.is_suspended())
+    }
+
+    /// Sets or clears the policy that is evaluated on the decisions of node `here`. A change resets the findings.
+    pub fn set_shadow(&self, policy: Option<Digest>, here: NodeId) -> Result<(), NotReady> {
+        self.set_shadow_configured(policy, &Config::default(), here)
+    }
+}
+
+#[doc(hidden)]
+impl Policies {
+    /// Like [`Policies::set_active`], with settings. Blocks unless the configuration is cached.
+    pub fn activate(&self, digest: Digest, settings: &Settings) -> Result<(), NotReady> {
+        let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
+        let (compiled, prepared) = entry.configure(&settings.config)?;
+        let routing =
+            Pool::new(compiled.routing.with(prepared), Limits::STANDARD, self.options.routing_instances);
+        self.active.store(Some(Arc::new(Activation { entry, settings: settings.clone(), routing })));
+        Ok(())
+    }
+
+    /// Like [`Policies::set_shadow`], with a configuration. Blocks unless that is cached.
+    pub fn set_shadow_configured(
+        &self,
+        policy: Option<Digest>,
+        config: &Config,
+        here: NodeId,
+    ) -> Result<(), NotReady> {
+        let Some(digest) = policy else {
+            self.shadow.store(None);
+            return Ok(());
+        };
+        if !self.shadows_with(policy, config) {
+            let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
+            let (compiled, prepared) = entry.configure(config)?;
+            let (placement, routing) =
+                (compiled.placement.with(prepared.clone()), compiled.routing.with(prepared));
+            self.shadow.store(Some(Arc::new(Shadow::new(digest, config.clone(), here, placement, routing))));
+        }
+        Ok(())
+    }
+
+    /// Whether this is the shadow policy on this node.
+    pub fn shadows_with(&self, policy: Option<Digest>, config: &Config) -> bool {
+        self.shadow.load().as_ref().map(|shadow| (shadow.policy, &shadow.config)) == policy.zip(Some(config))
+    }
+
+    /// Whether this node routes with the active policy and settings of `state`.
+    pub fn routes_with(&self, state: &State) -> bool {
+        match &*self.active.load() {
+            Some(active) => active.matches(state),
+            None => state.active_policy().policy == Digest::BUILTIN,
+        }
+    }
+
+    /// Whether this build can never route with the active policy and settings of `state`.
+    pub fn cannot_route(&self, state: &State) -> bool {
+        self.activation_error(state).is_some()
+    }
+
+    /// Why the active policy of `state` does not compile or rejects its configuration, if that is known.
+    pub fn activation_error(&self, state: &State) -> Option<Arc<str>> {
+        match self.find(state.active_policy().policy)?.compiled.get()? {
+            Ok(compiled) => {
+                Some(compiled.configs.get(&state.policy_settings().config)?.err()?.to_string().into())
+            }
+            Err(error) => Some(error.clone()),
+        }
+    }
+
+    /// Whether using this configuration would block to validate it first.
+    pub fn needs_preparation(&self, digest: Digest, config: &Config) -> bool {
+        let Some(entry) = self.find(digest) else { return false };
+        entry.ready().is_ok_and(|compiled| {
+            compiled.routing.is_configurable() && compiled.configs.get(config).is_none()
+        })
+    }
+}

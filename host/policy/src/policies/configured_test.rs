@@ -1,0 +1,130 @@
+//! Interface 0.3.0: configuration, verdicts and failures.
+
+use super::*;
+use crate::simulate::{Event, Setup, parse_nodes, simulate};
+use crate::{Loaded, check_configured};
+use headwater_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::{Candidate, Placement, StreamId, Subject};
+
+const PROBE: &[u8] = include_bytes!("../../../../guest/prebuilt/probe.wasm");
+
+fn policies() -> Policies {
+    let policies = Policies::new(Options::default()).unwrap();
+    policies.arrive(digest_of(PROBE), PROBE.into());
+    policies
+}
+
+fn decide(placement: &dyn Placement, config: &str, name: &str) -> Verdict {
+    let candidate = |id| Candidate { id: NodeId(id), slots: 1, assigned: 0, labels: [].into(), load: None };
+    placement.decide(&PlaceRequest {
+        policy: digest_of(PROBE),
+        config: &Config::new(config),
+        subject: &Subject {
+            id: StreamId(1),
+            name: name.into(),
+            content_type: "text/plain".into(),
+            proposer: NodeId(1),
+            proposer_labels: [].into(),
+        },
+        candidates: &[1, 2].map(candidate),
+        previous: Some(NodeId(3)),
+        trigger: Trigger::Drain,
+    })
+}
+
+#[test]
+fn each_call_uses_its_own_configuration() {
+    let policies = policies();
+    let node = |id| Verdict::Node(NodeId(id), "Drain, previous Some(3)".into());
+    // The second round runs after evictions from the cache.
+    for _ in 0..2 {
+        assert_eq!(decide(&policies, "", "/a"), node(1));
+        assert_eq!(decide(&policies, "highest /a", "/a"), node(2));
+        assert_eq!(decide(&policies, "highest /b", "/a"), node(1));
+        assert_eq!(decide(&policies, "refuse /a", "/a"), Verdict::Refuse("refused by probe".into()));
+        assert!(matches!(decide(&policies, "abstain /a", "/a"), Verdict::NoPreference(_)));
+    }
+    assert_eq!((policies.faults(digest_of(PROBE)), policies.failures()), (0, Vec::new()));
+}
+
+#[test]
+fn a_configuration_in_use_is_prepared_once() {
+    let policies = policies();
+    decide(&policies, "", "/a");
+    let entry = policies.find(digest_of(PROBE)).unwrap();
+    let prepared = |text: &str| entry.configure(&Config::new(text)).unwrap().1;
+    let first = prepared("highest /a");
+    for other in 0..10 {
+        prepared(&format!("refuse /{other}"));
+        decide(&policies, "highest /a", "/a");
+    }
+    assert!(Arc::ptr_eq(&first, &prepared("highest /a")));
+    assert!(policies.needs_preparation(entry.digest, &Config::new("refuse /0")), "the cache is bounded");
+}
+
+#[test]
+fn failures_have_the_same_message_on_every_node() {
+    let (one, other) = (policies(), policies());
+    for (config, expected) in [
+        ("panic /a", "cannot place /a"),
+        ("spin /a", "out of fuel"),
+        ("load-panic", "panicked at"),
+        ("prepare-panic", "validating its configuration: panicked at"),
+        ("prepare-spin", "validating its configuration: out of fuel"),
+        ("typo", "invalid configuration: line 1"),
+    ] {
+        let verdict = decide(&one, config, "/a");
+        assert!(matches!(&verdict, Verdict::Fault(message) if message.contains(expected)), "{verdict:?}");
+        assert_eq!(decide(&other, config, "/a"), verdict);
+    }
+    decide(&one, "invalid /a", "/a");
+    let failures = one.failures();
+    let causes: Vec<_> = failures.iter().map(|failure| &failure.cause).collect();
+    assert_eq!(causes, ["trap", "fuel", "trap", "not-a-candidate"]);
+    assert_eq!(failures[0].input, "place /a (Drain, previous owner 3, candidates 1,2)");
+    assert!(failures[0].message.contains(".rs:"), "{failures:?}");
+}
+
+#[test]
+fn a_planner_refuses_until_the_policy_is_compiled() {
+    let policies = policies();
+    let plan = || decide(&Planner(&policies), "highest /a", "/a");
+    assert!(matches!(plan(), Verdict::Refuse(reason) if reason.contains("not compiled")));
+    policies.prepare(digest_of(PROBE), PROBE.into()).unwrap();
+    assert!(matches!(plan(), Verdict::Node(NodeId(2), _)));
+    assert_eq!(policies.counters().placements, 0);
+}
+
+#[test]
+fn check_runs_the_policy_with_its_configuration() {
+    let check = |component, config: &str| check_configured(component, Some(&Config::new(config)), 1);
+    let checked = check(PROBE, "header X-Tenant\nrefuse /").unwrap();
+    assert!(checked.configurable && checked.needs_request);
+    assert_eq!(checked.headers, ["x-tenant"]);
+    for (component, config, expected) in [
+        (PROBE, "refuse /a\ntypo", "invalid configuration: line 2"),
+        (PROBE, "panic /", "cannot place /tenant-"),
+        (PROBE, "route-panic /", "cannot route /tenant-"),
+        (PROBE, "header Cookie", "credentials"),
+        (PROBE, &"\n".repeat(MAX_CONFIG + 1), "the limit is 65536"),
+        (builtin().1, "x", "takes no configuration"),
+    ] {
+        let error = check(component, config).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_simulation_places_refused_streams_once_it_can() {
+    let config = Config::new("[[place]]\nprefix = '/'\nrequire = { kind = 'gpu' }");
+    let trial = Loaded::new(crate::shipped::get("rules").unwrap()).unwrap().trial(&config).unwrap();
+    let mut nodes = parse_nodes("1,2:1:kind=gpu,3:1:kind=gpu").unwrap();
+    let events = vec![Event::Drain("2".into()), Event::Leave("2".into()), Event::Join(nodes.pop().unwrap())];
+    for rebalance in [false, true] {
+        let (nodes, events) = (nodes.clone(), events.clone());
+        let setup = Setup { nodes, streams: 1, names: None, tenants: 1, proposer: None, events, rebalance };
+        let owners: Vec<_> =
+            simulate(&trial, &setup).unwrap().steps.iter().map(|step| step.owners[0]).collect();
+        assert_eq!(owners, [Some(2), Some(2), None, Some(3)]);
+    }
+}

@@ -1,0 +1,246 @@
+//! Placement for apply and for planners.
+//!
+//! A guest fault is counted and returned. A slow placement is only counted, because timing differs between
+//! nodes. A host error makes apply retry and eventually stops the node, because a different result would fork
+//! the state.
+
+use super::{Compiled, HostFailure, NotReady, Policies, PolicyEntry, should_log};
+use crate::code::{Budget, CompileError, compile, compile_in_process};
+use crate::counters::Cause;
+use crate::engine::Limits;
+use crate::fault::Fault;
+use crate::program::Program;
+use crate::{placement, scenario};
+use bytes::Bytes;
+use headwater_env::{Backoff, count};
+use headwater_metadata::decision::{Config, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::{Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, Subject};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Compiled {
+    fn program(&self, config: &Config) -> Result<Program, Fault> {
+        Ok(self.placement.with(self.prepare(config)?))
+    }
+}
+
+impl Policies {
+    /// One attempt for apply. Compiles and configures the policy if necessary.
+    fn try_decide(&self, entry: &PolicyEntry, request: &PlaceRequest<'_>) -> Result<Verdict, Fault> {
+        // The other nodes have a result, so this one must compute it however long that takes.
+        let compile = |component: &[u8]| match compile(component, Budget::URGENT) {
+            Err(CompileError::TooCostly(_) | CompileError::Host(_)) => compile_in_process(component),
+            done => done,
+        };
+        let compiled = self.compiled(entry, compile).map_err(Fault::host)?.as_ref().map_err(|_| broken())?;
+        let program = compiled.program(request.config)?;
+        let start = self.options.clock.monotonic();
+        let verdict = self.call_place(&program, request)?;
+        let took = self.options.clock.monotonic().saturating_sub(start);
+        if !entry.time.spend(took, placement::time(request.candidates.len())) {
+            // Keep the result, because the other nodes have the same one.
+            entry.fault(Cause::Slow);
+        }
+        Ok(verdict)
+    }
+
+    /// Calls the policy and logs a failure with its input.
+    fn call_place(&self, program: &Program, request: &PlaceRequest<'_>) -> Result<Verdict, Fault> {
+        let result = placement::place(program, Limits::STANDARD, request.into());
+        if let Err(fault) = result.clone().and_then(|result| result.validate(request.candidates)) {
+            let describe = || (summary(request), scenario::export_placement(request));
+            self.record_in(&self.place_failures, request.policy, &fault, describe);
+        }
+        Ok(result?.verdict())
+    }
+
+    /// Waits for a policy's component, up to the configured timeout.
+    fn await_arrival(&self, digest: Digest) -> Option<Arc<PolicyEntry>> {
+        let mut arrived = self.arrived.lock();
+        if !arrived.contains_key(&digest) {
+            count(&self.counters.waits);
+            tracing::warn!(policy = %digest, "placement is waiting for the policy component");
+            self.arrival.wait_while_for(&mut arrived, |a| !a.contains_key(&digest), self.options.patience);
+        }
+        arrived.get(&digest).cloned()
+    }
+
+    /// Retries host errors with exponential backoff, up to the configured timeout.
+    fn retry_host_errors<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(250));
+        let mut waited = Duration::ZERO;
+        loop {
+            match attempt() {
+                Err(missing) if waited < self.options.patience => {
+                    count(&self.counters.waits);
+                    tracing::warn!(%missing, "placement is waiting for host resources");
+                    let delay = backoff.next_delay();
+                    sleep_blocking(delay);
+                    waited += delay;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    fn fell_back(&self, policy: Digest, cause: Cause) {
+        let times = self.counters.placement_fell_back(cause);
+        if should_log(times) {
+            let cause = cause.as_str();
+            tracing::warn!(%policy, cause, times, "policy placement failed; see `headwater policy log`");
+        }
+    }
+
+    fn stop(&self, policy: Digest, missing: String) -> ! {
+        let failure = HostFailure { policy, missing };
+        tracing::error!(%failure, "fatal policy host failure; stopping the node");
+        (self.options.on_host_failure)(&failure);
+        panic!("{failure}");
+    }
+}
+
+/// Uses real time even in a simulation: apply is waiting for real resources, on its own thread.
+#[allow(clippy::disallowed_methods)]
+fn sleep_blocking(pause: Duration) {
+    std::thread::sleep(pause);
+}
+
+/// Omits the compiler's message, which may differ between nodes.
+fn broken() -> Fault {
+    Fault { cause: Cause::Broken, message: "it cannot run in this version of headwater".into() }
+}
+
+fn summary(request: &PlaceRequest<'_>) -> String {
+    const MAX_LISTED: usize = 10;
+    let PlaceRequest { subject, candidates, previous, trigger, .. } = request;
+    let mut nodes: Vec<_> = candidates.iter().take(MAX_LISTED).map(|node| node.id.to_string()).collect();
+    nodes.extend((candidates.len() > MAX_LISTED).then(|| "...".to_owned()));
+    let previous = previous.map(|node| format!(", previous owner {node}")).unwrap_or_default();
+    format!("place {} ({trigger:?}{previous}, candidates {})", subject.name, nodes.join(","))
+}
+
+/// Implements `Placement::place`, which has neither a configuration nor refusals.
+fn first_use(
+    placement: &dyn Placement,
+    policy: Digest,
+    subject: &Subject,
+    candidates: &[Candidate],
+) -> Choice {
+    let (config, trigger) = (&Config::default(), Trigger::FirstUse);
+    match placement.decide(&PlaceRequest { policy, config, subject, candidates, previous: None, trigger }) {
+        Verdict::Node(node, _) => Choice::Node(node),
+        Verdict::NoPreference(_) => Choice::None,
+        Verdict::Refuse(_) | Verdict::Fault(_) => Choice::Fault,
+    }
+}
+
+impl Placement for Policies {
+    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
+        first_use(self, policy, subject, candidates)
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        let policy = request.policy;
+        count(&self.counters.placements);
+        let Some(entry) = self.await_arrival(policy) else {
+            self.stop(policy, "the component to be replicated".to_owned());
+        };
+        let result = self.retry_host_errors(|| match self.try_decide(&entry, request) {
+            Err(fault) if fault.cause == Cause::Host => Err(fault.to_string()),
+            result => Ok(result),
+        });
+        match result.unwrap_or_else(|missing| self.stop(policy, missing)) {
+            Ok(verdict) => {
+                if matches!(verdict, Verdict::NoPreference(_)) && request.trigger != Trigger::Check {
+                    self.counters.placement_fell_back(Cause::NoAnswer);
+                }
+                verdict
+            }
+            Err(Fault { cause, message }) => {
+                entry.fault(cause);
+                self.fell_back(policy, cause);
+                Verdict::Fault(message)
+            }
+        }
+    }
+
+    fn arrived(&self, policy: Digest, component: &Bytes) {
+        self.arrive(policy, component.clone());
+    }
+
+    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
+        if let Some(arrived) = self.find(policy) {
+            arrived.fault(Cause::NotACandidate);
+        }
+        let times = self.counters.placement_fell_back(Cause::NotACandidate);
+        if should_log(times) {
+            tracing::warn!(%policy, %named, times, "the policy chose a node that is not a candidate");
+        }
+    }
+
+    fn suspended(&self, policy: Digest) {
+        if let Some(arrived) = self.find(policy) {
+            arrived.fault(Cause::Suspended);
+        }
+        self.fell_back(policy, Cause::Suspended);
+    }
+
+    fn placed(
+        &self,
+        state: &State,
+        stream: &Arc<Stream>,
+        proposer: NodeId,
+        candidates: &[Candidate],
+        chosen: Chosen,
+    ) {
+        self.history.record(stream, proposer, candidates, chosen);
+        if let Some(shadow) = self.shadow.load().as_ref() {
+            shadow.placed(state, proposer, stream, chosen.node);
+        }
+    }
+
+    fn engine(&self) -> Digest {
+        self.fingerprint
+    }
+}
+
+/// Calls policies for plans, without counting the calls or waiting for compilation.
+///
+/// It refuses while this node cannot run the policy, because a fault could fall back to a forbidden node.
+pub struct Planner<'a>(pub &'a Policies);
+
+impl Planner<'_> {
+    /// Whether compilation of the active policy has finished. Until then, refusals are not the policy's own.
+    #[doc(hidden)]
+    pub fn is_ready(&self, state: &State) -> bool {
+        let is_compiled = |digest| self.0.find(digest).is_some_and(|entry| entry.compiled.get().is_some());
+        state.asked_policy().is_none_or(|policy| is_compiled(policy.digest))
+    }
+}
+
+impl Placement for Planner<'_> {
+    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
+        first_use(self, policy, subject, candidates)
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        let program = match self.0.find(request.policy).as_deref().map(PolicyEntry::ready) {
+            Some(Ok(compiled)) => compiled.program(request.config),
+            Some(Err(NotReady::Broken(..))) => Err(broken()),
+            _ => return Verdict::Refuse("the policy is not compiled on this node yet".into()),
+        };
+        match program.and_then(|program| self.0.call_place(&program, request)) {
+            Ok(verdict) => verdict,
+            Err(fault) if fault.cause == Cause::Host => {
+                Verdict::Refuse(format!("cannot run the policy: failed to allocate {fault}").into())
+            }
+            Err(fault) => Verdict::Fault(fault.message),
+        }
+    }
+
+    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+
+    fn engine(&self) -> Digest {
+        self.0.fingerprint
+    }
+}

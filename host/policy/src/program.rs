@@ -1,0 +1,138 @@
+//! Links, configures and instantiates components of either interface version.
+
+use crate::bindings::{v2, v3};
+use crate::config::{self, ConfigError, Prepared, RequestFields};
+use crate::engine::Guest;
+use crate::fault::{Fault, check_call};
+use headwater_metadata::decision::Config;
+use std::sync::Arc;
+use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker, WasmList};
+use wasmtime::{Engine, Store};
+
+const DIAGNOSTICS: &str = "headwater:policy/diagnostics@0.3.0";
+/// Size limit of a call's result, because fuel does not meter copying it to the host.
+const MAX_RESULT_BYTES: usize = 256 << 10;
+
+/// A running component.
+pub(crate) enum Instance {
+    V2(v2::Policy),
+    V3(v3::Policy),
+}
+
+enum Exports {
+    V2(v2::PolicyIndices),
+    V3 { indices: Box<v3::PolicyIndices>, panic_buffer: ComponentExportIndex },
+}
+
+/// A component that is linked in one engine. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Linked {
+    pre: InstancePre<Guest>,
+    exports: Arc<Exports>,
+}
+
+impl Linked {
+    pub(crate) fn new(component: &Component) -> wasmtime::Result<Linked> {
+        // The linker stays empty: a policy reaches nothing but its arguments.
+        let pre = Linker::new(component.engine()).instantiate_pre(component)?;
+        let kind = component.component_type();
+        let has_v3 = kind.exports(component.engine()).any(|(name, _)| name.ends_with("@0.3.0"));
+        // 0.2.0 comes first, so that a component with both versions behaves as it does on older nodes.
+        let exports = match v2::PolicyIndices::new(&pre) {
+            Err(_) if has_v3 => {
+                let indices = Box::new(v3::PolicyIndices::new(&pre)?);
+                let panic_buffer = component
+                    .get_export_index(None, DIAGNOSTICS)
+                    .and_then(|interface| component.get_export_index(Some(&interface), "panic-buffer"))
+                    .ok_or_else(|| wasmtime::Error::msg("no export `panic-buffer`"))?;
+                Exports::V3 { indices, panic_buffer }
+            }
+            indices => Exports::V2(indices?),
+        };
+        Ok(Linked { pre, exports: Arc::new(exports) })
+    }
+
+    pub(crate) fn engine(&self) -> &Engine {
+        self.pre.engine()
+    }
+
+    pub(crate) fn component(&self) -> &Component {
+        self.pre.component()
+    }
+
+    /// Whether it implements 0.3.0, which has configuration and refusals.
+    pub(crate) fn is_configurable(&self) -> bool {
+        matches!(*self.exports, Exports::V3 { .. })
+    }
+
+    /// Creates an instance without loading a configuration.
+    pub(crate) fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Instance> {
+        let instance = self.pre.instantiate(&mut *store)?;
+        match &*self.exports {
+            Exports::V2(indices) => Ok(Instance::V2(indices.load(store, &instance)?)),
+            Exports::V3 { indices, panic_buffer } => {
+                store.set_hostcall_fuel(MAX_RESULT_BYTES);
+                let policy = indices.load(&mut *store, &instance)?;
+                // The generated binding would copy the list instead of keeping its location.
+                let function = instance.get_typed_func::<(), (WasmList<u8>,)>(&mut *store, panic_buffer)?;
+                let (buffer,) = function.call(&mut *store, ())?;
+                store.data_mut().panic_buffer = Some(buffer);
+                Ok(Instance::V3(policy))
+            }
+        }
+    }
+
+    /// Has the policy validate `config`. Blocks.
+    pub(crate) fn configure(&self, config: &Config) -> Result<Program, ConfigError> {
+        Ok(self.with(config::prepare(self, config)?))
+    }
+
+    /// Adds a configuration that the same component prepared, in any engine.
+    pub(crate) fn with(&self, prepared: Arc<Prepared>) -> Program {
+        Program { linked: self.clone(), prepared }
+    }
+}
+
+/// A component with a validated configuration. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Program {
+    linked: Linked,
+    prepared: Arc<Prepared>,
+}
+
+impl Program {
+    pub(crate) fn engine(&self) -> &Engine {
+        self.linked.engine()
+    }
+
+    pub(crate) fn linked(&self) -> &Linked {
+        &self.linked
+    }
+
+    /// Whether routing calls receive the request.
+    pub(crate) fn needs_request(&self) -> bool {
+        self.prepared.needs_request
+    }
+
+    pub(crate) fn fields(&self) -> RequestFields {
+        self.prepared.fields
+    }
+
+    /// The headers that routing calls receive, in lower case.
+    pub(crate) fn headers(&self) -> &[String] {
+        &self.prepared.headers
+    }
+
+    /// Creates an instance and loads the configuration, which has its own fuel.
+    pub(crate) fn instantiate(&self, store: &mut Store<Guest>) -> Result<Instance, Fault> {
+        let instance = self.linked.instantiate(store).map_err(|error| Fault::new(store, &error))?;
+        if let Instance::V3(policy) = &instance {
+            let remaining = store.get_fuel().expect("the engine meters fuel");
+            store.set_fuel(self.prepared.load_fuel()).expect("the engine meters fuel");
+            let result = policy.headwater_policy_configuration().call_load(&mut *store, &self.prepared.data);
+            check_call(store, result)?;
+            store.set_fuel(remaining).expect("the engine meters fuel");
+        }
+        Ok(instance)
+    }
+}

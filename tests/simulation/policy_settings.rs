@@ -1,0 +1,176 @@
+//! Policy configuration, failure modes and the failure log, through the admin API.
+
+use crate::harness::{Cluster, run, until};
+use headwater_metadata::{Command, Needs, Outcome};
+use http::Method;
+use serde_json::{Value, json};
+
+const PROBE: &[u8] = include_bytes!("../../guest/prebuilt/probe.wasm");
+
+async fn with_probe(seed: u64) -> Cluster {
+    let cluster = Cluster::three(seed).await;
+    let put = Command::PutPolicy {
+        name: "probe".into(),
+        version: "1".into(),
+        needs: Needs::default(),
+        component: PROBE.into(),
+    };
+    assert!(matches!(cluster.parts(1).metadata.propose(put).await, Ok(Outcome::Applied(_))));
+    cluster
+}
+
+async fn post(cluster: &Cluster, action: &str, body: Value, status: u16) -> Value {
+    let response =
+        cluster.admin(1, Method::POST, &format!("/admin/policies/{action}"), &body.to_string()).await;
+    assert_eq!(response.status, status, "{response:?}");
+    response.json()
+}
+
+async fn activate(cluster: &Cluster, mut body: Value) -> Value {
+    body["digest"] = "probe".into();
+    post(cluster, "activate", body, 200).await["settings"].take()
+}
+
+async fn get(cluster: &Cluster, path: &str) -> Value {
+    cluster.admin(1, Method::GET, path, "").await.json()
+}
+
+async fn place(cluster: &Cluster, path: &str) -> u64 {
+    cluster.create(1, path).await;
+    cluster.append(1, path, "x").await;
+    cluster.same_state().await;
+    cluster.owner(1, path).unwrap()
+}
+
+#[test]
+fn settings_are_replicated_kept_and_rolled_back() {
+    run(async {
+        let mut cluster = with_probe(71).await;
+        let first =
+            activate(&cluster, json!({ "config": "highest /\necho /echo", "on_failure": "refuse" })).await;
+        assert_eq!(place(&cluster, "/a").await, 3);
+        assert_eq!(activate(&cluster, json!({})).await, first, "omitted settings are kept");
+
+        let second = activate(&cluster, json!({ "config": "lowest /" })).await;
+        assert_eq!(second["on_failure"], "refuse");
+        assert!(second["version"].as_u64() > first["version"].as_u64());
+        assert_eq!([place(&cluster, "/b").await, place(&cluster, "/echo").await], [1, 1]);
+
+        cluster.kill(2);
+        cluster.start(2).await;
+        assert_eq!(post(&cluster, "rollback", json!({}), 200).await["settings"]["config"], first["config"]);
+        assert_eq!(place(&cluster, "/c").await, 3);
+        for node in 1..=3 {
+            assert_eq!(cluster.ask(node, Method::GET, "/echo", "").await.status, 403);
+        }
+
+        activate(&cluster, json!({ "on_failure": "fallback", "rollback_after": 5 })).await;
+        assert_eq!(cluster.parts(1).metadata.view().policy_by_name("probe").unwrap().fault_limit, Some(5));
+        let other = post(&cluster, "activate", json!({ "digest": "least-ratio" }), 200).await;
+        assert_eq!(other["settings"]["config"], "", "another policy inherits nothing");
+    });
+}
+
+#[test]
+fn invalid_settings_change_nothing() {
+    run(async {
+        let cluster = with_probe(72).await;
+        let before = get(&cluster, "/admin/policies").await;
+        for (body, status, expected) in [
+            (json!({ "digest": "probe", "config": "typo", "rollback_after": 1 }), 422, "line 1"),
+            (json!({ "digest": "probe", "config": "load-panic" }), 422, "panicked at"),
+            (json!({ "digest": "probe", "config": "x".repeat(65537) }), 413, "limit is 65536"),
+            (
+                json!({ "digest": "probe", "on_failure": "refuse", "rollback_after": 1 }),
+                400,
+                "automatic rollback",
+            ),
+            (json!({ "digest": "probe", "on_failure": "ignore" }), 400, "fallback"),
+            (json!({ "digest": "least-ratio", "config": "x" }), 422, "takes no configuration"),
+            (json!({ "digest": "native", "config": "x" }), 400, "takes no configuration"),
+            (json!({ "digest": "rules" }), 404, "push builtin:rules"),
+        ] {
+            let problem = post(&cluster, "activate", body, status).await;
+            assert!(problem["detail"].as_str().unwrap().contains(expected), "{problem}");
+        }
+        let after = get(&cluster, "/admin/policies").await;
+        assert_eq!((&after["audit"], &after["settings"]), (&before["audit"], &before["settings"]));
+    });
+}
+
+#[test]
+fn another_configuration_can_be_forecast_and_shadowed() {
+    run(async {
+        let cluster = with_probe(73).await;
+        activate(&cluster, json!({ "config": "highest /" })).await;
+        assert_eq!(
+            post(&cluster, "probe/simulate", json!({ "streams": 6 }), 200).await["nodes"][2]["gets"],
+            6
+        );
+        let config = "refuse /\necho /a";
+        assert_eq!(
+            post(&cluster, "probe/simulate", json!({ "streams": 6, "config": config }), 200).await["unplaced"],
+            6
+        );
+
+        post(&cluster, "shadow", json!({ "digest": "probe", "config": config }), 200).await;
+        let findings = || cluster.parts(1).policies.findings().map(|(_, findings)| findings);
+        until(|| findings().is_some()).await;
+        assert_eq!(place(&cluster, "/a").await, 3);
+        until(|| findings().is_some_and(|it| it.placements.judged() > 0 && it.routes.judged() > 0)).await;
+        let report = get(&cluster, "/admin/policies/shadow").await;
+        assert_eq!(
+            report["placements"]["differed"]["refuse"]["examples"][0]["candidate"],
+            "refuse: refused by probe"
+        );
+        assert!(report["routes"]["differed"]["reject"].to_string().contains("path=/a"), "{report}");
+
+        post(&cluster, "shadow", json!({ "digest": "probe", "config": "" }), 200).await;
+        until(|| findings().is_some_and(|it| it.placements.judged() == 0)).await;
+    });
+}
+
+#[test]
+fn any_node_lists_the_failures_of_all_nodes() {
+    run(async {
+        let mut cluster = with_probe(74).await;
+        activate(&cluster, json!({ "config": "panic /a\nroute-panic /b" })).await;
+        place(&cluster, "/a").await;
+        cluster.ask(3, Method::GET, "/b", "").await;
+        let log = get(&cluster, "/admin/policy-failures").await;
+        let nodes = |message: &str| {
+            let failures = log["failures"].as_array().unwrap().iter();
+            let matching = failures.filter(|it| it["message"].as_str().unwrap().ends_with(message));
+            matching.map(|it| it["nodes"].clone()).collect::<Value>()
+        };
+        assert_eq!(
+            (nodes("cannot place /a"), nodes("cannot route /b")),
+            (json!([[1, 2, 3]]), json!([[3]])),
+            "{log}"
+        );
+        cluster.kill(3);
+        assert_eq!(get(&cluster, "/admin/policy-failures").await["missing_nodes"], json!([3]));
+    });
+}
+
+#[test]
+fn the_new_interface_and_settings_need_a_finalized_cluster() {
+    run(async {
+        let mut cluster = Cluster::new(75);
+        cluster.fail_point(1, "raft.bootstrap.v14", "error");
+        cluster.bootstrap(1).await;
+        let (client, url) =
+            (cluster.client(), format!("{}/admin/policies/probe", crate::harness::admin_url(1)));
+        let push = async || client.request("PUT", url.clone()).body(PROBE).send().await.unwrap();
+        let refuse = json!({ "digest": "least-ratio", "on_failure": "refuse" });
+        for problem in [
+            push().await.expect(409).unwrap().json().unwrap(),
+            post(&cluster, "activate", refuse.clone(), 409).await,
+        ] {
+            assert!(problem["detail"].as_str().unwrap().contains("upgrade finalize"), "{problem}");
+        }
+        assert_eq!(cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "").await.status, 200);
+        assert_eq!(push().await.status, 201);
+        post(&cluster, "activate", refuse, 200).await;
+    });
+}
