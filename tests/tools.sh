@@ -50,6 +50,9 @@ install_node_modules() {
 install_build_tools() {
     has cc || install_package build-essential
     install_cargo_tool cargo-nextest 0.9.143
+    [[ -d $(rustc --print target-libdir --target wasm32-unknown-unknown) ]] ||
+        rustup target add wasm32-unknown-unknown ||
+        echo "cannot install the wasm32-unknown-unknown target, so tests that build policies will fail" >&2
     # Includes the crates of other platforms, whose licences a test checks.
     cargo --config net.retry=10 fetch --locked --quiet
 }

@@ -2,7 +2,7 @@
 //! very commands of the page, run by a shell.
 
 use anyhow::{Context, Result, ensure};
-use headwater_guest_build::{Toolchain, Workspace};
+use headwater_guest_build::Workspace;
 use headwater_harness::{placed_stream, run};
 use std::path::Path;
 use std::process::Stdio;
@@ -16,11 +16,6 @@ fn commands(page: &str) -> Result<Vec<&str>> {
 
 #[test]
 fn a_newcomer_gets_from_nothing_to_an_active_policy_by_the_page_alone() {
-    // The page says how to install it; a test does not.
-    if !Toolchain::detect().is_ok_and(|toolchain| toolchain.has_target()) {
-        eprintln!("not walked, the target wasm32-unknown-unknown is not installed");
-        return;
-    }
     run(async {
         let cluster = headwater_harness::cluster!().slow_eviction().slots(&[1, 4, 4]).start().await?;
         let root = Workspace::default().root().to_owned();
@@ -43,6 +38,7 @@ fn a_newcomer_gets_from_nothing_to_an_active_policy_by_the_page_alone() {
             .env("HEADWATER_ADMIN_URL", cluster.node(2).admin().base())
             // What the crate depends on is the same in each run: built once.
             .env("CARGO_TARGET_DIR", root.join("target/newcomer"))
+            .env_remove("CARGO_MANIFEST_DIR")
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
@@ -52,12 +48,64 @@ fn a_newcomer_gets_from_nothing_to_an_active_policy_by_the_page_alone() {
         cluster.settled().await?;
         let policy = &cluster.node(3).admin().cluster().await?["policy"];
         ensure!(policy["name"] == "spread", "{policy}\n{said}");
-        // Node 1 has the page's own stream. The template's rule looks at streams alone; the default one would give
-        // the third to node 2.
-        for (number, node) in [2, 3, 1].into_iter().enumerate() {
+        // Node 1 has the page's own stream. The rule ignores slots, and its configuration excludes node 3.
+        for (number, node) in [2, 1, 2].into_iter().enumerate() {
             let owner = placed_stream(&cluster, cluster.node(1), &format!("/streams/{number}")).await?;
             ensure!(owner == node, "stream {number} is on node {owner}");
         }
         Ok(())
     });
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "runs the toolchain on real files")]
+fn a_moved_crate_builds_with_its_rustflags_and_reports_panics() -> Result<()> {
+    let root = Workspace::default().root().to_owned();
+    let temporary = tempfile::tempdir()?;
+    let headwater = |dir: &Path, arguments: &str, variables: &[(&str, &str)], code: i32| {
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_headwater"))
+            .args(arguments.split(' '))
+            .current_dir(dir)
+            .env("CARGO_TARGET_DIR", root.join("target/newcomer"))
+            .env_remove("CARGO_MANIFEST_DIR")
+            .env_remove("RUSTFLAGS")
+            .envs(variables.iter().copied())
+            .output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.code() == Some(code), "{arguments}: {text}");
+        Ok(text)
+    };
+    headwater(temporary.path(), "policy new flags", &[], 0)?;
+    let dir = temporary.path().join("another name");
+    std::fs::rename(temporary.path().join("flags"), &dir)?;
+    std::fs::copy(root.join("Cargo.lock"), dir.join("Cargo.lock"))?;
+    std::fs::create_dir(dir.join(".cargo"))?;
+    let source = std::fs::read_to_string(dir.join("src/decide.rs"))?;
+    let panic = r#"assert!(candidates.is_empty(), "flags {:?}", [cfg!(a), cfg!(b), cfg!(c)]); let best"#;
+    std::fs::write(dir.join("src/decide.rs"), source.replace("let best", panic))?;
+
+    for (config, variables, expected) in [
+        ("build.rustflags = '--cfg a'", &[][..], "flags [true, false, false]"),
+        ("target.'cfg(not(unix))'.rustflags = ['--cfg', 'b']", &[], "flags [false, true, false]"),
+        ("", &[("RUSTFLAGS", "--cfg c")], "flags [false, false, true]"),
+    ] {
+        std::fs::write(dir.join(".cargo/config.toml"), config)?;
+        headwater(&dir, "policy build", variables, 0)?;
+        let report = headwater(&dir, "policy test flags.wasm scenarios/basic.toml", &[], 1)?;
+        ensure!(
+            report.contains("/orders/1: panicked at src/decide.rs:") && report.contains(expected),
+            "{report}"
+        );
+    }
+    let component = String::from_utf8_lossy(&std::fs::read(dir.join("flags.wasm"))?).into_owned();
+    ensure!(!component.contains("another name") && !component.contains("/.cargo/"), "found a local path");
+
+    let module = root.join("target/newcomer/wasm32-unknown-unknown/release/flags.wasm");
+    std::fs::copy(module, dir.join("core.wasm"))?;
+    headwater(&dir, "policy build core.wasm", &[], 0)?;
+    std::fs::write(dir.join("bad.conf"), "\ninclude 1")?;
+    let error =
+        headwater(&dir, "policy test core.policy.wasm scenarios/basic.toml --config bad.conf", &[], 1)?;
+    ensure!(error.contains("bad.conf: ") && error.contains("line 2: expected `exclude"), "{error}");
+    Ok(())
 }

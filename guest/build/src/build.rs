@@ -101,10 +101,15 @@ pub fn build(workspace: &Workspace, toolchain: &Toolchain, policy: &str) -> Resu
     encode(&std::fs::read(&module).with_context(|| format!("reading {}", module.display()))?)
 }
 
-/// Wraps a core module of any compiler that exports the functions of `wit/policy.wit` under the names of the
-/// canonical ABI, and imports nothing.
+/// Wraps a core module of any compiler that exports the functions of either interface version under the names
+/// of the canonical ABI, and imports nothing.
 pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
-    embed(include_str!("../../../wit/policy.wit"), module.to_vec())
+    const EXPORT: &[u8] = b"headwater:policy/about@0.3.0#describe";
+    let wit = match module.windows(EXPORT.len()).any(|window| window == EXPORT) {
+        true => include_str!("../../../wit/0.3.0/policy.wit"),
+        false => include_str!("../../../wit/policy.wit"),
+    };
+    embed(wit, module.to_vec())
 }
 
 /// Wraps a core module as a component of the world `policy` in this text.

@@ -11,6 +11,7 @@ mod build;
 pub mod hostile;
 mod manifest;
 mod outside;
+mod rustflags;
 mod workspace;
 
 pub use build::{Toolchain, build, encode, wrap};

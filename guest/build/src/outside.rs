@@ -4,6 +4,7 @@
 //! line, so its manifest needs no profile. Its lock file, if it has one, is respected.
 
 use crate::build::{TARGET, Toolchain, cargo, encode, output};
+use crate::rustflags;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::fs;
@@ -77,6 +78,8 @@ pub fn build_outside(folder: &Path, toolchain: &Toolchain) -> Result<Outside> {
         .map(|(folder, name)| format!("--remap-path-prefix={}=/{name}", folder.display()))
         .collect();
     flags.push(toolchain.rustflags(folder));
+    // Last, so that the author's own path mappings win.
+    flags.extend(rustflags::resolve(folder, &metadata.target_directory).context("cannot resolve rustflags")?);
     let status = cargo()
         .args(["rustc", "--lib", "--crate-type", "cdylib", "--target", TARGET, "--release"])
         .args(["--package", &package.name, "--manifest-path"])

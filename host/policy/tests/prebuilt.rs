@@ -8,12 +8,14 @@
 
 use bytes::Bytes;
 use headwater_guest_build::{Manifest, Toolchain, Workspace, build, differences, sha256, wrap};
+use headwater_metadata::decision::{Config, Trigger};
 use headwater_metadata::{Candidate, Choice, Load, NodeId, Placement, Reported, StreamId, Subject};
 use headwater_policy::{
-    Decision, Operation, Options, Ownership, Policies, builtin, check, digest_of, native_route,
+    Decision, Operation, Options, Ownership, Policies, Trial, builtin, check, digest_of, native_route,
+    shipped,
 };
 use headwater_policy_sdk as sdk;
-use headwater_policy_sdk::Policy;
+use headwater_policy_sdk::{Policy, v3};
 use highest_id::HighestId;
 use least_loaded::LeastLoaded;
 use least_ratio::LeastRatio;
@@ -109,8 +111,8 @@ fn sdk_labels(labels: &BTreeMap<String, String>) -> Vec<sdk::Label> {
     labels.iter().map(|(key, value)| sdk::Label { key: key.clone(), value: value.clone() }).collect()
 }
 
-fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choice {
-    let candidates: Vec<_> = candidates
+fn sdk_candidates(candidates: &[Candidate]) -> Vec<sdk::Candidate> {
+    candidates
         .iter()
         .map(|c| sdk::Candidate {
             id: c.id.0,
@@ -125,7 +127,10 @@ fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choic
                 placed_since: it.placed_since,
             }),
         })
-        .collect();
+        .collect()
+}
+
+fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choice {
     let subject = sdk::Subject {
         id: subject.id.0,
         name: subject.name.to_string(),
@@ -133,7 +138,7 @@ fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choic
         proposer: subject.proposer.0,
         proposer_labels: sdk_labels(&subject.proposer_labels),
     };
-    P::place(&subject, &candidates).map_or(Choice::None, |node| Choice::Node(NodeId(node)))
+    P::place(&subject, &sdk_candidates(candidates)).map_or(Choice::None, |node| Choice::Node(NodeId(node)))
 }
 
 fn route_case(numbers: &mut Numbers) -> (NodeId, (Operation, sdk::Operation), (Ownership, sdk::Ownership)) {
@@ -184,6 +189,52 @@ fn decide_alike<P: Policy>(component: &[u8]) {
     let counts = policies.counters();
     assert_eq!((counts.placements, counts.routes), (inputs(), inputs()));
     assert_eq!(counts.routing_instances, 1, "one thread needs one warm instance");
+}
+
+const RULES: &str = "place = [
+    { prefix = '/billing/', require = { zone = ['a', 'b'] }, prefer = { rack = '1' } },
+    { prefix = '/billing/eu/', nodes-per-tenant = 2 },
+]";
+
+/// A 0.3.0 component and its native build give the same choices and reasons.
+fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
+    let trial = Trial::load_configured(component, &Config::new(config)).expect("loads");
+    let native = P::configure(config).expect("a valid configuration");
+    let triggers = [
+        (Trigger::FirstUse, v3::Trigger::FirstUse),
+        (Trigger::Failover, v3::Trigger::Failover),
+        (Trigger::Revival, v3::Trigger::Revival),
+        (Trigger::Drain, v3::Trigger::Drain),
+        (Trigger::Shutdown, v3::Trigger::Shutdown),
+        (Trigger::Rebalance, v3::Trigger::Rebalance),
+        (Trigger::Check, v3::Trigger::Check),
+    ];
+    let mut numbers = Numbers(3);
+    for (trigger, sdk_trigger) in triggers.into_iter().cycle().take(inputs() as usize) {
+        let (subject, candidates) = case(&mut numbers);
+        if candidates.is_empty() {
+            continue;
+        }
+        let previous = numbers.count().checked_sub(1);
+        let decided = trial.decide(&subject, &candidates, previous.map(NodeId), trigger).expect("runs");
+        let choice = match (decided.fallback, decided.node) {
+            (Some(_), _) => v3::Choice::NoPreference,
+            (None, Some(node)) => v3::Choice::Node(node.0),
+            (None, None) => v3::Choice::Refuse,
+        };
+        let subject = v3::Subject {
+            name: subject.name.to_string(),
+            previous,
+            trigger: sdk_trigger,
+            ..Default::default()
+        };
+        let verdict = v3::Verdict { choice, reason: decided.reason.to_string() };
+        assert_eq!(
+            verdict,
+            native.place(&subject, &sdk_candidates(&candidates)),
+            "{subject:?} {candidates:?}"
+        );
+    }
 }
 
 /// Who has a stream, seen from node 1, and where the request goes: every state, here and elsewhere, each
@@ -238,6 +289,10 @@ fn decides_as_native(name: &str, component: &[u8]) {
         "highest-id" => decide_alike::<HighestId>(component),
         "rendezvous" => decide_alike::<Rendezvous>(component),
         "reserved" => decide_alike::<Reserved>(component),
+        "probe" => {
+            place_alike::<probe::Probe>(component, "refuse /billing/eu\nalternate /billing\nabstain //")
+        }
+        "rules" => place_alike::<rules::Rules>(component, RULES),
         "tenant-shuffle" => decide_alike::<TenantShuffle>(component),
         "zone-affinity" => decide_alike::<ZoneAffinity>(component),
         other => panic!("the policy {other} is not compared with its native side"),
@@ -265,8 +320,12 @@ fn prebuilt_components_decide_as_the_native_policies_do() {
         let component = std::fs::read(workspace.component(&name)).expect("prebuilt");
         let report = check(&component, 10).expect("accepted");
         assert_eq!(report.description.name, name);
-        let ours = ["about", "placement", "routing"].map(|it| format!("headwater:policy/{it}@0.2.0"));
-        assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from(ours), "{name}");
+        let (version, interfaces) = match name.as_str() {
+            "probe" | "rules" => ("0.3.0", "about configuration diagnostics placement routing"),
+            _ => ("0.2.0", "about placement routing"),
+        };
+        let ours = interfaces.split(' ').map(|it| format!("headwater:policy/{it}@{version}"));
+        assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from_iter(ours), "{name}");
         decides_as_native(&name, &component);
     }
 }
@@ -340,5 +399,28 @@ fn a_rebuild_gives_the_same() {
     match same {
         true => say("rebuilt with the same rustc, equal bytes"),
         false => say(&format!("rebuilt with {}, equal decisions", toolchain.version)),
+    }
+}
+
+#[test]
+fn every_policy_except_the_probe_is_embedded() {
+    let mut names = Workspace::default().policies().expect("policies");
+    names.retain(|name| name != "probe");
+    assert_eq!(Vec::from_iter(shipped::names()), names);
+}
+
+/// Clusters and scripts refer to these components by digest.
+#[test]
+fn released_components_keep_their_digests() {
+    for (name, digest) in [
+        ("highest-id", "7e975f0601dffb7e"),
+        ("least-loaded", "fbc546f57a96f038"),
+        ("least-ratio", "4b13cf6071141102"),
+        ("rendezvous", "a9178b0a3fad2b42"),
+        ("reserved", "db61ca07d3b02069"),
+        ("tenant-shuffle", "a658db3f9e76d13b"),
+        ("zone-affinity", "2f1507aff3aa2969"),
+    ] {
+        assert!(sha256(shipped::get(name).expect(name)).starts_with(digest), "{name}");
     }
 }

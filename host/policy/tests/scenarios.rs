@@ -4,8 +4,9 @@
 #![allow(clippy::disallowed_methods)]
 
 use headwater_guest_build::Workspace;
+use headwater_metadata::decision::Config;
 use headwater_policy::Trial;
-use headwater_policy::scenario::{Scenario, run};
+use headwater_policy::scenario::Suite;
 use headwater_policy::simulate::{Setup, agreement, parse_event, parse_nodes, simulate};
 
 fn policy(name: &str) -> Trial {
@@ -24,8 +25,9 @@ fn shipped_policies_decide_as_their_scenarios_say() {
         for file in files {
             let path = file.expect("an entry").path();
             let text = std::fs::read_to_string(&path).expect("readable");
-            let scenario = Scenario::parse(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-            for outcome in run(&policy, &scenario).expect("runs") {
+            let scenario = Suite::parse(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+            let policy = policy.configured(&scenario.config()).expect("a valid configuration");
+            for outcome in scenario.run(&policy).expect("runs") {
                 assert!(outcome.passed(), "{}: {outcome:#?}", path.display());
                 cases += 1;
             }
@@ -81,4 +83,86 @@ fn a_rule_that_goes_by_the_path_sees_the_names_that_were_asked_for() {
     };
     assert_eq!(placed(None), [0, 10]);
     assert_eq!(placed(Some("/logs/{n}")), [10, 0]);
+}
+
+#[test]
+fn rules_at_their_limits_stay_within_the_fuel() {
+    let rules = policy("rules");
+    let long = "a".repeat(123);
+    let repeat = |count: usize, item: &dyn Fn(usize) -> String| (0..count).map(item).collect::<String>();
+    let networks = |rule| repeat(4, &|n| format!("'fd00::{rule:x}:{n}',"));
+    let selector = repeat(8, &|n| format!("label-{n} = ['a', 'b', 'c', 'd'],"));
+    let labels = repeat(16, &|n| format!("label-{n} = 'd',"));
+    let nodes = repeat(100, &|n| format!("{{ id = {}, labels = {{ {labels} }} }},", n + 1));
+    let path = format!("/{}255/{}", "%61".repeat(123), "%62".repeat(1200));
+    for (config, reason, route) in [
+        (
+            repeat(1024, &|n| format!("[[place]]\nprefix = '/{n}/'\nrequire = {{ kind = 'gpu-{n}' }}\n")),
+            "no rule",
+            "redirect",
+        ),
+        (repeat(400, &|n| format!("[[place]]\nprefix = '/{long}{n}/'\n")), "a255/", "redirect"),
+        (
+            format!(
+                "[[place]]\nprefix='/'\nrequire={{{selector}}}\nprefer={{{selector}}}\nnodes-per-tenant=50"
+            ),
+            "requires",
+            "redirect",
+        ),
+        (
+            repeat(256, &|n| {
+                format!("[[route]]\nprefix='/{long}{n}/'\nclients=[{}]\naction='forward'\n", networks(n))
+            }),
+            "no rule",
+            "forward",
+        ),
+    ] {
+        let text = format!(
+            r#"
+            config = {config:?}
+            nodes = [{nodes}]
+            [[place]]
+            name = "many nodes"
+            stream = "{path}"
+            expect = "any"
+            reason = "{reason}"
+            [[place]]
+            name = "one node"
+            stream = "{path}"
+            nodes = [{{ id = 1, labels = {{ {labels} }} }}]
+            expect = 1
+            [[route]]
+            name = "the last rule"
+            here = 1
+            operation = "read"
+            ownership = {{ opened = 2 }}
+            request = {{ path = "{path}", client = "fd00::ff:3" }}
+            expect = {{ {route} = 2 }}
+            "#
+        );
+        let suite = Suite::parse(&text).unwrap();
+        for outcome in suite.run(&rules.configured(&suite.config()).unwrap()).unwrap() {
+            assert!(outcome.passed(), "{}: {:?}", outcome.name, outcome.lines);
+        }
+    }
+}
+
+#[test]
+fn the_examples_in_the_docs_are_valid() {
+    let rules = policy("rules");
+    let blocks = |page: &'static str| {
+        let blocks: Vec<_> =
+            page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+        assert!(!blocks.is_empty());
+        blocks
+    };
+    for config in blocks(include_str!("../../../docs/rules.md")) {
+        rules.configured(&Config::new(config)).expect(config);
+    }
+    for text in blocks(include_str!("../../../docs/policies.md")) {
+        let suite = Suite::parse(text).unwrap();
+        for outcome in suite.run(&rules.configured(&suite.config()).unwrap()).unwrap() {
+            assert!(outcome.passed(), "{outcome:?}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! `headwater policy new`: creates a policy crate from a template.
 //!
-//! The crate is a standalone workspace that depends on the SDK by path or git URL.
+//! The crate is a standalone workspace with its own copy of the SDK, unless `--sdk` names another source.
 
 use crate::output::{out, print_json};
 use anyhow::{Context, bail, ensure};
@@ -28,8 +28,7 @@ pub struct NewArgs {
     /// Output directory. Defaults to ./NAME.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// SDK source: a Headwater checkout or git URL. Defaults to the checkout that contains the current
-    /// directory or this executable.
+    /// SDK source: a Headwater checkout or git URL. By default the SDK is copied into the crate.
     #[arg(long, env = "HEADWATER_SDK", value_name = "DIR|URL")]
     sdk: Option<String>,
 }
@@ -37,6 +36,7 @@ pub struct NewArgs {
 /// Where the SDK comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Sdk {
+    Embedded,
     Checkout(PathBuf),
     Git(String),
 }
@@ -54,12 +54,14 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         Some(dir) => {
             let dir = std::path::absolute(dir)?;
             ensure!(is_checkout(env, &dir), "{} is not a Headwater checkout", dir.display());
+            ensure!(
+                env.disk.read(&dir.join("wit/0.3.0/policy.wit")).is_ok(),
+                "the SDK in {} lacks interface 0.3.0: update the checkout or omit --sdk",
+                dir.display()
+            );
             Sdk::Checkout(dir)
         }
-        None => Sdk::Checkout(
-            find_checkout(env)
-                .context("cannot find a Headwater checkout for the SDK: pass --sdk DIR or --sdk URL")?,
-        ),
+        None => Sdk::Embedded,
     };
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     if env.disk.list(&dir).is_ok_and(|entries| !entries.is_empty()) {
@@ -87,11 +89,16 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
 /// Renders the templates.
 fn render(name: &str, sdk: &Sdk) -> Vec<(&'static str, String)> {
     let dependency = match sdk {
+        Sdk::Embedded => "path = \"sdk\"".to_owned(),
         Sdk::Checkout(dir) => format!("path = {:?}", dir.join("guest/sdk").display().to_string()),
         Sdk::Git(url) => format!("git = {url:?}"),
     };
     let fill = |text: &str| text.replace("{name}", name).replace("{sdk}", &dependency);
-    FILES.into_iter().map(|(path, text)| (path, fill(text))).collect()
+    let mut files: Vec<_> = FILES.into_iter().map(|(path, text)| (path, fill(text))).collect();
+    if *sdk == Sdk::Embedded {
+        files.extend(super::sdk::files());
+    }
+    files
 }
 
 fn is_valid_name(name: &str) -> bool {
@@ -104,17 +111,6 @@ fn is_valid_name(name: &str) -> bool {
 
 fn is_checkout(env: &Env, dir: &Path) -> bool {
     env.disk.read(&dir.join("guest/sdk/Cargo.toml")).is_ok()
-}
-
-/// Finds the checkout that contains the current directory, the running cargo package or this executable.
-fn find_checkout(env: &Env) -> Option<PathBuf> {
-    let starts = [
-        std::env::current_dir().ok(),
-        std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from),
-        std::env::current_exe().ok(),
-    ];
-    let mut dirs = starts.iter().flatten().flat_map(|start| start.ancestors());
-    dirs.find(|dir| is_checkout(env, dir)).map(Path::to_owned)
 }
 
 #[cfg(test)]

@@ -13,20 +13,21 @@ fn validates_names() {
 #[test]
 fn templates_render_to_a_valid_manifest_and_scenario() {
     let git = Sdk::Git("https://example.org/headwater".to_owned());
-    for sdk in [Sdk::Checkout("/src/headwater".into()), git] {
+    for sdk in [Sdk::Embedded, Sdk::Checkout("/src/headwater".into()), git] {
         let files = render("spread", &sdk);
-        for (path, text) in &files {
+        for (path, text) in &files[..FILES.len()] {
             for placeholder in ["{name}", "{sdk}"] {
                 assert!(!text.contains(placeholder), "{path} has {placeholder}");
             }
         }
         let find = |name| files.iter().find(|(path, _)| *path == name).map(|(_, text)| text.as_str());
         let scenario = find("scenarios/basic.toml").expect("a scenario");
-        headwater_policy::scenario::Scenario::parse(scenario).expect("a scenario");
+        headwater_policy::scenario::Suite::parse(scenario).expect("a scenario");
         let manifest = find("Cargo.toml").expect("a manifest");
         let source = match sdk {
-            Sdk::Checkout(_) => "{ path = \"/src/headwater/guest/sdk\" }",
-            Sdk::Git(_) => "{ git = \"https://example.org/headwater\" }",
+            Sdk::Embedded => "{ path = \"sdk\", features = [\"v3\"] }",
+            Sdk::Checkout(_) => "{ path = \"/src/headwater/guest/sdk\", features = [\"v3\"] }",
+            Sdk::Git(_) => "{ git = \"https://example.org/headwater\", features = [\"v3\"] }",
         };
         assert!(manifest.contains(source), "{manifest}");
     }

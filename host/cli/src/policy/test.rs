@@ -1,12 +1,14 @@
 //! `headwater policy test`: runs scenario files against a component.
 
-use super::files::{load_policy, read_scenario};
+use super::files::{read_component, read_config, read_scenario};
 use crate::output::format::plural;
 use crate::output::{out, print_json};
+use anyhow::Context;
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_policy::scenario::{self, Line, Outcome};
+use headwater_policy::Loaded;
+use headwater_policy::scenario::{Line, Outcome};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -14,20 +16,29 @@ use std::path::PathBuf;
 /// Arguments of `headwater policy test`.
 #[derive(Args, Clone, Debug)]
 pub struct TestArgs {
-    /// Component file, or `builtin` for the built-in policy.
+    /// Component file, `builtin` for the default policy, or `builtin:NAME`.
     file: PathBuf,
     /// Scenario files, TOML or JSON.
     #[arg(required = true, value_name = "SCENARIO")]
     scenarios: Vec<PathBuf>,
+    /// Policy configuration. Overrides `config` in the scenario files.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
 }
 
 /// Runs the scenarios. The exit code is 1 if any case fails.
 pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
-    let policy = load_policy(env, &args.file)?;
+    let config = args.config.as_deref().map(|file| read_config(env, Some(file))).transpose()?;
+    let policy = Loaded::new(&read_component(env, &args.file)?)
+        .with_context(|| format!("cannot load policy {}", args.file.display()))?;
     let mut files = Vec::new();
     for path in &args.scenarios {
         let scenario = read_scenario(env, path)?;
-        files.push((path.display().to_string(), scenario::run(&policy, &scenario)?));
+        let source = args.config.as_ref().unwrap_or(path).display();
+        let trial = policy
+            .trial(&config.clone().unwrap_or_else(|| scenario.config()))
+            .with_context(|| format!("cannot configure the policy from {source}"))?;
+        files.push((path.display().to_string(), scenario.run(&trial)?));
     }
     let passed = files.iter().flat_map(|(_, outcomes)| outcomes).all(Outcome::passed);
     match as_json {

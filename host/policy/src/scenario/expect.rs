@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Who shall take streams.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(untagged, expecting = "expected a node's id, a list of ids, a table of ids and counts, or \"none\"")]
+#[serde(untagged, expecting = "expected a node's id, a list of ids, a table of ids and counts, or a keyword")]
 pub enum Expected {
     /// This node, all of them.
     Node(u64),
@@ -13,7 +13,7 @@ pub enum Expected {
     Any(Vec<u64>),
     /// These nodes, so many each.
     Counts(BTreeMap<String, u64>),
-    /// `none`: there is nobody who could.
+    /// `none`: there is no candidate. `refused`: the policy refuses. `any`: anything but a failure.
     Word(String),
 }
 
@@ -36,7 +36,7 @@ pub enum Line {
 }
 
 impl Line {
-    fn new(right: bool, expected: String, found: String) -> Line {
+    pub(super) fn new(right: bool, expected: String, found: String) -> Line {
         if right { Line::Same { same: found } } else { Line::Differs { expected, found } }
     }
 
@@ -46,10 +46,22 @@ impl Line {
     }
 }
 
-/// Streams by the node that took them; `None` for those that nobody took.
-pub(super) type Taken = BTreeMap<Option<u64>, u64>;
+/// Where a stream went.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    None,
+    Refused,
+    Node(u64),
+}
+
+/// Stream counts by owner.
+pub(super) type Taken = BTreeMap<Owner, u64>;
 
 impl Expected {
+    pub(super) fn is(&self, keyword: &str) -> bool {
+        matches!(self, Expected::Word(word) if word == keyword)
+    }
+
     pub(super) fn validate(&self, nodes: &BTreeSet<u64>, count: u64) -> Result<(), String> {
         let ids: Vec<u64> = match self {
             Expected::Node(node) => vec![*node],
@@ -65,9 +77,9 @@ impl Expected {
                 let ids = counts.keys().map(|id| id.parse().map_err(|_| format!("invalid node id {id:?}")));
                 ids.collect::<Result<_, _>>()?
             }
-            Expected::Word(word) if word == "none" => Vec::new(),
+            Expected::Word(word) if ["none", "refused", "any"].contains(&word.as_str()) => Vec::new(),
             Expected::Word(word) => {
-                return Err(format!("invalid `expect` {word:?}; the only keyword is \"none\""));
+                return Err(format!("invalid `expect` {word:?}; the keywords are none, refused and any"));
             }
         };
         match ids.iter().find(|id| !nodes.contains(id)) {
@@ -80,15 +92,19 @@ impl Expected {
     pub(super) fn compare(&self, taken: &Taken, within: u64) -> Vec<Line> {
         match self {
             Expected::Counts(counts) => by_count(counts, taken, within),
-            Expected::Node(node) => vec![self.all_of_them(taken, |who| who == Some(*node))],
+            Expected::Node(node) => vec![self.all_of_them(taken, |who| who == Owner::Node(*node))],
             Expected::Any(ids) => {
-                vec![self.all_of_them(taken, |who| who.is_some_and(|id| ids.contains(&id)))]
+                vec![self.all_of_them(taken, |who| matches!(who, Owner::Node(id) if ids.contains(&id)))]
             }
-            Expected::Word(_) => vec![self.all_of_them(taken, |who| who.is_none())],
+            Expected::Word(_) if self.is("any") => vec![self.all_of_them(taken, |_| true)],
+            Expected::Word(_) if self.is("refused") => {
+                vec![self.all_of_them(taken, |who| who == Owner::Refused)]
+            }
+            Expected::Word(_) => vec![self.all_of_them(taken, |who| who == Owner::None)],
         }
     }
 
-    fn all_of_them(&self, taken: &Taken, right: impl Fn(Option<u64>) -> bool) -> Line {
+    fn all_of_them(&self, taken: &Taken, right: impl Fn(Owner) -> bool) -> Line {
         let all = taken.values().sum::<u64>();
         let found = match all {
             1 => taken.keys().map(|who| name(*who)).collect(),
@@ -103,20 +119,21 @@ impl Expected {
 
     fn in_words(&self) -> String {
         match self {
-            Expected::Node(node) => name(Some(*node)),
+            Expected::Node(node) => name(Owner::Node(*node)),
             Expected::Any(ids) => {
                 let ids: Vec<_> = ids.iter().map(u64::to_string).collect();
                 format!("one of nodes {}", ids.join(", "))
             }
             Expected::Counts(_) => "counts".to_owned(),
-            Expected::Word(_) => name(None),
+            Expected::Word(_) if self.is("none") => name(Owner::None),
+            Expected::Word(word) => word.clone(),
         }
     }
 }
 
 fn by_count(counts: &BTreeMap<String, u64>, taken: &Taken, within: u64) -> Vec<Line> {
-    let mut wanted: BTreeMap<Option<u64>, u64> =
-        counts.iter().filter_map(|(id, count)| Some((Some(id.parse().ok()?), *count))).collect();
+    let mut wanted: BTreeMap<Owner, u64> =
+        counts.iter().filter_map(|(id, count)| Some((Owner::Node(id.parse().ok()?), *count))).collect();
     for who in taken.keys() {
         wanted.entry(*who).or_default();
     }
@@ -130,6 +147,10 @@ fn by_count(counts: &BTreeMap<String, u64>, taken: &Taken, within: u64) -> Vec<L
     lines.collect()
 }
 
-fn name(who: Option<u64>) -> String {
-    who.map_or("no node".to_owned(), |id| format!("node {id}"))
+fn name(who: Owner) -> String {
+    match who {
+        Owner::None => "no node".to_owned(),
+        Owner::Refused => "refused".to_owned(),
+        Owner::Node(id) => format!("node {id}"),
+    }
 }

@@ -1,5 +1,6 @@
 //! The scenario file format: a cluster state and the expected decisions, in TOML or JSON. `run.rs` calls the
-//! policy and `expect.rs` compares the results.
+//! policy and `expect.rs` compares the results. The types here cover interface 0.2.0, and `file.rs` has the full
+//! format.
 //!
 //! ```toml
 //! policy = "zone-affinity"                # optional: what this is about
@@ -25,9 +26,15 @@
 //! ```
 
 mod expect;
+mod export;
+mod file;
 mod run;
+mod syntax;
 
 pub use expect::{Expected, Line};
+pub(crate) use export::{export_placement, export_route};
+#[doc(hidden)]
+pub use file::Suite;
 pub use run::{Outcome, run};
 
 /// Alias of [`DecisionSpec`].
@@ -41,7 +48,6 @@ use crate::routing::{Decision, Operation, Ownership};
 use crate::trial::Node;
 use headwater_metadata::NodeId;
 use serde::Deserialize;
-use std::collections::BTreeSet;
 
 /// A file of scenarios about one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -170,38 +176,13 @@ pub enum ScenarioError {
 impl Scenario {
     /// Reads one: JSON when it begins like an object, TOML otherwise.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-        let scenario: Scenario = match text.trim_start().starts_with('{') {
-            true => serde_json::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
-            false => toml::from_str(text).map_err(|error| ScenarioError::Form(error.to_string()))?,
-        };
+        let scenario: Scenario = syntax::parse(text).map_err(ScenarioError::Form)?;
         scenario.validate()?;
         Ok(scenario)
     }
 
     fn validate(&self) -> Result<(), ScenarioError> {
-        let wrong = |case: &str, what: String| Err(ScenarioError::Meaning { case: case.to_owned(), what });
-        if self.place.is_empty() && self.route.is_empty() {
-            return Err(ScenarioError::Form("no [[place]] or [[route]] cases: nothing to test".to_owned()));
-        }
-        for place in &self.place {
-            let nodes = place.nodes.as_ref().unwrap_or(&self.nodes);
-            let mut ids = BTreeSet::new();
-            if let Some(twice) = nodes.iter().find(|node| !ids.insert(node.id)) {
-                return wrong(&place.name, format!("duplicate node {}", twice.id));
-            }
-            if let Err(what) = place.expect.validate(&ids, place.count) {
-                return wrong(&place.name, what);
-            }
-            if place.count == 0 {
-                return wrong(&place.name, "`count` must be at least 1".to_owned());
-            }
-            if let Some(cause) = &place.fallback
-                && crate::Cause::ALL.iter().all(|known| known.as_str() != cause)
-            {
-                return wrong(&place.name, format!("unknown fallback cause {cause:?}"));
-            }
-        }
-        Ok(())
+        Suite::from(self.clone()).validate()
     }
 }
 

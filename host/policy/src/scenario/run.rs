@@ -1,9 +1,10 @@
 //! Runs a scenario against a policy and reports mismatches. Each case starts from the file's initial nodes.
 
-use super::expect::{Line, Taken};
-use super::{Place, Route, Scenario};
+use super::Scenario;
+use super::expect::{Line, Owner, Taken};
+use super::file::{ActionSpec, PlaceCase, RouteCase, Suite};
 use crate::counters::Cause;
-use crate::routing::Decision;
+use crate::routing::{Action, Decision, RequestData};
 use crate::trial::{Node, ResourceError, Trial};
 use headwater_metadata::{NodeId, StreamId, Subject};
 use serde::Serialize;
@@ -29,22 +30,32 @@ impl Outcome {
 
 /// Asks the policy everything, in the order of the file.
 pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, ResourceError> {
-    let mut outcomes = Vec::new();
-    if let Some(name) = scenario.policy.as_ref().filter(|name| **name != policy.description().name) {
-        outcomes.push(Outcome {
-            name: "policy name matches the scenario".to_owned(),
-            asked: "policy name".to_owned(),
-            lines: vec![Line::Differs { expected: name.clone(), found: policy.description().name.clone() }],
-        });
-    }
-    for case in &scenario.place {
-        outcomes.push(place(policy, case, case.nodes.as_ref().unwrap_or(&scenario.nodes))?);
-    }
-    outcomes.extend(scenario.route.iter().map(|case| route(policy, case, &scenario.nodes)));
-    Ok(outcomes)
+    Suite::from(scenario.clone()).run(policy)
 }
 
-fn place(policy: &Trial, case: &Place, nodes: &[Node]) -> Result<Outcome, ResourceError> {
+impl Suite {
+    /// Runs all cases against a policy that the caller has configured.
+    pub fn run(&self, policy: &Trial) -> Result<Vec<Outcome>, ResourceError> {
+        let mut outcomes = Vec::new();
+        if let Some(name) = self.policy.as_ref().filter(|name| **name != policy.description().name) {
+            outcomes.push(Outcome {
+                name: "policy name matches the scenario".to_owned(),
+                asked: "policy name".to_owned(),
+                lines: vec![Line::Differs {
+                    expected: name.clone(),
+                    found: policy.description().name.clone(),
+                }],
+            });
+        }
+        for case in &self.place {
+            outcomes.push(place(policy, case, case.nodes.as_ref().unwrap_or(&self.nodes))?);
+        }
+        outcomes.extend(self.route.iter().map(|case| route(policy, case, &self.nodes)));
+        Ok(outcomes)
+    }
+}
+
+fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, ResourceError> {
     let mut nodes = nodes.to_vec();
     let asked = format!("{} for {}", described(&nodes), streams(case));
     let proposer = case.proposer.or(nodes.first().map(|node| node.id)).unwrap_or_default();
@@ -59,24 +70,53 @@ fn place(policy: &Trial, case: &Place, nodes: &[Node]) -> Result<Outcome, Resour
     };
     let mut taken = Taken::new();
     let mut fallbacks: BTreeMap<Cause, u64> = BTreeMap::new();
+    let trigger = case.trigger().expect("validated when the file was parsed");
+    let (mut failure, mut refusal, mut wrong_reason) = (None, None, None);
     for number in 1..=case.count {
-        subject.id = StreamId(number);
-        subject.name = case.stream.replace("{n}", &number.to_string()).into();
-        let placed = policy.place(&subject, &policy.candidates(&nodes))?;
-        let who = placed.node.map(|node| node.0);
-        nodes.iter_mut().filter(|node| Some(node.id) == who).for_each(|node| node.give(1));
-        *taken.entry(who).or_default() += 1;
+        subject.id = StreamId(case.id.unwrap_or(number));
+        if case.id.is_none() {
+            subject.name = case.stream.replace("{n}", &number.to_string()).into();
+        }
+        let placed =
+            policy.decide(&subject, &policy.candidates(&nodes), case.previous.map(NodeId), trigger)?;
+        let detail = || format!("{}: {}", subject.name, placed.reason);
+        let owner = match placed.node {
+            Some(node) => Owner::Node(node.0),
+            None if placed.refused => Owner::Refused,
+            None => Owner::None,
+        };
+        nodes.iter_mut().filter(|node| Owner::Node(node.id) == owner).for_each(|node| node.give(1));
+        *taken.entry(owner).or_default() += 1;
+        if placed.refused {
+            refusal.get_or_insert_with(detail);
+        }
         if let Some(cause) = placed.fallback {
             *fallbacks.entry(cause).or_default() += 1;
+            if cause != Cause::NoAnswer {
+                failure.get_or_insert_with(detail);
+            }
         }
+        wrong_reason = wrong_reason.or_else(|| compare_reason(case.reason.as_deref(), &placed.reason));
+    }
+    if case.expect.is("any") && case.fallback.is_none() {
+        fallbacks.remove(&Cause::NoAnswer);
     }
     let mut lines = case.expect.compare(&taken, case.within);
-    lines.extend(who_decided(case, &fallbacks));
+    if let Some(found) = refusal.filter(|_| !case.expect.is("refused") && !case.expect.is("any")) {
+        lines.push(Line::Differs { expected: "no refusal".to_owned(), found });
+    }
+    if let Some(mut line) = who_decided(case, &fallbacks) {
+        if let (Line::Differs { found, .. }, Some(failure)) = (&mut line, failure) {
+            *found += &format!("; {failure}");
+        }
+        lines.push(line);
+    }
+    lines.extend(wrong_reason);
     Ok(Outcome { name: case.name.clone(), asked, lines })
 }
 
 /// A line about who decided, unless it was the policy and that was expected.
-fn who_decided(case: &Place, fallbacks: &BTreeMap<Cause, u64>) -> Option<Line> {
+fn who_decided(case: &PlaceCase, fallbacks: &BTreeMap<Cause, u64>) -> Option<Line> {
     let in_words = |cause: &str| format!("the native rule decided: {cause}");
     let policy = || "the policy decided".to_owned();
     let found = match fallbacks.is_empty() {
@@ -102,40 +142,63 @@ fn who_decided(case: &Place, fallbacks: &BTreeMap<Cause, u64>) -> Option<Line> {
     }
 }
 
-fn route(policy: &Trial, case: &Route, nodes: &[Node]) -> Outcome {
+fn route(policy: &Trial, case: &RouteCase, nodes: &[Node]) -> Outcome {
     let ownership = case.ownership.into();
     let is_node = |id: NodeId| nodes.is_empty() || nodes.iter().any(|node| node.id == id.0);
-    let (decision, fallback) = policy.route(NodeId(case.here), case.operation.into(), ownership, is_node);
-    let expected = Decision::from(case.expect);
-    let found = match fallback {
-        None => describe_decision(decision),
-        Some(cause) => format!("{}, by the native rule: {}", describe_decision(decision), cause.as_str()),
+    let (action, fault) =
+        policy.route_request(NodeId(case.here), case.operation.into(), ownership, &case.request, is_node);
+    let (actual, reason) = match &action {
+        Action::Route(Decision::Here) => (ActionSpec::Here, None),
+        Action::Route(Decision::Redirect(node)) => (ActionSpec::Redirect(node.0), None),
+        Action::Route(Decision::Forward(node)) => (ActionSpec::Forward(node.0), None),
+        Action::RedirectTo(node, name) => (ActionSpec::RedirectTo(node.0, name.to_string()), None),
+        Action::Reject(status, reason) => (ActionSpec::Reject(*status), Some(reason)),
     };
-    let line = match fallback.is_none() && decision == expected {
-        true => Line::Same { same: found },
-        false => Line::Differs { expected: describe_decision(expected), found },
-    };
-    Outcome {
-        name: case.name.clone(),
-        asked: format!(
-            "{:?} at node {} of a stream that is {}",
-            case.operation,
-            case.here,
-            describe_ownership(case)
-        ),
-        lines: vec![line],
+    let passed = fault.is_none() && (case.expect == actual || case.expect == ActionSpec::Any);
+    let mut found = describe_action(&actual);
+    found.extend(reason.map(|reason| format!(": {reason}")));
+    found.extend(fault.map(|fault| format!(", by the native rule: {}; {fault}", fault.cause.as_str())));
+    let mut lines = vec![Line::new(passed, describe_action(&case.expect), found)];
+    lines.extend(reason.and_then(|reason| compare_reason(case.reason.as_deref(), reason)));
+    let asked = format!(
+        "{:?} at node {} of a stream that is {}{}",
+        case.operation,
+        case.here,
+        describe_ownership(case),
+        describe_request(&case.request)
+    );
+    Outcome { name: case.name.clone(), asked, lines }
+}
+
+/// Returns a line if the reason lacks the expected text.
+fn compare_reason(expected: Option<&str>, reason: &str) -> Option<Line> {
+    let expected = expected.filter(|expected| !reason.contains(expected))?;
+    Some(Line::Differs {
+        expected: format!("a reason containing {expected:?}"),
+        found: format!("{reason:?}"),
+    })
+}
+
+fn describe_action(action: &ActionSpec) -> String {
+    match action {
+        ActionSpec::Here => "here".to_owned(),
+        ActionSpec::Redirect(node) => format!("redirect to node {node}"),
+        ActionSpec::Forward(node) => format!("forward to node {node}"),
+        ActionSpec::RedirectTo(node, name) => format!("redirect to address {name:?} of node {node}"),
+        ActionSpec::Reject(status) => format!("reject with {status}"),
+        ActionSpec::Any => "any decision".to_owned(),
     }
 }
 
-fn describe_decision(decision: Decision) -> String {
-    match decision {
-        Decision::Here => "here".to_owned(),
-        Decision::Redirect(node) => format!("redirect to node {node}"),
-        Decision::Forward(node) => format!("forward to node {node}"),
-    }
+fn describe_request(request: &RequestData) -> String {
+    let client = request.client.map(|client| client.to_string()).unwrap_or_default();
+    let fields = [("path", &request.path), ("host", &request.host), ("client", &client)];
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    let headers = request.headers.iter().map(|(name, value)| (name.as_str(), value));
+    fields.chain(headers).map(|(name, value)| format!(", {name} {value:?}")).collect()
 }
 
-fn describe_ownership(case: &Route) -> String {
+fn describe_ownership(case: &RouteCase) -> String {
     use super::OwnershipSpec::{Closed, Opened, Placed, Transferring, Unplaced, Unregistered};
     match case.ownership {
         Unregistered => "unregistered".to_owned(),
@@ -147,8 +210,10 @@ fn describe_ownership(case: &Route) -> String {
     }
 }
 
-fn streams(case: &Place) -> String {
-    let from = case.proposer.map(|node| format!(", asked for at node {node}")).unwrap_or_default();
+fn streams(case: &PlaceCase) -> String {
+    let mut from = case.proposer.map(|node| format!(", asked for at node {node}")).unwrap_or_default();
+    from.extend(case.trigger.as_ref().map(|trigger| format!(", trigger {trigger}")));
+    from.extend(case.previous.map(|node| format!(", previous owner {node}")));
     match case.count {
         1 => format!("{}{from}", case.stream),
         count => format!("{count} streams {}{from}", case.stream),

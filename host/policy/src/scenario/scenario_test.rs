@@ -1,5 +1,9 @@
 use super::*;
-use crate::trial::Trial;
+use crate::routing::RequestData;
+use crate::trial::{Loaded, NodeLoad, Trial};
+use headwater_metadata::decision::{Config, PlaceRequest, Trigger};
+use headwater_metadata::{Candidate, StreamId, Subject};
+use std::collections::BTreeMap;
 
 fn builtin() -> Trial {
     Trial::load(crate::builtin().1).expect("loads")
@@ -136,7 +140,7 @@ fn what_means_nothing_is_refused() {
         ("[[nodes]]\nid = -1", "invalid value"),
         (&place("expect = 2"), "unknown node 2"),
         (&place("expect = []"), "is an empty list"),
-        (&place("expect = \"nobody\""), "the only keyword is \"none\""),
+        (&place("expect = \"nobody\""), "the keywords are none, refused and any"),
         (&place("expect = 1.5"), "expected a node's id, a list of ids"),
         (&place("expect = { 1 = 2 }"), "`count` is 1 but `expect` adds up to 2"),
         (&place("expect = { one = 1 }"), "invalid node id \"one\""),
@@ -148,5 +152,111 @@ fn what_means_nothing_is_refused() {
     for (text, expected) in cases {
         let error = Scenario::parse(text).expect_err(text).to_string();
         assert!(error.contains(expected), "{text}\n{error}");
+    }
+}
+
+#[test]
+fn invalid_extended_cases_are_rejected() {
+    let place = "[[place]]\nname = 'x'\nstream = '/a'\nexpect = 'any'";
+    let route = "[[route]]\nname = 'x'\nhere = 1\noperation = 'read'\nownership = 'unplaced'";
+    for (case, rest, expected) in [
+        (place, "trigger = 'manual'", "`trigger` must be one of first-use, failover"),
+        (place, "id = 1\ncount = 2", "`count` must be 1"),
+        (route, "expect = { reject = 404 }", "403, 429 or 503"),
+        (route, "expect = 'here'\nreason = 'a'", "`reason` requires"),
+        (route, "expect = 'here'\nrequest.ip = '::1'", "unknown field `ip`"),
+    ] {
+        let error = Suite::parse(&format!("{case}\n{rest}")).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn mismatches_show_panics_refusals_and_reasons() {
+    let text = r#"
+        config = "panic /p2\nrefuse /r\nroute-panic /p"
+        nodes = [{ id = 1 }]
+        place = [
+            { name = "panic", stream = "/p{n}", count = 3, expect = "any" },
+            { name = "refusal", stream = "/r", expect = "none" },
+            { name = "reason", stream = "/a", expect = "refused", reason = "full" },
+        ]
+        [[route]]
+        name = "panic"
+        here = 1
+        operation = "read"
+        ownership = "unplaced"
+        request = { path = "/p", client = "::1" }
+        expect = "any"
+    "#;
+    let suite = Suite::parse(text).unwrap();
+    let probe = Loaded::new(include_bytes!("../../../../guest/prebuilt/probe.wasm")).unwrap();
+    let outcomes = suite.run(&probe.trial(&suite.config()).unwrap()).unwrap();
+    for (case, message) in [(0, "cannot place /p2"), (3, "cannot route /p")] {
+        let Some(Line::Differs { found, .. }) = outcomes[case].lines.last() else { panic!("{outcomes:?}") };
+        assert!(found.contains("panicked at guest/probe/src/lib.rs:") && found.ends_with(message), "{found}");
+    }
+    assert_eq!(
+        outcomes[1].lines,
+        [differs("no node", "refused"), differs("no refusal", "/r: refused by probe")]
+    );
+    assert_eq!(
+        outcomes[2].lines,
+        [
+            differs("refused", "node 1"),
+            differs("a reason containing \"full\"", "\"FirstUse, previous None\"")
+        ]
+    );
+    assert!(outcomes[3].asked.ends_with("path \"/p\", client \"::1\""));
+
+    let fixed = suite.run(&probe.trial(&Config::new("abstain /p")).unwrap()).unwrap();
+    assert!(fixed[0].passed() && fixed[3].passed(), "{fixed:?}");
+}
+
+#[test]
+fn exported_calls_parse_to_the_same_input() {
+    for text in ["", "\na = \"ü\\\"\n", "a''", "'''", "\r\n\t\0\u{7f}\u{9b}\u{202e}🦀"] {
+        let labels = BTreeMap::from([(text.to_owned(), text.to_owned())]);
+        let load = NodeLoad { appends: 1, bytes: u64::MAX, open: 3, memory: 4, placed_since: 5 };
+        let subject = Subject {
+            id: StreamId(7),
+            name: text.into(),
+            content_type: text.into(),
+            proposer: NodeId(2),
+            proposer_labels: labels.clone(),
+        };
+        let candidate = Candidate {
+            id: NodeId(1),
+            slots: 4,
+            assigned: 9,
+            labels: labels.clone(),
+            load: Some(load.into()),
+        };
+        let exported = export_placement(&PlaceRequest {
+            policy: crate::builtin().0,
+            config: &Config::new(text),
+            subject: &subject,
+            candidates: &[candidate],
+            previous: Some(NodeId(3)),
+            trigger: Trigger::Drain,
+        });
+        assert!(!exported.contains(|c: char| c.is_control() && c != '\n'));
+        let suite = Suite::parse(&exported).unwrap();
+        let node = |id, slots| Node { labels: labels.clone(), ..Node::new(id, slots) };
+        assert_eq!(suite.nodes, [Node { assigned: 9, load: Some(load), ..node(1, 4) }, node(2, 0)]);
+        let case = &suite.place[0];
+        assert_eq!([suite.config().text(), &case.stream, &case.content_type], [text; 3]);
+        assert_eq!([case.id, case.proposer, case.previous], [7, 2, 3].map(Some));
+        assert_eq!(case.trigger(), Some(Trigger::Drain));
+
+        let request =
+            RequestData { path: text.into(), host: text.into(), client: "::1".parse().ok(), headers: labels };
+        let ownership = OwnershipSpec::Transferring(1, 2);
+        let exported = export_route(text, NodeId(3), Operation::Tail, ownership.into(), request.clone());
+        let case = Suite::parse(&exported).unwrap().route.remove(0);
+        assert_eq!(
+            (case.here, case.operation, case.ownership, case.request),
+            (3, OperationSpec::Tail, ownership, request)
+        );
     }
 }

@@ -1,0 +1,41 @@
+//! The copy of the SDK that `headwater policy new` writes into a crate.
+
+/// Embeds files from a directory of the repository under the same names in `sdk/`.
+macro_rules! embed {
+    ($dir:literal, $($path:literal),*) => {
+        &[$((concat!("sdk/", $path), include_str!(concat!("../../../../", $dir, $path)))),*]
+    };
+}
+
+const SOURCES: &[(&str, &str)] = embed!(
+    "guest/sdk/",
+    "src/choose.rs",
+    "src/draw.rs",
+    "src/exports.rs",
+    "src/lib.rs",
+    "src/types.rs",
+    "src/v3/exports.rs",
+    "src/v3/mod.rs",
+    "src/v3/panic.rs",
+    "src/v3/types.rs"
+);
+const ROOT_FILES: &[(&str, &str)] = embed!("", "LICENSE", "wit/policy.wit", "wit/0.3.0/policy.wit");
+const MANIFEST: &str = include_str!("template/sdk.toml.in");
+
+/// Returns the path and contents of each file.
+pub fn files() -> impl Iterator<Item = (&'static str, String)> {
+    let manifest = ("sdk/Cargo.toml", MANIFEST.replace("{version}", env!("CARGO_PKG_VERSION")));
+    // In the copy, the WIT files are inside the SDK's directory.
+    let copies =
+        SOURCES.iter().chain(ROOT_FILES).map(|(path, text)| (*path, text.replace("../../wit", "wit")));
+    copies.chain([manifest])
+}
+
+#[test]
+fn the_manifest_matches_the_workspace() {
+    let workspace = include_str!("../../../../Cargo.toml");
+    for key in ["edition =", "rust-version =", "license =", "wit-bindgen ="] {
+        let line = MANIFEST.lines().find(|line| line.starts_with(key)).unwrap();
+        assert!(workspace.contains(line), "{line}");
+    }
+}

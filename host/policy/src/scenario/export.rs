@@ -1,0 +1,107 @@
+//! Writes the input of a failed call as a scenario file. The case passes once the call no longer fails.
+
+use super::file::TRIGGERS;
+use crate::routing::{Operation, Ownership, RequestData};
+use crate::trial::NodeLoad;
+use headwater_metadata::NodeId;
+use headwater_metadata::decision::PlaceRequest;
+use std::collections::BTreeMap;
+
+pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
+    let subject = request.subject;
+    let mut lines = header(request.config.text());
+    for node in request.candidates {
+        lines.push(format!(
+            "\n[[nodes]]\nid = {}\nslots = {}\nassigned = {}",
+            node.id, node.slots, node.assigned
+        ));
+        lines.extend(table("labels", &node.labels));
+        if let Some(NodeLoad { appends, bytes, open, memory, placed_since }) = node.load.map(NodeLoad::from) {
+            lines.push(format!(
+                "load = {{ appends = {appends}, bytes = {bytes}, open = {open}, memory = {memory}, \
+                 placed_since = {placed_since} }}"
+            ));
+        }
+    }
+    if request.candidates.iter().all(|node| node.id != subject.proposer) {
+        lines.push(format!("\n[[nodes]]\nid = {}\nslots = 0 # not a candidate", subject.proposer));
+        lines.extend(table("labels", &subject.proposer_labels));
+    }
+    lines.extend([
+        "\n[[place]]\nname = \"recorded placement\"".to_owned(),
+        format!("stream = {}", quote(&subject.name)),
+        format!("id = {}", subject.id.0),
+        format!("content-type = {}", quote(&subject.content_type)),
+        format!("proposer = {}", subject.proposer),
+    ]);
+    lines.extend(request.previous.map(|node| format!("previous = {node}")));
+    let trigger = TRIGGERS.iter().find(|(_, trigger)| *trigger == request.trigger);
+    lines.extend(trigger.map(|(name, _)| format!("trigger = \"{name}\"")));
+    finish(&lines)
+}
+
+pub(crate) fn export_route(
+    config: &str,
+    here: NodeId,
+    operation: Operation,
+    ownership: Ownership,
+    request: RequestData,
+) -> String {
+    let ownership = match ownership {
+        Ownership::Unregistered => quote("unregistered"),
+        Ownership::Unplaced => quote("unplaced"),
+        Ownership::Placed(node) => format!("{{ placed = {node} }}"),
+        Ownership::Opened(node) => format!("{{ opened = {node} }}"),
+        Ownership::Transferring { source, target } => format!("{{ transferring = [{source}, {target}] }}"),
+        Ownership::Closed(node) => format!("{{ closed = {node} }}"),
+    };
+    let mut lines = header(config);
+    lines.extend([
+        "\n[[route]]\nname = \"recorded route\"".to_owned(),
+        format!("here = {here}"),
+        format!("operation = \"{operation:?}\"").to_ascii_lowercase(),
+        format!("ownership = {ownership}"),
+        format!("request.path = {}", quote(&request.path)),
+        format!("request.host = {}", quote(&request.host)),
+    ]);
+    lines.extend(request.client.map(|client| format!("request.client = \"{client}\"")));
+    lines.extend(table("request.headers", &request.headers));
+    finish(&lines)
+}
+
+fn header(config: &str) -> Vec<String> {
+    let mut lines = vec!["about = \"A call that failed on a cluster.\"".to_owned()];
+    if config.contains("'''") || !config.chars().all(|c| is_printable(c) || c == '\n') {
+        lines.push(format!("config = {}", quote(config)));
+    } else if !config.is_empty() {
+        lines.push(format!("config = '''\n{config}'''"));
+    }
+    lines
+}
+
+fn finish(lines: &[String]) -> String {
+    lines.join("\n") + "\nexpect = \"any\"\n"
+}
+
+fn table(name: &str, entries: &BTreeMap<String, String>) -> Option<String> {
+    let entries: Vec<_> =
+        entries.iter().map(|(key, value)| format!("{} = {}", quote(key), quote(value))).collect();
+    (!entries.is_empty()).then(|| format!("{name} = {{ {} }}", entries.join(", ")))
+}
+
+/// Returns a TOML string that is also safe to print on a terminal.
+fn quote(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for c in text.chars() {
+        match c {
+            '"' | '\\' | '\n' | '\r' | '\t' => quoted.extend(c.escape_default()),
+            _ if is_printable(c) => quoted.push(c),
+            _ => quoted += &format!("\\U{:08X}", u32::from(c)),
+        }
+    }
+    quoted + "\""
+}
+
+fn is_printable(c: char) -> bool {
+    c == ' ' || c.is_ascii_graphic() || c.is_alphanumeric()
+}

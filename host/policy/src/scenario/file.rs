@@ -1,0 +1,194 @@
+//! The full scenario format. It extends [`Scenario`], whose public fields are frozen, for interface 0.3.0.
+
+use super::{
+    DecisionSpec, Expected, OperationSpec, OwnershipSpec, Place, Route, Scenario, ScenarioError, json, once,
+    syntax,
+};
+use crate::routing::RequestData;
+use crate::trial::Node;
+use headwater_metadata::decision::{Config, Trigger};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+
+pub(super) const TRIGGERS: [(&str, Trigger); 7] = [
+    ("first-use", Trigger::FirstUse),
+    ("failover", Trigger::Failover),
+    ("revival", Trigger::Revival),
+    ("drain", Trigger::Drain),
+    ("shutdown", Trigger::Shutdown),
+    ("rebalance", Trigger::Rebalance),
+    ("check", Trigger::Check),
+];
+
+/// The contents of a scenario file.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Suite {
+    /// A description for readers.
+    pub about: String,
+    pub(super) policy: Option<String>,
+    config: String,
+    /// The cluster that each case starts from.
+    pub nodes: Vec<Node>,
+    pub(super) place: Vec<PlaceCase>,
+    pub(super) route: Vec<RouteCase>,
+}
+
+/// Extends [`Place`].
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct PlaceCase {
+    pub name: String,
+    pub stream: String,
+    /// The id of one specific stream, whose name is then not a template.
+    pub id: Option<u64>,
+    #[serde(default = "json")]
+    pub content_type: String,
+    pub proposer: Option<u64>,
+    pub previous: Option<u64>,
+    pub trigger: Option<String>,
+    #[serde(default = "once")]
+    pub count: u64,
+    pub nodes: Option<Vec<Node>>,
+    pub expect: Expected,
+    #[serde(default)]
+    pub within: u64,
+    pub fallback: Option<String>,
+    /// Text that every reason must contain.
+    pub reason: Option<String>,
+}
+
+/// Extends [`Route`].
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RouteCase {
+    pub name: String,
+    pub here: u64,
+    pub operation: OperationSpec,
+    pub ownership: OwnershipSpec,
+    #[serde(default)]
+    pub request: RequestData,
+    pub expect: ActionSpec,
+    /// Text that the reason of a rejection must contain.
+    pub reason: Option<String>,
+}
+
+/// Extends [`DecisionSpec`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ActionSpec {
+    Here,
+    Redirect(u64),
+    Forward(u64),
+    RedirectTo(u64, String),
+    Reject(u16),
+    /// Anything but a failure.
+    Any,
+}
+
+impl Suite {
+    /// Parses and validates TOML or JSON.
+    pub fn parse(text: &str) -> Result<Suite, ScenarioError> {
+        let suite: Suite = syntax::parse(text).map_err(ScenarioError::Form)?;
+        suite.validate()?;
+        Ok(suite)
+    }
+
+    /// The configuration that the cases are written for.
+    pub fn config(&self) -> Config {
+        Config::new(&self.config)
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
+        if self.place.is_empty() && self.route.is_empty() {
+            return Err(ScenarioError::Form("no [[place]] or [[route]] cases: nothing to test".to_owned()));
+        }
+        let place = self.place.iter().map(|case| (&case.name, case.validate(&self.nodes)));
+        let route = self.route.iter().map(|case| (&case.name, case.validate()));
+        place.chain(route).try_for_each(|(name, result)| {
+            result.map_err(|what| ScenarioError::Meaning { case: name.clone(), what })
+        })
+    }
+}
+
+impl PlaceCase {
+    /// Returns `None` for an unknown trigger.
+    pub fn trigger(&self) -> Option<Trigger> {
+        let Some(name) = &self.trigger else { return Some(Trigger::FirstUse) };
+        TRIGGERS.iter().find(|(known, _)| known == name).map(|(_, trigger)| *trigger)
+    }
+
+    fn validate(&self, nodes: &[Node]) -> Result<(), String> {
+        let mut ids = BTreeSet::new();
+        if let Some(node) = self.nodes.as_deref().unwrap_or(nodes).iter().find(|node| !ids.insert(node.id)) {
+            return Err(format!("duplicate node {}", node.id));
+        }
+        self.expect.validate(&ids, self.count)?;
+        if self.count == 0 {
+            return Err("`count` must be at least 1".to_owned());
+        }
+        if self.count > 1 && self.id.is_some() {
+            return Err("`id` names one stream, so `count` must be 1".to_owned());
+        }
+        if self.trigger().is_none() {
+            return Err(format!("`trigger` must be one of {}", TRIGGERS.map(|(name, _)| name).join(", ")));
+        }
+        if let Some(cause) = &self.fallback
+            && crate::Cause::ALL.iter().all(|known| known.as_str() != cause)
+        {
+            return Err(format!("unknown fallback cause {cause:?}"));
+        }
+        Ok(())
+    }
+}
+
+impl RouteCase {
+    fn validate(&self) -> Result<(), String> {
+        match self.expect {
+            ActionSpec::Reject(403 | 429 | 503) => Ok(()),
+            ActionSpec::Reject(_) => Err("`reject` must be 403, 429 or 503".to_owned()),
+            _ if self.reason.is_some() => Err("`reason` requires `expect = { reject = STATUS }`".to_owned()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl From<Scenario> for Suite {
+    fn from(Scenario { about, policy, nodes, place, route }: Scenario) -> Suite {
+        let place = place.into_iter().map(Into::into).collect();
+        let route = route.into_iter().map(Into::into).collect();
+        Suite { about, policy, config: String::new(), nodes, place, route }
+    }
+}
+
+impl From<Place> for PlaceCase {
+    fn from(case: Place) -> PlaceCase {
+        let Place { name, stream, content_type, proposer, count, nodes, expect, within, fallback } = case;
+        PlaceCase {
+            name,
+            stream,
+            id: None,
+            content_type,
+            proposer,
+            previous: None,
+            trigger: None,
+            count,
+            nodes,
+            expect,
+            within,
+            fallback,
+            reason: None,
+        }
+    }
+}
+
+impl From<Route> for RouteCase {
+    fn from(Route { name, here, operation, ownership, expect }: Route) -> RouteCase {
+        let expect = match expect {
+            DecisionSpec::Here => ActionSpec::Here,
+            DecisionSpec::Redirect(node) => ActionSpec::Redirect(node),
+            DecisionSpec::Forward(node) => ActionSpec::Forward(node),
+        };
+        RouteCase { name, here, operation, ownership, request: RequestData::default(), expect, reason: None }
+    }
+}
