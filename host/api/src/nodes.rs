@@ -18,6 +18,9 @@ pub struct Node {
     /// Advertised client URL. Null without a session.
     #[schema(required)]
     pub address: Option<String>,
+    /// Client URLs by name, which a routing policy can redirect to.
+    #[serde(default)]
+    pub named_addresses: BTreeMap<String, String>,
     /// Placement weight.
     pub slots: u32,
     /// Labels, which are visible to policies.

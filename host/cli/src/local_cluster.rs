@@ -42,6 +42,7 @@ pub struct LocalCluster {
     program: PathBuf,
     slots: Vec<u32>,
     serve_args: Vec<String>,
+    address_name: Option<&'static str>,
     env: Env,
 }
 
@@ -58,6 +59,7 @@ impl LocalCluster {
             program: std::env::current_exe().context("cannot locate the current executable")?,
             slots: Vec::new(),
             serve_args: Vec::new(),
+            address_name: None,
             env: env.clone(),
         })
     }
@@ -75,6 +77,11 @@ impl LocalCluster {
     /// Sets extra flags for every node.
     pub fn serve_args(self, serve_args: Vec<String>) -> LocalCluster {
         LocalCluster { serve_args, ..self }
+    }
+
+    /// Makes each node also advertise its client address under `name`.
+    pub fn named_address(self, name: &'static str) -> LocalCluster {
+        LocalCluster { address_name: Some(name), ..self }
     }
 
     /// Starts every node, without waiting for readiness.
@@ -170,6 +177,9 @@ impl LocalCluster {
         if node.id > 1 {
             command.args(["--join", &self.nodes[0].peer.to_string()]);
         }
+        if let Some(name) = self.address_name {
+            command.args(["--advertise-named", &format!("{name}=http://{}", node.client)]);
+        }
         command.args(&self.serve_args);
         // Per-node settings must not be inherited by every node.
         for name in [
@@ -178,6 +188,7 @@ impl LocalCluster {
             "STORE",
             "LISTEN",
             "ADVERTISE",
+            "ADVERTISE_NAMED",
             "ADMIN",
             "PEER",
             "ADVERTISE_PEER",

@@ -53,6 +53,19 @@ impl Problem {
             .with(header::RETRY_AFTER, seconds.max(1))
     }
 
+    /// A request that routing rejected.
+    pub fn rejected(status: u16, reason: &str) -> Problem {
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FORBIDDEN);
+        let reason = if reason.is_empty() { "the routing policy rejected the request" } else { reason };
+        let problem = Problem::new(status, "policy-rejected", reason.to_owned());
+        match status {
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                problem.with(header::RETRY_AFTER, RETRY_AFTER.as_secs())
+            }
+            _ => problem,
+        }
+    }
+
     /// An append that may have been stored. Has no `Retry-After`, since only producers can retry safely.
     pub fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "outcome-unknown", detail)

@@ -6,7 +6,7 @@ use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{live, subscriptions};
 use crate::request::{Sender, check_target, is_event_source, parse_head};
 use crate::response;
-use crate::route::Router;
+use crate::route::{PolicyInput, Router};
 use crate::settings::Options;
 use crate::shared::Shared;
 use arc_swap::ArcSwapOption;
@@ -22,6 +22,7 @@ use headwater_policy::Policies;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -52,6 +53,7 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Frontend {
     pub(crate) shared: Arc<Shared>,
+    remote: Option<IpAddr>,
 }
 
 impl Frontend {
@@ -76,7 +78,12 @@ impl Frontend {
             stop: watch::Sender::new(false),
             id_prefix,
         };
-        Frontend { shared: Arc::new(shared) }
+        Frontend { shared: Arc::new(shared), remote: None }
+    }
+
+    /// A handle for the requests of one client connection.
+    pub(crate) fn for_connection(&self, remote: IpAddr) -> Frontend {
+        Frontend { shared: self.shared.clone(), remote: Some(remote) }
     }
 
     /// Serves the streams of this session from now on; `None` when it has ended.
@@ -181,16 +188,19 @@ impl Frontend {
             return Ok(response::preflight(&head.headers));
         }
         check_target(head)?;
+        let input =
+            PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path: head.uri.path() };
         if let Some((root, rest)) = subscriptions::path::split(head.uri.path()) {
             // The root is a prefix of every name that a subscription follows.
             if root.len() > MAX_NAME {
                 return Err(BadName::TooLong.into());
             }
+            input.admit_reserved(upload.deadline()).await?;
             let reserved = subscriptions::Reserved { shared: &self.shared, head, root };
             return reserved.handle(rest, upload).await;
         }
         let request = parse_head(head)?;
-        Router { shared: &self.shared, sender, head, id, upload, request, placed_by: None }.run().await
+        Router { shared: &self.shared, input, head, id, upload, request, placed_by: None }.run().await
     }
 }
 

@@ -106,6 +106,7 @@ pub(crate) struct Counters {
     pub placements: AtomicU64,
     pub placement_fallbacks: [AtomicU64; CAUSES],
     pub routes: AtomicU64,
+    pub rejections: AtomicU64,
     pub route_nanos: AtomicU64,
     pub route_fallbacks: [AtomicU64; CAUSES],
     pub routing_instances: AtomicU64,

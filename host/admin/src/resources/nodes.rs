@@ -136,6 +136,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node) -> Node {
         id: node.id.0,
         epoch: node.highest.0,
         address: node.live.as_ref().map(|live| live.info.address.to_string()),
+        named_addresses: view.addresses(node.id).cloned().unwrap_or_default(),
         slots: node.slots,
         labels: (*node.labels).clone(),
         draining: node.draining,

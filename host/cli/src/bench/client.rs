@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,6 +40,8 @@ impl Response {
 
 /// The connections of one worker.
 pub struct Connection {
+    /// Sent as `X-Forwarded-For`.
+    pub forwarded_for: Option<Ipv4Addr>,
     env: Env,
     open: BTreeMap<String, SendRequest<Full<Bytes>>>,
 }
@@ -46,7 +49,7 @@ pub struct Connection {
 impl Connection {
     /// Creates a client that connects on first use.
     pub fn new(env: &Env) -> Connection {
-        Connection { env: env.clone(), open: BTreeMap::new() }
+        Connection { forwarded_for: None, env: env.clone(), open: BTreeMap::new() }
     }
 
     /// Sends a request and follows redirects.
@@ -87,12 +90,15 @@ impl Connection {
         ensure!(uri.scheme_str() != Some("https"), "{url}: `headwater bench` does not support HTTPS");
         let authority = uri.authority().context("URL has no host")?.to_string();
         let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, &authority)
             .header(header::CONTENT_TYPE, "application/octet-stream")
             .body(Full::new(body))?;
+        if let Some(client) = self.forwarded_for {
+            request.headers_mut().insert("x-forwarded-for", client.to_string().try_into()?);
+        }
         let sender = self.sender(authority).await?;
         sender.ready().await?;
         let mut response = sender.send_request(request).await?;

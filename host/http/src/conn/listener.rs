@@ -46,8 +46,8 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
             _ = stop.wait_for(|stop| *stop) => break,
             accepted = listener.accept() => accepted,
         };
-        let connection = match accepted {
-            Ok((connection, _)) => connection,
+        let (connection, remote) = match accepted {
+            Ok((connection, remote)) => (connection, remote.ip()),
             Err(error) => {
                 let times = shared.counters.accept_errors.fetch_add(1, Relaxed) + 1;
                 if times.is_power_of_two() {
@@ -59,7 +59,9 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
         };
         count(&shared.counters.accepted);
         match places.clone().try_acquire_owned() {
-            Ok(place) => open.spawn(serve(connection, builder.clone(), frontend.clone(), place)),
+            Ok(place) => {
+                open.spawn(serve(connection, builder.clone(), frontend.for_connection(remote), place))
+            }
             Err(_) => {
                 count(&shared.counters.turned_away);
                 let place = tokio::select! {

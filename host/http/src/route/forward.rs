@@ -3,6 +3,7 @@
 //! The owner serves it or responds 503, and never forwards or redirects it again. There are no retries, so
 //! each byte is sent at most once.
 
+use super::client::CLIENT;
 use super::forward_sse;
 use crate::body::{Body, Upload};
 use crate::error::Problem;
@@ -11,6 +12,7 @@ use crate::shared::Shared;
 use headwater_metadata::NodeId;
 use headwater_node_protocol::headers::names;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header, request};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Forwards a request to `node`.
@@ -20,6 +22,7 @@ pub async fn forward(
     head: &request::Parts,
     upload: &mut Upload,
     request_id: &HeaderValue,
+    client: Option<IpAddr>,
 ) -> Result<Response<Body>, Problem> {
     let mut request = Request::new(upload.take());
     *request.method_mut() = head.method.clone();
@@ -29,6 +32,10 @@ pub async fn forward(
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
     *request.headers_mut() = forwarded_headers(head);
     request.headers_mut().insert(names::REQUEST_ID, request_id.clone());
+    match client.and_then(|client| HeaderValue::try_from(client.to_string()).ok()) {
+        Some(client) => request.headers_mut().insert(CLIENT, client),
+        None => request.headers_mut().remove(CLIENT),
+    };
     let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
     request.headers_mut().insert(names::TIME_LEFT, u64::try_from(left.as_millis()).unwrap_or(0).into());
     let response = shared.peers.forward(node, request).await?;

@@ -1,18 +1,23 @@
 //! Routes a stream request. `step.rs` and `policy.rs` decide, and [`Router`] does the I/O.
 
+mod admission;
 mod archive;
+mod client;
 mod forward;
 mod forward_sse;
+mod input;
 mod local;
 mod policy;
 mod redirect;
 mod remote;
 mod step;
 
+pub use input::PolicyInput;
+
 use crate::body::{Body, Upload};
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::stream::Failure;
-use crate::request::{Sender, StreamRequest};
+use crate::request::StreamRequest;
 use crate::shared::Shared;
 use crate::target::Target;
 use headwater_env::count;
@@ -27,7 +32,7 @@ use step::{Attempts, Facts, Retry, Step};
 /// One request being routed.
 pub struct Router<'a> {
     pub shared: &'a Arc<Shared>,
-    pub sender: Sender,
+    pub input: PolicyInput<'a>,
     pub head: &'a request::Parts,
     pub id: &'a HeaderValue,
     pub upload: &'a mut Upload,
@@ -41,9 +46,9 @@ impl Router<'_> {
     pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
         let (shared, mut attempts) = (self.shared, Attempts::default());
         loop {
-            let view = shared.log.view();
+            let view = self.input.view(self.upload.deadline()).await?;
             let target = Target::find(&view, self.head.uri.path());
-            let (route, facts) = self.inspect(&view, target.as_ref());
+            let (route, facts) = self.inspect(&view, target.as_ref())?;
             match attempts.next_step(facts) {
                 Step::CatchUp => self.catch_up().await?,
                 Step::Barrier => shared.read_barrier(self.upload.deadline()).await?,
@@ -63,7 +68,13 @@ impl Router<'_> {
                         }
                         match attempts.moved(shared.node, owner) {
                             Retry::After(delay) => shared.env.clock.sleep(delay).await,
-                            Retry::Send(node) => return self.send(&view, route, node).await,
+                            Retry::Send(node) => {
+                                // The policy has not yet chosen how to reach this owner.
+                                let view = self.input.view(self.upload.deadline()).await?;
+                                let route =
+                                    self.input.route(&view, facts.operation, Ownership::Opened(node))?;
+                                return self.send(&view, route, node).await;
+                            }
                         }
                     }
                 },
@@ -71,38 +82,29 @@ impl Router<'_> {
         }
     }
 
-    fn inspect(&self, view: &View, target: Option<&Target>) -> (Route, Facts) {
+    fn inspect(&self, view: &View, target: Option<&Target>) -> Result<(Route, Facts), Problem> {
         let operation = self.request.operation;
         let stream = target.and_then(|target| view.stream(target.id));
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
         let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
         let ownership = policy::ownership(effective);
-        let route = self.call_policy(view, ownership);
-        tracing::debug!(?effective, decision = ?route.decision, "routed");
+        let route = self.input.route(view, operation, ownership)?;
+        if let Some(fork) = &self.request.fork {
+            self.input.admit_fork(view, &fork.source)?;
+        }
+        tracing::debug!(?effective, decision = %route.action, "routed");
         let facts = Facts {
-            sender: self.sender,
+            sender: self.input.sender,
             operation,
-            decision: route.decision,
+            decision: route.action.decision(),
             exists: target.is_some(),
             has_owner: policy::owner(ownership).is_some(),
             needs_placement: has_to_be_placed(view, effective, self.shared.node)
                 && stream.is_some_and(|stream| policy::needs_owner(operation, stream.expiry)),
             view_is_behind: view.index() < self.shared.watermarks.heard(),
         };
-        (route, facts)
-    }
-
-    fn call_policy(&self, view: &View, ownership: Ownership) -> Route {
-        let (policies, operation) = (&self.shared.policies, self.request.operation);
-        let is_live = |node| view.session_of(node).is_some();
-        let call = |memory, node| policies.route_with(memory, node, operation, ownership, is_live);
-        let route = policy::route(self.shared.node, ownership, call);
-        if route.overruled {
-            count(&self.shared.counters.overruled);
-        }
-        policies.routed(operation, ownership, route.decision);
-        route
+        Ok((route, facts))
     }
 
     /// Waits for the entries that peers have announced: one of them may be why the client was sent here.

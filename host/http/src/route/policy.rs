@@ -2,17 +2,18 @@
 //!
 //! A policy may misdirect a request but must not cause a loop. Its decision stands if it leads to the owner
 //! or, without an owner, to a node where the same policy would serve the request. Policy instances may keep
-//! state, so the second case is checked on fresh instances. Otherwise the native rule decides.
+//! state, so the second case is checked on fresh instances. Otherwise the native rule decides. A rejection
+//! always stands.
 
 use headwater_metadata::{Digest, Effective, Expiry, NodeId};
 use headwater_node_stream::is_renewed_by_reads;
-use headwater_policy::{Decision, Memory, Operation, Ownership, Routed, native_route};
+use headwater_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutcome, native_route};
 
 /// A routing decision and its origin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Where the request goes.
-    pub decision: Decision,
+    /// What to do with the request.
+    pub action: Action,
     /// The policy that decided, or `None` for the native rule.
     pub policy: Option<Digest>,
     /// The policy's decision was invalid.
@@ -32,22 +33,26 @@ pub fn ownership(effective: Effective) -> Ownership {
 }
 
 /// Routes a request. `ask` calls the policy on behalf of a node.
-pub fn route(here: NodeId, ownership: Ownership, ask: impl Fn(Memory, NodeId) -> Routed) -> Route {
-    let mut routed = ask(Memory::Kept, here);
-    if routed.decision != Decision::Here && owner(ownership).is_none() {
-        routed = ask(Memory::Empty, here);
+pub fn route(here: NodeId, ownership: Ownership, ask: impl Fn(Memory, NodeId) -> RouteOutcome) -> Route {
+    let mut outcome = ask(Memory::Kept, here);
+    if let (Some(node), None) = (outcome.action.node(), owner(ownership)) {
+        if outcome.used_request {
+            // A redirect changes the Host, so the next decision is unknown. A forwarded request cannot loop.
+            outcome.action = Action::Route(Decision::Forward(node));
+        } else {
+            outcome = ask(Memory::Empty, here);
+        }
     }
-    let serves = |node| ask(Memory::Empty, node).decision == Decision::Here;
-    let stands = match routed.decision {
-        Decision::Here => owner(ownership).is_none_or(|owner| owner == here),
-        Decision::Redirect(node) | Decision::Forward(node) => match owner(ownership) {
-            Some(owner) => node == owner && owner != here,
-            None => node != here && serves(node),
-        },
-    };
-    let decision = if stands { routed.decision } else { native_route(here, ownership) };
-    let policy = routed.policy.filter(|_| stands && routed.fallback.is_none());
-    Route { decision, policy, overruled: !stands }
+    let ends_at = |node| outcome.used_request || ask(Memory::Empty, node).action.node().is_none();
+    let stands = matches!(outcome.action, Action::Reject(..))
+        || match (outcome.action.node(), owner(ownership)) {
+            (None, owner) => owner.is_none_or(|owner| owner == here),
+            (Some(node), Some(owner)) => node == owner && owner != here,
+            (Some(node), None) => node != here && ends_at(node),
+        };
+    let action = if stands { outcome.action } else { Action::Route(native_route(here, ownership)) };
+    let policy = outcome.policy.filter(|_| stands && outcome.fallback.is_none());
+    Route { action, policy, overruled: !stands }
 }
 
 /// The one node that can serve the stream now, if there is just one.
@@ -77,8 +82,8 @@ mod tests {
     const OTHER: NodeId = NodeId(2);
     const THIRD: NodeId = NodeId(3);
 
-    fn routed(decision: Decision) -> Routed {
-        Routed { decision, policy: None, fallback: None }
+    fn routed(decision: Decision) -> RouteOutcome {
+        RouteOutcome { action: Action::Route(decision), policy: None, fallback: None, used_request: false }
     }
 
     fn every_effective() -> Vec<(Effective, Decision)> {
@@ -104,7 +109,7 @@ mod tests {
         for (effective, expected) in every_effective() {
             let ownership = ownership(effective);
             let route = route(HERE, ownership, |_, node| routed(native_route(node, ownership)));
-            assert_eq!((route.decision, route.overruled), (expected, false), "{effective:?}");
+            assert_eq!((route.action.decision(), route.overruled), (expected, false), "{effective:?}");
         }
     }
 
@@ -121,7 +126,7 @@ mod tests {
                 Decision::Redirect(node) => Decision::Forward(node),
                 other => other,
             };
-            assert_eq!((route.decision, route.overruled), (expected, false), "{effective:?}");
+            assert_eq!((route.action.decision(), route.overruled), (expected, false), "{effective:?}");
         }
     }
 
@@ -134,7 +139,7 @@ mod tests {
             for start in [HERE, OTHER, THIRD] {
                 let mut at = start;
                 let mut hops = 0;
-                while let Decision::Redirect(node) = route(at, ownership, elsewhere).decision {
+                while let Decision::Redirect(node) = route(at, ownership, elsewhere).action.decision() {
                     at = node;
                     hops += 1;
                     assert!(hops <= 2, "{effective:?} from {start}");
@@ -150,13 +155,13 @@ mod tests {
         for ownership in [Ownership::Unregistered, Ownership::Unplaced, Ownership::Closed(OTHER)] {
             let route = route(HERE, ownership, all_to_third);
             assert_eq!(
-                (route.decision, route.overruled),
+                (route.action.decision(), route.overruled),
                 (Decision::Redirect(THIRD), false),
                 "{ownership:?}"
             );
         }
         let route = route(HERE, Ownership::Opened(OTHER), all_to_third);
-        assert_eq!((route.decision, route.overruled), (Decision::Redirect(OTHER), true));
+        assert_eq!((route.action.decision(), route.overruled), (Decision::Redirect(OTHER), true));
     }
 
     #[test]
@@ -173,16 +178,42 @@ mod tests {
             })
         };
         for ownership in [Ownership::Unregistered, Ownership::Unplaced, Ownership::Closed(OTHER)] {
-            assert_eq!(route(HERE, ownership, fickle).decision, Decision::Redirect(OTHER), "{ownership:?}");
-            assert_eq!(route(OTHER, ownership, fickle).decision, Decision::Here, "{ownership:?}");
+            assert_eq!(
+                route(HERE, ownership, fickle).action.decision(),
+                Decision::Redirect(OTHER),
+                "{ownership:?}"
+            );
+            assert_eq!(route(OTHER, ownership, fickle).action.decision(), Decision::Here, "{ownership:?}");
         }
         assert!(requested.get() > 0);
+    }
+
+    #[test]
+    fn a_rejection_stands_for_every_ownership() {
+        let rejected = RouteOutcome { action: Action::Reject(403, "no".into()), ..routed(Decision::Here) };
+        for (effective, _) in every_effective() {
+            let route = route(HERE, ownership(effective), |_, _| rejected.clone());
+            assert_eq!((&route.action, route.overruled), (&rejected.action, false), "{effective:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_aware_policy_redirects_only_to_the_owner() {
+        let named = Action::RedirectTo(OTHER, "internal".into());
+        let ask = |_, _| RouteOutcome { action: named.clone(), used_request: true, ..routed(Decision::Here) };
+        for (ownership, expected) in [
+            (Ownership::Opened(OTHER), named.clone()),
+            (Ownership::Opened(THIRD), Action::Route(Decision::Redirect(THIRD))),
+            (Ownership::Unregistered, Action::Route(Decision::Forward(OTHER))),
+        ] {
+            assert_eq!(route(HERE, ownership, ask).action, expected, "{ownership:?}");
+        }
     }
 
     #[test]
     fn serving_what_another_node_has_is_overruled() {
         let always_here = |_, _| routed(Decision::Here);
         let route = route(HERE, Ownership::Opened(OTHER), always_here);
-        assert_eq!((route.decision, route.overruled), (Decision::Redirect(OTHER), true));
+        assert_eq!((route.action.decision(), route.overruled), (Decision::Redirect(OTHER), true));
     }
 }

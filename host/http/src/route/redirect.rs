@@ -37,8 +37,11 @@ fn short(policy: Option<Digest>) -> HeaderValue {
     let Some(Digest(bytes)) = policy.filter(|policy| *policy != Digest::BUILTIN) else {
         return HeaderValue::from_static("native-rule");
     };
-    let hex: String = bytes[..6].iter().map(|b| format!("{b:02x}")).collect();
-    HeaderValue::try_from(hex).expect("hex digits are a header value")
+    let hex: [u8; 12] = std::array::from_fn(|at| {
+        let digit = if at % 2 == 0 { bytes[at / 2] >> 4 } else { bytes[at / 2] & 0xf };
+        b"0123456789abcdef"[usize::from(digit)]
+    });
+    HeaderValue::from_bytes(&hex).expect("hex digits are a header value")
 }
 
 #[cfg(test)]

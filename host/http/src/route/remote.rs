@@ -7,9 +7,10 @@ use crate::error::{Problem, RETRY_AFTER};
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use headwater_env::{add, count};
+use headwater_metadata::version::V15;
 use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
-use headwater_policy::{Decision, Operation};
+use headwater_policy::{Action, Decision, Operation, RequestSource};
 use http::{HeaderMap, Response};
 
 impl Router<'_> {
@@ -21,34 +22,31 @@ impl Router<'_> {
     ) -> Result<Response<Body>, Problem> {
         let counters = &self.shared.counters;
         let (head, operation) = (self.head, self.request.operation);
-        if self.sender == Sender::Peer {
+        if self.input.sender == Sender::Peer {
             count(&counters.relays_refused);
             return Err(Problem::unavailable(
                 "request was forwarded to a node that does not own the stream",
                 RETRY_AFTER,
             ));
         }
-        let live = view.node(owner).and_then(|node| node.live.as_ref());
-        let Some(live) = live else {
+        if view.session_of(owner).is_none() {
             return Err(Problem::unavailable("stream owner is not registered", RETRY_AFTER));
-        };
+        }
         let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
         let announced = self.shared.watermarks.tell(env, peers, owner, view.index()).await;
         add(&counters.told_first, u64::from(announced));
-        let own = view.node(self.shared.node).and_then(|node| node.live.as_ref());
         let policy = self.placed_by.or(route.policy);
-        let forward_requested = matches!(route.decision, Decision::Forward(_))
-            || self.shared.options.routing == Routing::Forward
-            // Two nodes with one address: a redirect would come back here.
-            || own.is_some_and(|own| own.info.address == live.info.address);
+        let address = self.redirect_address(view, &route.action, owner);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload) || is_event_source(head);
-        if forward_requested || unsafe_to_follow {
+        let Some(address) = address.filter(|_| !unsafe_to_follow) else {
             count(&counters.forwards);
-            add(&counters.forwards_for_safety, u64::from(!forward_requested));
+            add(&counters.forwards_for_safety, u64::from(address.is_some()));
+            // The owner applies the policy again. Version 14 has no policy that needs the address.
+            let client = self.input.client().filter(|_| view.version() >= V15);
             let mut stop = self.shared.stop.subscribe();
             let mut response = tokio::select! {
                 biased;
-                response = forward::forward(self.shared, owner, head, self.upload, self.id) => response?,
+                response = forward::forward(self.shared, owner, head, self.upload, self.id, client) => response?,
                 // A long-poll may have long to wait.
                 _ = stop.wait_for(|stop| *stop), if operation == Operation::Tail => {
                     return Err(Problem::unavailable("the node is stopping", RETRY_AFTER));
@@ -56,11 +54,24 @@ impl Router<'_> {
             };
             redirect::explain(&mut response, owner, policy);
             return Ok(response);
-        }
+        };
         count(&counters.redirects);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-        let redirect = redirect::redirect(owner, &live.info.address, target, policy);
+        let redirect = redirect::redirect(owner, address, target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// The base URL to redirect to, or `None` to forward.
+    fn redirect_address<'v>(&self, view: &'v View, action: &Action, owner: NodeId) -> Option<&'v str> {
+        let address_of = |node| match action {
+            // No fallback to the default address, which this client may be unable to reach.
+            Action::RedirectTo(_, name) => view.addresses(node)?.get(&**name).map(String::as_str),
+            Action::Route(Decision::Forward(_)) => None,
+            _ if self.shared.options.routing == Routing::Forward => None,
+            _ => Some(&*view.node(node)?.live.as_ref()?.info.address),
+        };
+        // With a shared address, a redirect could come back to this node.
+        address_of(owner).filter(|address| address_of(self.shared.node) != Some(*address))
     }
 }
 

@@ -1,0 +1,84 @@
+//! Calls the policy and turns its rejections into responses.
+
+use super::input::PolicyInput;
+use super::policy::{self, Route};
+use crate::error::{Problem, RETRY_AFTER};
+use headwater_env::{Backoff, count};
+use headwater_metadata::{Effective, View};
+use headwater_policy::{Action, Operation, Ownership, RouteRequest};
+use http::Method;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a request waits for this node to load the active policy.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl PolicyInput<'_> {
+    /// Returns the current view once requests can be routed under it.
+    pub(super) async fn view(&self, deadline: Duration) -> Result<Arc<View>, Problem> {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
+        let mut deadline = deadline;
+        loop {
+            let view = self.shared.log.view();
+            if self.shared.policies.can_route(&view) {
+                return Ok(view);
+            }
+            let clock = &self.shared.env.clock;
+            let now = clock.monotonic();
+            deadline = deadline.min(now + LOAD_TIMEOUT);
+            if now >= deadline {
+                return Err(Problem::unavailable(
+                    "the active policy is not loaded on this node",
+                    RETRY_AFTER,
+                ));
+            }
+            clock.sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Routes the request. Fails if the policy rejects it.
+    pub(super) fn route(
+        &self,
+        view: &View,
+        operation: Operation,
+        ownership: Ownership,
+    ) -> Result<Route, Problem> {
+        let policies = &self.shared.policies;
+        let route = policy::route(self.shared.node, ownership, |memory, here| {
+            let request = RouteRequest { here, operation, ownership, memory, request: Some(self) };
+            policies.route_request(request, |node| view.session_of(node).is_some())
+        });
+        if route.overruled {
+            count(&self.shared.counters.overruled);
+        }
+        policies.routed_request(operation, ownership, &route.action, Some(self));
+        match &route.action {
+            Action::Reject(status, reason) => Err(Problem::rejected(*status, reason)),
+            _ => Ok(route),
+        }
+    }
+
+    /// A fork exposes the data of its source, so the policy must not reject a read of the source.
+    pub(super) fn admit_fork(&self, view: &View, source: &str) -> Result<(), Problem> {
+        let effective = view.stream_by_name(source).map_or(Effective::Unregistered, |it| view.effective(it));
+        PolicyInput { path: source, ..*self }.admit(view, Operation::Read, policy::ownership(effective))
+    }
+
+    /// Any node serves the subscription API, so only a rejection applies to it.
+    pub async fn admit_reserved(&self, deadline: Duration) -> Result<(), Problem> {
+        let operation = match self.head.method {
+            Method::PUT => Operation::Create,
+            Method::POST => Operation::Append,
+            Method::DELETE => Operation::Delete,
+            _ => Operation::Read,
+        };
+        self.admit(&*self.view(deadline).await?, operation, Ownership::Unregistered)
+    }
+
+    fn admit(&self, view: &View, operation: Operation, ownership: Ownership) -> Result<(), Problem> {
+        if self.shared.policies.routes_by_request() {
+            self.route(view, operation, ownership)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Presents an HTTP request to the policy. Nothing is parsed or copied until the policy needs it.
+
+use super::client;
+use crate::request::Sender;
+use crate::shared::Shared;
+use headwater_policy::RequestSource;
+use http::{header, request};
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+/// A request and its origin.
+#[derive(Clone, Copy)]
+pub struct PolicyInput<'a> {
+    pub shared: &'a Shared,
+    pub sender: Sender,
+    /// The remote address of the client connection.
+    pub remote: Option<IpAddr>,
+    pub head: &'a request::Parts,
+    pub path: &'a str,
+}
+
+impl RequestSource for PolicyInput<'_> {
+    fn path(&self) -> &str {
+        self.path
+    }
+
+    fn host(&self) -> Cow<'_, str> {
+        host(self.head)
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        match self.sender {
+            Sender::Client => client::resolve(self.remote?, &self.head.headers, &[]),
+            Sender::Peer => client::from_peer(&self.head.headers),
+        }
+    }
+
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        let values = self.head.headers.get_all(name).into_iter();
+        values.map(|value| String::from_utf8_lossy(value.as_bytes())).reduce(|mut all, next| {
+            all.to_mut().extend([", ", &*next]);
+            all
+        })
+    }
+}
+
+/// The requested host in lower case, without user information, trailing dot or port.
+fn host(head: &request::Parts) -> Cow<'_, str> {
+    let authority = head.uri.authority().map(|authority| authority.as_str());
+    let authority = authority.or_else(|| head.headers.get(header::HOST)?.to_str().ok()).unwrap_or_default();
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    let host = host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or(host, |(host, _)| host);
+    let host = host.trim_end_matches('.');
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::Request;
+
+    #[test]
+    fn the_host_is_normalized_and_has_no_credentials() {
+        for (request, expected) in [
+            (Request::get("/a"), ""),
+            (Request::get("/a").header("host", "Streams.Example.:80"), "streams.example"),
+            (Request::get("http://[::1]/a"), "[::1]"),
+            (Request::get("http://[::1]:80/a"), "[::1]"),
+            (Request::get("http://user:secret@a.example/a").header("host", "b.example"), "a.example"),
+        ] {
+            assert_eq!(host(&request.body(()).unwrap().into_parts().0), expected);
+        }
+    }
+}

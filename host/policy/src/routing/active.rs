@@ -1,0 +1,168 @@
+//! Routes requests with the node's active policy, and handles its failures.
+
+use super::request::{MAX_HEADER_BYTES, Masked, header_bytes};
+use super::{
+    Action, Decision, Memory, Operation, Ownership, RequestData, RequestSource, RouteRequest, native_route,
+    validate_action,
+};
+use crate::counters::Cause;
+use crate::fault::Fault;
+use crate::policies::{Activation, Policies, Routed, should_log};
+use crate::{builtin, scenario};
+use headwater_env::count;
+use headwater_metadata::decision::OnFailure;
+use headwater_metadata::{Digest, NodeId, State};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// An action and its origin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteOutcome {
+    /// What to do with the request.
+    pub action: Action,
+    /// The active policy, if there is one.
+    pub policy: Option<Digest>,
+    /// Why the policy failed, if it did.
+    pub fallback: Option<Cause>,
+    /// Whether the policy saw the request.
+    pub used_request: bool,
+}
+
+impl Policies {
+    /// Decides where a request goes. Never blocks. `is_node` reports whether a node exists.
+    pub fn route(
+        &self,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> Routed {
+        self.route_with(Memory::Kept, here, operation, ownership, is_node)
+    }
+
+    /// Like [`Policies::route`], on a pooled or a fresh instance.
+    pub fn route_with(
+        &self,
+        memory: Memory,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> Routed {
+        let input = RouteRequest { here, operation, ownership, memory, request: None };
+        let RouteOutcome { action, policy, fallback, .. } = self.evaluate(input, false, is_node);
+        Routed { decision: action.decision(), policy, fallback }
+    }
+
+    /// Like [`Policies::route`], with the request and the complete result, which may be cached.
+    #[doc(hidden)]
+    pub fn route_request(&self, input: RouteRequest<'_>, is_node: impl Fn(NodeId) -> bool) -> RouteOutcome {
+        self.evaluate(input, input.memory == Memory::Kept, is_node)
+    }
+
+    /// Reports the final decision for a request to the shadow policy, if there is one.
+    pub fn routed(&self, operation: Operation, ownership: Ownership, decision: Decision) {
+        self.routed_request(operation, ownership, &Action::Route(decision), None);
+    }
+
+    /// Like [`Policies::routed`], with the request. Also counts rejections.
+    #[doc(hidden)]
+    pub fn routed_request(
+        &self,
+        operation: Operation,
+        ownership: Ownership,
+        action: &Action,
+        request: Option<&dyn RequestSource>,
+    ) {
+        if matches!(action, Action::Reject(..)) {
+            count(&self.counters.rejections);
+        }
+        if let Some(shadow) = self.shadow.load().as_ref() {
+            shadow.routed(operation, ownership, action, request);
+        }
+    }
+
+    /// The number of requests that routing has rejected.
+    #[doc(hidden)]
+    pub fn rejections(&self) -> u64 {
+        self.counters.rejections.load(Relaxed)
+    }
+
+    /// Whether the active policy sees requests.
+    #[doc(hidden)]
+    pub fn routes_by_request(&self) -> bool {
+        self.active.load().as_ref().is_some_and(|active| active.routing.program().needs_request())
+    }
+
+    /// False while the policy of `state` could reject requests but is not loaded on this node.
+    #[doc(hidden)]
+    pub fn can_route(&self, state: &State) -> bool {
+        let settings = state.policy_settings();
+        !settings.can_refuse
+            || self.routes_with(state)
+            || (settings.on_failure == OnFailure::Fallback && self.cannot_route(state))
+    }
+
+    fn evaluate(
+        &self,
+        input: RouteRequest<'_>,
+        use_cache: bool,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> RouteOutcome {
+        let native = || Action::Route(native_route(input.here, input.ownership));
+        let active = self.active.load();
+        let Some(active) = active.as_deref() else {
+            return RouteOutcome { action: native(), policy: None, fallback: None, used_request: false };
+        };
+        count(&self.counters.routes);
+        let (pool, digest) = (&active.routing, active.entry.digest);
+        let used_request = pool.program().needs_request();
+        let masked = input.request.filter(|_| used_request).map(|it| Masked(it, pool.program().fields()));
+        let input = RouteRequest { request: masked.as_ref().map(|it| it as &dyn RequestSource), ..input };
+        // Such a policy is never suspended, because one client's requests would then fail everyone's.
+        let fails_closed = used_request && active.settings.on_failure == OnFailure::Refuse;
+        let call = || {
+            if input.request.is_some_and(|it| header_bytes(it, pool.program().headers()) > MAX_HEADER_BYTES) {
+                let reason =
+                    format!("the headers that the routing policy reads exceed {MAX_HEADER_BYTES} bytes");
+                return Ok(Action::Reject(431, reason.into()));
+            }
+            pool.route_timed(&*self.options.clock, &self.counters, input, !fails_closed)
+        };
+        // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
+        let is_pure = active.settings.can_refuse || digest == builtin().0;
+        let result = if use_cache && is_pure { pool.cached(input, call) } else { call() };
+        let (action, fallback) = match result.and_then(|it| Ok(validate_action(it, input.here, is_node)?)) {
+            Ok(action) => (action, None),
+            Err(fault) => {
+                self.route_failed(active, input, &fault);
+                let action = match fails_closed {
+                    true => Action::Reject(
+                        503,
+                        format!("the routing policy failed: {}", fault.cause.as_str()).into(),
+                    ),
+                    false => native(),
+                };
+                (action, Some(fault.cause))
+            }
+        };
+        RouteOutcome { action, policy: Some(digest), fallback, used_request }
+    }
+
+    #[cold]
+    fn route_failed(&self, active: &Activation, input: RouteRequest<'_>, fault: &Fault) {
+        active.entry.fault(fault.cause);
+        let times = self.counters.route_fell_back(fault.cause);
+        if should_log(times) {
+            let (policy, cause) = (active.entry.digest, fault.cause.as_str());
+            tracing::warn!(%policy, cause, times, "policy routing failed");
+        }
+        self.record_failure(active.entry.digest, fault, || {
+            let RouteRequest { here, operation, ownership, request, .. } = input;
+            let request = request.map(|request| RequestData::capture(request, active.routing.program()));
+            let details = request.as_ref().map(|request| format!(", {request}")).unwrap_or_default();
+            let summary = format!("route {operation:?} at node {here}, {ownership:?}{details}");
+            let config = active.settings.config.text();
+            (summary, scenario::export_route(config, here, operation, ownership, request.unwrap_or_default()))
+        });
+    }
+}

@@ -1,0 +1,168 @@
+//! The input of a routing call, and which parts of a request a policy may see.
+
+use super::{Memory, Operation, Ownership};
+use crate::config::RequestFields;
+use crate::program::Program;
+use headwater_metadata::NodeId;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+const MAX_HEADERS: usize = 16;
+const MAX_HEADER_NAME: usize = 64;
+/// Limit of Host and the named header values together.
+pub(super) const MAX_HEADER_BYTES: usize = 8 << 10;
+/// A policy's input appears in failure logs and can be echoed in a rejection.
+const CREDENTIALS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
+
+/// The input of a routing call.
+#[derive(Clone, Copy)]
+pub struct RouteRequest<'a> {
+    /// The node that received the request.
+    pub here: NodeId,
+    /// The requested operation.
+    pub operation: Operation,
+    /// The state of the stream.
+    pub ownership: Ownership,
+    /// Whether a pooled instance may be used.
+    pub memory: Memory,
+    /// The HTTP request. `None` is passed as an empty request.
+    pub request: Option<&'a dyn RequestSource>,
+}
+
+/// An HTTP request. It is only read for a policy that needs it.
+pub trait RequestSource {
+    /// The stream name.
+    fn path(&self) -> &str;
+    /// The requested host without its port, or an empty string.
+    fn host(&self) -> Cow<'_, str>;
+    /// The client's address, if it is known.
+    fn client(&self) -> Option<IpAddr>;
+    /// The value of a header. The name is in lower case.
+    fn header(&self, name: &str) -> Option<Cow<'_, str>>;
+}
+
+/// A request whose unread fields are empty, so that they do not cause cache misses.
+pub(super) struct Masked<'a>(pub &'a dyn RequestSource, pub RequestFields);
+
+impl RequestSource for Masked<'_> {
+    fn path(&self) -> &str {
+        if self.1.path { self.0.path() } else { "" }
+    }
+
+    fn host(&self) -> Cow<'_, str> {
+        if self.1.host { self.0.host() } else { Cow::Borrowed("") }
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        if self.1.client { self.0.client() } else { None }
+    }
+
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.0.header(name)
+    }
+}
+
+/// An owned copy of what a policy sees of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RequestData {
+    /// The stream name.
+    pub path: String,
+    /// The requested host without its port.
+    pub host: String,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// Header values by name.
+    pub headers: BTreeMap<String, String>,
+}
+
+impl RequestData {
+    /// Copies the parts of a request that `program` sees.
+    pub(crate) fn capture(source: &dyn RequestSource, program: &Program) -> RequestData {
+        let source = Masked(source, program.fields());
+        let header = |name: &String| Some((name.clone(), source.header(name)?.into_owned()));
+        RequestData {
+            path: source.path().to_owned(),
+            host: source.host().into_owned(),
+            client: source.client(),
+            headers: program.headers().iter().filter_map(header).collect(),
+        }
+    }
+}
+
+impl fmt::Display for RequestData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "path {:?}, host {:?}", self.path, self.host)?;
+        if let Some(client) = self.client {
+            write!(f, ", client {client}")?;
+        }
+        self.headers.iter().try_for_each(|(name, value)| write!(f, ", {name} {value:?}"))
+    }
+}
+
+impl RequestSource for RequestData {
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn host(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.host)
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        self.client.map(|client| client.to_canonical())
+    }
+
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.into())
+    }
+}
+
+/// The size that [`MAX_HEADER_BYTES`] limits.
+pub(super) fn header_bytes(source: &dyn RequestSource, names: &[String]) -> usize {
+    let values = names.iter().filter_map(|name| source.header(name));
+    source.host().len() + values.map(|value| value.len()).sum::<usize>()
+}
+
+/// Validates the header names that a policy requests.
+pub(crate) fn check_headers(names: &[String]) -> Result<(), String> {
+    if names.len() > MAX_HEADERS {
+        return Err(format!("the policy requests {} headers, but the limit is {MAX_HEADERS}", names.len()));
+    }
+    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    for name in names {
+        if name.len() > MAX_HEADER_NAME {
+            return Err(format!("the policy requests a header name longer than {MAX_HEADER_NAME} bytes"));
+        }
+        if name.is_empty() || !name.bytes().all(is_token) {
+            return Err(format!("the policy requests {name:?}, which is not a valid header name"));
+        }
+        if CREDENTIALS.iter().any(|credential| name.eq_ignore_ascii_case(credential)) {
+            return Err(format!(
+                "the policy requests the header {name:?}, but policies cannot read credentials"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_and_invalid_header_names_are_rejected() {
+        let check = |name: &str, count| check_headers(&vec![name.to_owned(); count]);
+        assert_eq!(check("x-tenant", MAX_HEADERS), Ok(()));
+        assert!(check("x-tenant", MAX_HEADERS + 1).unwrap_err().contains("limit is 16"));
+        for name in ["Authorization", "proxy-authorization", "cookie"] {
+            assert!(check(name, 1).unwrap_err().contains("credentials"), "{name}");
+        }
+        for name in ["", "cookie ", ":path", &"x".repeat(MAX_HEADER_NAME + 1)] {
+            assert!(check(name, 1).unwrap_err().contains("header name"), "{name}");
+        }
+    }
+}

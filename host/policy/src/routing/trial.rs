@@ -1,0 +1,41 @@
+//! Routes requests without a cluster.
+
+use super::{
+    Action, Decision, Memory, Operation, Ownership, RequestData, RouteRequest, native_route, validate_action,
+};
+use crate::counters::Cause;
+use crate::fault::Fault;
+use crate::trial::Trial;
+use headwater_metadata::NodeId;
+
+impl Trial {
+    /// Returns the policy's decision, or the native one and the cause of the fallback.
+    pub fn route(
+        &self,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> (Decision, Option<Cause>) {
+        let (action, fault) =
+            self.route_request(here, operation, ownership, &RequestData::default(), is_node);
+        (action.decision(), fault.map(|fault| fault.cause))
+    }
+
+    /// Like [`Trial::route`], with the request and the complete result.
+    pub(crate) fn route_request(
+        &self,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        request: &RequestData,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> (Action, Option<Fault>) {
+        let input = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        let result = self.routing.invoke(&self.counters, input);
+        match result.and_then(|action| Ok(validate_action(action, here, is_node)?)) {
+            Ok(action) => (action, None),
+            Err(fault) => (Action::Route(native_route(here, ownership)), Some(fault)),
+        }
+    }
+}

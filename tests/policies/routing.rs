@@ -1,0 +1,183 @@
+//! Request-aware routing: client networks, named addresses, rejections and failures.
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use headwater_harness::raw::{Head, Raw, request};
+use headwater_harness::{Cluster, Node, eventually, placed_stream, prebuilt, run};
+use std::net::Ipv4Addr;
+use tokio::net::TcpSocket;
+
+const RULES: &str = r#"
+[[route]]
+clients = ["127.1.0.0/16"]
+action = "redirect"
+address = "internal"
+
+[[route]]
+clients = ["127.2.0.0/16"]
+action = "forward"
+
+[[route]]
+clients = ["127.3.0.0/16"]
+action = "redirect"
+address = "missing"
+
+[[route]]
+clients = ["127.4.0.0/16"]
+action = "redirect"
+address = "shared"
+
+[[route]]
+action = "reject"
+status = 403
+reason = "unknown network"
+"#;
+
+async fn activate(cluster: &Cluster, name: &str, config: &str, on_failure: &str) -> Result<()> {
+    let file = cluster.folder().join("config");
+    std::fs::write(&file, config)?;
+    let args = ["policy", "activate", name, "--config", &file.to_string_lossy(), "--on-failure", on_failure];
+    cluster.node(1).command(&args).await?;
+    cluster.same_state().await.map(drop)
+}
+
+/// Sends a request from `127.{network}.0.1`.
+async fn send_from(network: u8, node: &Node, request: Vec<u8>) -> Result<(Head, Bytes)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((Ipv4Addr::new(127, network, 0, 1), 0).into())?;
+    let mut raw = Raw::over(socket.connect((Ipv4Addr::LOCALHOST, node.settings().port).into()).await?);
+    raw.send(request).await?;
+    let head = raw.head().await?;
+    let body = raw.body(&head).await?;
+    Ok((head, body.into()))
+}
+
+#[test]
+fn rules_route_by_client_network() {
+    run(async {
+        let builder = headwater_harness::cluster!().nodes(2).slow_eviction().slots(&[0, 1]).each(|node| {
+            let addresses = format!("internal=http://localhost:{},shared=http://localhost", node.port);
+            node.args.extend(["--advertise-named".to_owned(), addresses]);
+        });
+        let cluster = builder.arg("--trusted-proxy", "127.9.0.0/16").start().await?;
+        let (entry, owner) = (cluster.node(1), cluster.node(2));
+        let internal = format!("http://localhost:{}", owner.settings().port);
+        eventually("the named addresses", || async {
+            ensure!(entry.admin().node(2).await?["named_addresses"]["internal"] == internal);
+            ensure!(entry.admin().node(1).await?["named_addresses"]["shared"].is_string());
+            Ok(())
+        })
+        .await?;
+        entry.admin().put_policy("rules", prebuilt("rules")?).await?.expect(201)?;
+        activate(&cluster, "rules", RULES, "refuse").await?;
+
+        // The first append also places the stream.
+        let text = [("content-type", "text/plain")];
+        assert_eq!(send_from(1, entry, request("PUT", "/s", &text, b"")).await?.0.status, 201);
+        let (head, _) = send_from(1, entry, request("POST", "/s?a=b", &text, b"one")).await?;
+        assert_eq!((head.status, head.header("location")), (307, Some(&*format!("{internal}/s?a=b"))));
+        assert_eq!(send_from(1, owner, request("POST", "/s", &text, b"one")).await?.0.status, 204);
+        let (head, _) = send_from(2, entry, request("POST", "/s", &text, b"two")).await?;
+        assert_eq!((head.status, head.header("headwater-owner")), (204, Some("2")));
+
+        for (network, node, header, status) in [
+            (1, entry, None, 307),
+            (2, entry, None, 200),
+            (3, entry, None, 200),
+            (4, entry, None, 200),
+            (5, entry, None, 403),
+            (5, owner, None, 403),
+            (5, owner, Some(("x-forwarded-for", "127.1.0.1")), 403),
+            (5, owner, Some(("headwater-client", "127.1.0.1")), 403),
+            (2, entry, Some(("headwater-client", "127.5.0.1")), 200),
+            (9, entry, Some(("x-forwarded-for", "127.1.0.1")), 307),
+            (9, entry, Some(("x-forwarded-for", "127.2.0.1")), 200),
+            (9, entry, Some(("x-forwarded-for", "127.1.0.1, 127.5.0.1")), 403),
+        ] {
+            let (head, body) = send_from(network, node, request("GET", "/s", header.as_slice(), b"")).await?;
+            assert_eq!(head.status, status, "from network {network} to node {} with {header:?}", node.id());
+            assert!(status != 200 || body == "onetwo", "{body:?}");
+        }
+        let problem = cluster.client().get(entry.url("/__ds/jwks.json")).send().await?.expect(403)?.json()?;
+        ensure!(problem["code"] == "policy-rejected" && problem["detail"] == "unknown network", "{problem}");
+        assert_eq!(owner.admin().metric("headwater_policy_rejections_total").await?, 3.0);
+
+        // A new configuration does not reuse cached results.
+        activate(&cluster, "rules", "[[route]]\naction = \"forward\"\n", "refuse").await?;
+        assert_eq!(send_from(5, entry, request("GET", "/s", &[], b"")).await?.0.status, 200);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_policy_sees_named_headers_rejects_requests_and_fails_closed() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let (node, client) = (cluster.node(1), cluster.client());
+        let get = |path: &str| client.get(node.url(path));
+        for stream in ["/ok", "/echo", "/panic"] {
+            placed_stream(&cluster, node, stream).await?;
+        }
+        node.admin().put_policy("probe", prebuilt("probe")?).await?.expect(201)?;
+        let error = activate(&cluster, "probe", "header Authorization", "refuse").await.unwrap_err();
+        ensure!(format!("{error:#}").contains("cannot read credentials"), "{error:#}");
+        let config =
+            "echo /echo\nroute-panic /panic\nroute-spin /spin\nheader x-tenant\nreject-header x-deny";
+        activate(&cluster, "probe", config, "refuse").await?;
+
+        let headers = [("X-Tenant", "a"), ("x-tenant", "b"), ("x-other", "c"), ("authorization", "secret")];
+        let (_, body) = send_from(0, node, request("GET", "/%65cho?offset=-1", &headers, b"")).await?;
+        let seen = serde_json::from_slice::<serde_json::Value>(&body)?;
+        assert_eq!(seen["detail"], "path=/echo host=test client=127.0.0.1 headers=x-tenant:a, b");
+        for (status, retry_after) in [(403, None), (429, Some("1")), (503, Some("1"))] {
+            let response = get("/ok").header("x-deny", &status.to_string()).send().await?.expect(status)?;
+            assert_eq!(response.header("retry-after"), retry_after);
+        }
+        get("/ok").header("x-tenant", &"x".repeat(8_000)).send().await?.expect(200)?;
+        get("/ok").header("x-tenant", &"x".repeat(9_000)).send().await?.expect(431)?;
+        for (source, status) in [("/echo", 403), ("/ok", 201)] {
+            client
+                .put(node.url("/fork"))
+                .header("stream-forked-from", source)
+                .send()
+                .await?
+                .expect(status)?;
+        }
+
+        // Enough consecutive failures to suspend a policy that falls back.
+        for path in ["/panic", "/spin"].repeat(60) {
+            get(path).send().await?.expect(503)?;
+        }
+        get("/ok").send().await?.expect(200)?;
+        get("/echo").send().await?.expect(403)?;
+
+        // Cached results interrupt a series of failures.
+        activate(&cluster, "probe", config, "fallback").await?;
+        for _ in 0..110 {
+            get("/panic").send().await?.expect(200)?;
+            get("/echo").send().await?.expect(403)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_that_has_not_compiled_the_policy_admits_no_request() {
+    run(async {
+        let mut cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        cluster.node(1).admin().put_policy("rules", prebuilt("rules")?).await?.expect(201)?;
+        activate(&cluster, "rules", RULES, "fallback").await?;
+        let joining = cluster.add(2).await?;
+        joining.configure(|node| {
+            node.env.insert("HEADWATER_FAULTS".to_owned(), "policy.compile=error".to_owned());
+        });
+        joining.start().await?;
+        let node = cluster.node(2);
+        let create = || cluster.client().put(node.url("/s")).send();
+        let response = create().await?.expect(503)?;
+        ensure!(response.text().contains("the active policy is not loaded"), "{}", response.text());
+        node.admin().arm("policy.compile", "off").await?;
+        eventually("the policy to be compiled", || async { create().await?.expect(403) }).await?;
+        Ok(())
+    });
+}
