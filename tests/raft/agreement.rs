@@ -219,10 +219,13 @@ fn att_12_c_a_member_with_a_new_engine_takes_the_state_instead_of_running_the_po
         let counters = new.metadata.status().counters;
         assert!(counters.foreign_engine_entries > 0 && counters.states_taken > 0, "{counters:?}");
         assert_eq!(standing(&new), Standing::Sound);
-        // With the new engine registered beside the old one no policy is asked at all.
-        let stream = nodes[0].creates("/mixed").await;
-        nodes[0].metadata.propose(Command::Place { stream }).await.unwrap();
-        agree(&[&nodes[0], &nodes[1], &new]).await;
+        // While engines differ, all members accept the proposer's decision.
+        for (proposer, name, owner) in [(&nodes[0], "/old", 1), (&new, "/new", 3)] {
+            let stream = proposer.creates(name).await;
+            proposer.metadata.propose(Command::Place { stream }).await.unwrap();
+            agree(&[&nodes[0], &nodes[1], &new]).await;
+            assert_eq!(placed(&nodes[1], stream), Ownership::Placed(NodeId(owner)));
+        }
     });
 }
 

@@ -5,7 +5,7 @@
 
 use crate::chaos::{Options, wal_of};
 use crate::harness::Wal;
-use crate::seeds::{CHAOS, DISASTER, Workload};
+use crate::seeds::{CHAOS, CONSTRAINTS, DISASTER, Workload};
 
 const LOST_APPEND: &str = "acknowledged and lost";
 
@@ -61,4 +61,9 @@ fn finds_a_create_acknowledged_before_it_is_archived() {
 #[test]
 fn finds_a_delete_acknowledged_before_it_is_archived() {
     assert_found(DISASTER, "bug.skip_archive", Wal::Files, 8, "deleted and back");
+}
+
+#[test]
+fn finds_a_stream_reopened_against_the_policy() {
+    assert_found(CONSTRAINTS, "bug.revive_unchecked", Wal::Objects, 1, "violates");
 }

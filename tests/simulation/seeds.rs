@@ -1,4 +1,4 @@
-//! Runs the chaos and disaster workloads over ranges of seeds, and checks that a seed is reproducible.
+//! Runs the chaos, disaster and constraints workloads over ranges of seeds, and checks that a seed is reproducible.
 //!
 //! | Variable | Meaning |
 //! | --- | --- |
@@ -8,8 +8,8 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use crate::chaos::{Options, Report, simulate, wal_of};
-use crate::disaster;
 use crate::harness::Wal;
+use crate::{constraints, disaster};
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
 use std::path::Path;
@@ -29,6 +29,8 @@ pub struct Workload {
 
 pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
+pub const CONSTRAINTS: Workload =
+    Workload { simulate: constraints::simulate, test: "a_few_constrained_seeds_pass" };
 
 fn seeds(first: u64, count: u64) -> Range<u64> {
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
@@ -71,6 +73,11 @@ fn a_few_disasters_pass() {
     run_here(DISASTER, seeds(6, 2));
 }
 
+#[test]
+fn a_few_constrained_seeds_pass() {
+    run_here(CONSTRAINTS, seeds(1, 2));
+}
+
 fn run_here(workload: Workload, seeds: Range<u64>) {
     let trace_dir = std::env::var_os("HEADWATER_TRACE_DIR");
     let mut failed = Vec::new();
@@ -104,6 +111,12 @@ fn many_seeds_pass() {
 #[ignore = "long"]
 fn many_disasters_pass() {
     run_in_parallel(DISASTER, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_constrained_seeds_pass() {
+    run_in_parallel(CONSTRAINTS, seeds(1, 500));
 }
 
 fn run_in_parallel(workload: Workload, seeds: Range<u64>) {

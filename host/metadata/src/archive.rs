@@ -27,7 +27,8 @@ impl Command {
             Place { .. } | Open { .. } | Close { .. } => false,
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
-            Pin(_) | PruneSessions { .. } => false,
+            PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,
+            Pin(_) | PruneSessions { .. } | Advertise { .. } => false,
             _ => true,
         }
     }

@@ -4,6 +4,8 @@
 //! duplicate cannot affect a successor. Timestamps are carried in the command.
 
 use crate::archive::ArchiveFloor;
+use crate::auto_rebalance::AutoRebalance;
+use crate::decision::{Config, Decision, Settings, Trigger};
 use crate::model::*;
 use crate::pin::PinCommand;
 use crate::records::Needs;
@@ -300,6 +302,62 @@ pub enum Command {
         /// The sessions. Those whose record is still needed are skipped.
         sessions: Vec<Session>,
     },
+    /// `ActivatePolicy` with settings.
+    ActivateConfigured {
+        /// The policy.
+        policy: Digest,
+        /// Its settings.
+        settings: Settings,
+        /// Applies only if the current activation has this log index.
+        after: Option<u64>,
+    },
+    /// `ShadowPolicy` with a configuration.
+    ShadowConfigured {
+        /// The policy.
+        policy: Digest,
+        /// Its configuration.
+        config: Config,
+    },
+    /// `Place` with the proposer's decision.
+    PlaceDecided {
+        /// The stream.
+        stream: StreamId,
+        /// The proposer's `State::constraints_index`.
+        basis: u64,
+        /// The decision.
+        decision: Decision,
+    },
+    /// `Open` by a node that the policy permits.
+    OpenChecked {
+        /// The stream.
+        stream: StreamId,
+        /// Its epoch.
+        epoch: StreamEpoch,
+        /// The proposer's `State::constraints_index`.
+        basis: u64,
+    },
+    /// `Transfer` to a node that the policy permits or an operator forces.
+    TransferChecked {
+        /// The stream.
+        stream: StreamId,
+        /// Its epoch.
+        epoch: StreamEpoch,
+        /// The next owner.
+        target: NodeId,
+        /// The proposer's `State::constraints_index`.
+        basis: u64,
+        /// Why the stream moves.
+        trigger: Trigger,
+        /// Why this target was chosen.
+        reason: Arc<str>,
+    },
+    /// Sets the named client addresses of the proposer's session.
+    Advertise {
+        /// Base URLs by name.
+        addresses: BTreeMap<String, String>,
+    },
+    /// Configures automatic rebalancing.
+    SetAutoRebalance(AutoRebalance),
 }
 
 /// What a new stream is.
@@ -433,6 +491,8 @@ pub enum Answer {
     Refused(Vec<(StreamId, Rejection)>),
     /// `Subscribe`.
     Subscribed(Subscribed),
+    /// `Place`: why the policy refused the stream.
+    PlacementRefused(Arc<str>),
 }
 
 /// Why a command was rejected.
@@ -603,6 +663,12 @@ pub enum Rejection {
     /// No other node has a session.
     #[error("cannot remove node {0}: it is the last registered node of the cluster")]
     LastNode(NodeId),
+    /// The proposer decided on an outdated view.
+    #[error("the policy or the nodes changed during the request: retry")]
+    StaleDecision,
+    /// An automatic rollback would lift the policy's constraints.
+    #[error("automatic rollback is not allowed with `--on-failure refuse`")]
+    RollbackNotAllowed,
 }
 
 /// What the state knows of a session.

@@ -1,8 +1,8 @@
 //! Assigns each field of the state to the fencing or the placement digest.
 //!
 //! Structs are destructured exhaustively, so that a new field does not compile until it is assigned. Anything
-//! that a policy can influence is placement and the rest is fencing: whether a stream is placed is fencing,
-//! on which node is placement.
+//! that a policy can influence is placement and the rest is fencing: that a decision was made is fencing,
+//! and its result is placement.
 
 use crate::digest::{EntryHash, Sum, Sums, hash};
 use crate::extension::is_default;
@@ -39,6 +39,7 @@ impl EntryHash<StreamId> for Arc<Stream> {
         } = &**self;
         let (kind, placement) = match *ownership {
             Ownership::Placed(node) => (Ownership::Placed(NodeId(0)), hash("placed", &(id, node))),
+            Ownership::Refused(from) => (Ownership::Placed(NodeId(0)), hash("refused", &(id, from))),
             other => (other, Sum::default()),
         };
         let identity = (id, name, content_type, created_ms, expiry, fork);
@@ -136,6 +137,13 @@ impl EntryHash<NodeId> for Reported {
     }
 }
 
+/// An approval.
+impl EntryHash<StreamId> for NodeId {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums { placement: hash("approval", &(stream, self)), ..Sums::default() }
+    }
+}
+
 /// An object that waits to be deleted.
 impl EntryHash<ObjectKey> for () {
     fn hash_entry(&self, object: &ObjectKey) -> Sums {
@@ -201,5 +209,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if !is_default(&state.archive_floor) {
         fencing.add(hash("archive floor", &state.archive_floor));
     }
+    if !is_default(&state.auto_rebalance) {
+        fencing.add(hash("auto rebalance", &state.auto_rebalance));
+    }
+    fencing.add(state.deployment.hash());
     Sums { fencing, placement: hash("active", &state.active) }
 }

@@ -5,16 +5,21 @@
 //!
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
-//! - `placement.rs`: the interface to policies
+//! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription.rs`, `subscribe.rs`, `follow.rs`: subscription types, commands and indexes
 
+#[doc(hidden)]
+pub mod addresses;
 mod apply;
 mod archive;
+mod auto_rebalance;
 #[doc(hidden)]
 pub mod codec;
 pub mod command;
+#[doc(hidden)]
+pub mod decision;
 mod digest;
 mod entry_hash;
 mod extension;
@@ -43,6 +48,8 @@ mod view;
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;
+#[doc(hidden)]
+pub use auto_rebalance::AutoRebalance;
 pub use command::*;
 pub use digest::{Digests, sha256};
 pub use model::*;

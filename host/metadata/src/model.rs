@@ -122,6 +122,8 @@ pub enum Ownership {
     Opened(Session),
     /// Flushed and released by this node; any node may reopen it. Unrelated to `Stream-Closed`.
     Closed(NodeId),
+    /// The policy refused every candidate. Holds the previous owner.
+    Refused(Option<NodeId>),
 }
 
 /// A pending transfer.

@@ -2,6 +2,7 @@
 //!
 //! The result must be a pure function of the arguments. Only placement state depends on it.
 
+use crate::decision::{PlaceRequest, Verdict};
 use crate::model::{Digest, NodeId, Stream, StreamId};
 use crate::records::Reported;
 use crate::state::State;
@@ -76,6 +77,12 @@ pub trait Placement: Send + Sync {
     /// Calls the policy with this digest. May block until it is compiled. The result must not depend on
     /// node-local conditions.
     fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice;
+
+    /// Like `place`, with a configuration, refusals and reasons. A wrapper must forward this method.
+    #[doc(hidden)]
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        self.place(request.policy, request.subject, request.candidates).into()
+    }
 
     /// A component that `place` may be asked to run from now on, told while `PutPolicy` is applied. Only
     /// so does it come in time when the log is replayed: the `Place` that needs it may follow in the

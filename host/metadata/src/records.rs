@@ -179,7 +179,7 @@ pub struct Active {
     pub policy: Digest,
     /// Log index since when.
     pub index: u64,
-    /// Those that decided before and were not rolled back, each once, the last one last.
+    /// The rollback stack, oldest first. A policy appears once for each of its settings.
     pub before: Arc<[Digest]>,
     /// One that is asked beside it, without effect.
     pub shadow: Option<Digest>,
@@ -256,7 +256,7 @@ pub enum PolicyChange {
     Activated,
     /// `RemovePolicy`.
     Removed,
-    /// `ResetPlacement`: back to the built-in rule.
+    /// `ResetPlacement`.
     Reset,
     /// `LimitFaults`: it goes when it fails so often, or stays.
     Limited(Option<u32>),

@@ -2,8 +2,11 @@
 //!
 //! Decoding never panics, and rejects a state whose digests differ from the recorded ones.
 
+use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
+use crate::auto_rebalance::AutoRebalance;
 use crate::codec::{self, Encoding};
+use crate::decision::{Deployment, Event};
 use crate::digest::Digests;
 use crate::extension::{extension, is_default};
 use crate::model::*;
@@ -15,6 +18,7 @@ use crate::subscription::{SigningKey, Subscription};
 use crate::version::{self, V14};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"hwstate\n";
 /// The newest snapshot format. A snapshot is written in the cluster version of its state.
@@ -64,9 +68,14 @@ pub fn encode(state: &State) -> Vec<u8> {
         subscriptions: state.subscriptions.map().values().map(|subscription| &**subscription).collect(),
         signing_keys: state.signing_keys.map().iter().map(|(number, key)| (*number, key)).collect(),
         added: Added {
+            deployment: state.deployment.clone(),
+            approvals: state.approvals.map().clone().into_iter().collect(),
+            history: state.history.events.map().clone().into_iter().collect(),
             removed: state.removed.map().clone().into_iter().collect(),
+            addresses: state.addresses.map().clone().into_iter().collect(),
             pins: state.pins.map().clone().into_iter().collect(),
             archive_floor: state.archive_floor,
+            auto_rebalance: state.auto_rebalance,
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -131,6 +140,11 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     state.index = index;
     state.next_stream = image.next_stream;
     state.active = image.active;
+    state.deployment = image.added.deployment;
+    state.approvals = image.added.approvals.into_iter().collect();
+    for (stream, events) in image.added.history {
+        state.history.insert(stream, events);
+    }
     for stream in image.streams {
         // Twice the same id cannot come from a state; the digests will tell.
         if state.streams.get(&stream.id).is_none() {
@@ -159,8 +173,10 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     }
     state.signing_keys = image.signing_keys.into_iter().collect();
     state.archive_floor = image.added.archive_floor;
+    state.auto_rebalance = image.added.auto_rebalance;
     state.pins = image.added.pins.into_iter().collect();
     state.removed = image.added.removed.into_iter().collect();
+    state.addresses = image.added.addresses.into_iter().collect();
     state
 }
 
@@ -215,6 +231,11 @@ extension! {
         1 => removed: Vec<(NodeId, Removal)>,
         4 => pins: Vec<(u64, Pin)>,
         7 => archive_floor: ArchiveFloor,
+        14 => addresses: Vec<(NodeId, Addresses)>,
+        11 => deployment: Deployment,
+        12 => approvals: Vec<(StreamId, NodeId)>,
+        13 => history: Vec<(StreamId, Arc<[Event]>)>,
+        15 => auto_rebalance: AutoRebalance,
     }
 }
 

@@ -3,8 +3,11 @@
 //! The mutators here keep derived data in sync: ownership indexes, names, object references and digests. The
 //! rules are in `apply/` and the queries in `view.rs`.
 
+use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
+use crate::auto_rebalance::AutoRebalance;
 use crate::command::StreamRun;
+use crate::decision::{Deployment, History};
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
 use crate::follow::Following;
@@ -25,11 +28,16 @@ pub struct State {
     pub(crate) version: u32,
     pub(crate) next_stream: StreamId,
     pub(crate) active: Active,
+    pub(crate) deployment: Deployment,
+    /// The node that may open each stream under the current constraints.
+    pub(crate) approvals: Table<StreamId, NodeId>,
+    pub(crate) history: History,
     pub(crate) streams: Table<StreamId, Arc<Stream>>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) live: Table<Session, Progress>,
     pub(crate) retired: Table<Session, Retired>,
     pub(crate) removed: Table<NodeId, Removal>,
+    pub(crate) addresses: Table<NodeId, Addresses>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     pub(crate) unlinked: Table<ObjectKey, ()>,
@@ -45,6 +53,7 @@ pub struct State {
     pub(crate) signing_keys: Table<u64, SigningKey>,
     pub(crate) pins: Table<u64, Pin>,
     pub(crate) archive_floor: ArchiveFloor,
+    pub(crate) auto_rebalance: AutoRebalance,
     pub(crate) derived: Derived,
 }
 
@@ -54,6 +63,7 @@ pub(crate) struct Derived {
     pub(crate) names: OrdMap<Arc<str>, StreamId>,
     pub(crate) placed: OrdMap<NodeId, OrdSet<StreamId>>,
     pub(crate) open: OrdMap<Session, OrdSet<StreamId>>,
+    pub(crate) refused: OrdSet<StreamId>,
     pub(crate) totals: Totals,
     /// Pending transfers by source and by target.
     pub(crate) leaving: OrdSet<(NodeId, StreamId)>,
@@ -98,7 +108,7 @@ impl Totals {
 
     fn of(&mut self, ownership: Ownership) -> &mut u64 {
         match ownership {
-            Ownership::Unplaced => &mut self.unplaced,
+            Ownership::Unplaced | Ownership::Refused(_) => &mut self.unplaced,
             Ownership::Placed(_) => &mut self.placed,
             Ownership::Opened(_) => &mut self.opened,
             Ownership::Closed(_) => &mut self.closed,
@@ -120,11 +130,15 @@ impl State {
             version: V14,
             next_stream: StreamId(1),
             active: Active::default(),
+            deployment: Deployment::default(),
+            approvals: Table::new(),
+            history: History::new(),
             streams: Table::new(),
             nodes: Table::new(),
             live: Table::new(),
             retired: Table::new(),
             removed: Table::new(),
+            addresses: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             unlinked: Table::new(),
@@ -137,6 +151,7 @@ impl State {
             signing_keys: Table::new(),
             pins: Table::new(),
             archive_floor: ArchiveFloor::default(),
+            auto_rebalance: AutoRebalance::default(),
             derived: Derived::default(),
         }
     }
@@ -149,10 +164,13 @@ impl State {
     pub(crate) fn sums(&self) -> Sums {
         let mut sums = hash_scalars(self);
         sums.add(self.streams.sums());
+        sums.add(self.approvals.sums());
+        sums.add(self.history.events.sums());
         sums.add(self.nodes.sums());
         sums.add(self.live.sums());
         sums.add(self.retired.sums());
         sums.add(self.removed.sums());
+        sums.add(self.addresses.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());
@@ -277,6 +295,8 @@ impl State {
         if !stream.deleted {
             self.derived.uncount(id, stream.ownership);
         }
+        self.approvals.remove(&id);
+        self.history.remove(id);
         self.derived.transferring(id, stream.transfer, None);
         self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);
@@ -387,6 +407,9 @@ impl Derived {
             Ownership::Opened(session) => {
                 self.open.entry(session).or_default().insert(id);
             }
+            Ownership::Refused(_) => {
+                self.refused.insert(id);
+            }
             Ownership::Unplaced | Ownership::Closed(_) => {}
         }
     }
@@ -396,6 +419,9 @@ impl Derived {
         match ownership {
             Ownership::Placed(node) => remove_from_set(&mut self.placed, node, id),
             Ownership::Opened(session) => remove_from_set(&mut self.open, session, id),
+            Ownership::Refused(_) => {
+                self.refused.remove(&id);
+            }
             Ownership::Unplaced | Ownership::Closed(_) => {}
         }
     }

@@ -81,6 +81,10 @@ impl Command {
             | Subscribe(_)
             | ResetPlacement
             | Leave => V14,
+            SetAutoRebalance(_) => V15,
+            Advertise { .. } => V15,
+            ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
+            PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
         }
     }

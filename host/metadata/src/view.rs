@@ -32,8 +32,8 @@ impl Deref for View {
 pub enum Effective {
     /// There is no such stream (any more).
     Unregistered,
-    /// Nobody has it, and placing it comes first: never placed, or placed on a node that is not
-    /// registered, or on a draining one while another could take it.
+    /// Needs placement: never placed, refused, or placed on a node that is unregistered, draining or not
+    /// checked against the current policy.
     Unplaced,
     /// Placed on this node, or left there by its own restart.
     Placed(NodeId),
@@ -299,8 +299,7 @@ impl State {
         self.audit.map().values()
     }
 
-    /// The engine fingerprint that all registered sessions have in common. Without one, placement is left
-    /// to the built-in rule.
+    /// The engine fingerprint that all registered sessions have in common.
     pub fn common_engine(&self) -> Option<Digest> {
         match self.derived.engines.len() {
             1 => self.derived.engines.keys().next().copied(),
@@ -319,14 +318,17 @@ impl State {
         let serves = |node: &Node| node.takes_streams() && self.reported(node.id).is_some();
         let any = self.nodes().any(serves);
         let takers = self.nodes().filter(|node| if any { serves(node) } else { node.takes_streams() });
-        let candidate = |node: &Node| Candidate {
+        takers.map(|node| self.candidate(node, needs)).collect()
+    }
+
+    pub(crate) fn candidate(&self, node: &Node, needs: Needs) -> Candidate {
+        Candidate {
             id: node.id,
             slots: node.slots,
             assigned: self.assigned(node.id).total(),
             labels: if needs.labels { (*node.labels).clone() } else { BTreeMap::new() },
             load: self.reported(node.id).filter(|_| needs.load).copied(),
-        };
-        takers.map(candidate).collect()
+        }
     }
 
     /// Whether any node may be given streams.
@@ -343,9 +345,11 @@ impl State {
             return Effective::Transferring(transfer);
         }
         match stream.ownership {
-            Ownership::Unplaced => Effective::Unplaced,
+            Ownership::Unplaced | Ownership::Refused(_) => Effective::Unplaced,
             Ownership::Closed(node) => Effective::Closed(node),
-            Ownership::Placed(node) if self.placement_holds(node) => Effective::Placed(node),
+            Ownership::Placed(node) if self.placement_holds(node) && self.is_approved(stream.id, node) => {
+                Effective::Placed(node)
+            }
             Ownership::Placed(_) => Effective::Unplaced,
             Ownership::Opened(session) => match self.retired(session) {
                 None => Effective::Opened(session),

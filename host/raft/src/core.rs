@@ -49,6 +49,7 @@ pub(crate) struct Core {
     pub auth: Arc<Auth>,
     pub receiver: Receiver,
     pub hooks: Arc<dyn Hooks>,
+    pub placement: Arc<dyn headwater_metadata::Placement>,
     pub liveness: Leader,
     pub peers: Arc<StateClient>,
     pub consistency: Consistency,

@@ -80,7 +80,7 @@ impl Metadata {
         let format = FormatVersion::of_build();
         let auth =
             Arc::new(Auth::new(cluster, &options.secret, me.member, epoch).with_format(format.clone()));
-        let my_auth = auth.clone();
+        let (my_auth, for_apply) = (auth.clone(), placement.clone());
         let open = move || {
             let marker = DivergenceMarker::load(&dir.env, &dir.paths)?;
             let log = LogStore::open(&mut dir, my_auth.format().clone(), theirs.clone(), cell.clone())?;
@@ -88,7 +88,7 @@ impl Metadata {
             let pool = Arc::new(Pool::new(dir.env.clone(), my_auth, book, theirs.clone(), cell));
             let peers = StateClient { me: me.member, pool, env: dir.env.clone(), counters: theirs };
             let peers = Arc::new(peers);
-            let machine = StateMachine::open(&dir, log.clone(), placement, peers.clone())?;
+            let machine = StateMachine::open(&dir, log.clone(), for_apply, peers.clone())?;
             Ok::<_, DirError>((dir, marker, log, machine, peers))
         };
         let (dir, marker, log, machine, peers) = env.blocking(open).await?;
@@ -125,6 +125,7 @@ impl Metadata {
             auth,
             receiver,
             hooks,
+            placement,
             liveness: Leader::default(),
             peers,
             consistency: Consistency::new(marker),

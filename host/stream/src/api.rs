@@ -273,8 +273,8 @@ pub enum StreamError {
     /// Another node owns the stream.
     #[error("the stream is on node {0}")]
     Moved(NodeId),
-    /// No node accepts streams.
-    #[error("no node accepts streams: {0}")]
+    /// No node accepts streams, or the policy permits none for this stream.
+    #[error("{0}")]
     NoCandidate(Arc<str>),
     /// Temporarily unavailable. The operation is not known to have taken effect, though a retry may find that
     /// it did.

@@ -32,6 +32,8 @@ impl State {
         }
         self.archive_floor = ArchiveFloor::default();
         self.clear_pins();
+        // The archive is replayed without the policy.
+        self.clear_decisions();
         self.readmit(node);
         self
     }

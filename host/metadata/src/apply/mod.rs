@@ -5,7 +5,9 @@
 //!
 //! A command is fully validated before it mutates the state, so a rejected command changes nothing.
 
+mod addresses;
 mod archive;
+mod auto_rebalance;
 mod backup;
 mod commit;
 mod nodes;
@@ -23,6 +25,7 @@ mod trim;
 mod upgrade;
 
 use crate::command::*;
+use crate::decision::{Config, Settings, Trigger};
 use crate::digest::digest_of;
 use crate::model::*;
 use crate::placement::Placement;
@@ -95,7 +98,9 @@ impl State {
         let (mut asks, mut evicted) = (false, Vec::new());
         for command in &batch.commands {
             match command {
-                Command::ActivatePolicy { policy, .. } => decides = *policy != Digest::BUILTIN,
+                Command::ActivatePolicy { policy, .. } | Command::ActivateConfigured { policy, .. } => {
+                    decides = *policy != Digest::BUILTIN
+                }
                 // Also from the built-in rule back to a policy.
                 Command::RollBackPolicy { .. } => decides = true,
                 Command::Place { .. } => asks |= decides,
@@ -126,7 +131,10 @@ impl State {
                 answers.iter_mut().for_each(policies::clear_placement_outcome);
             }
             answers.push(match command {
-                Command::Place { .. } | Command::Transfer { .. } => CachedOutcome::Placement(outcome),
+                Command::Place { .. }
+                | Command::PlaceDecided { .. }
+                | Command::Transfer { .. }
+                | Command::TransferChecked { .. } => CachedOutcome::Placement(outcome),
                 _ => CachedOutcome::Fencing(outcome),
             });
         }
@@ -205,11 +213,23 @@ impl Apply<'_> {
             Disown { session } => self.disown(*session),
             CreateStream(create) => self.create_stream(create),
             DeleteStream { stream, epoch } => self.delete_stream(*stream, *epoch),
-            Place { stream } => self.place(*stream),
-            Open { stream, epoch } => self.open(*stream, *epoch),
+            Place { stream } => self.place(*stream, None),
+            PlaceDecided { stream, basis, decision } => self.place(*stream, Some((*basis, decision))),
+            Open { stream, epoch } => self.open(*stream, *epoch, None),
+            OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),
             Close { stream, epoch, end, touched_ms } => self.close(*stream, *epoch, *end, *touched_ms),
             Commit { runs, trim } => self.commit(runs, *trim),
-            Transfer { stream, epoch, target } => self.transfer(*stream, *epoch, *target),
+            Transfer { stream, epoch, target } => {
+                self.transfer(*stream, *epoch, *target, Trigger::Manual, "")
+            }
+            TransferChecked { stream, epoch, target, basis, trigger, reason } => {
+                self.check_basis(*basis)?;
+                let done = self.transfer(*stream, *epoch, *target, *trigger, reason)?;
+                if matches!(done, Done::Applied(_)) {
+                    self.approve(*stream, *target);
+                }
+                Ok(done)
+            }
             CompleteTransfer { stream, epoch } => self.complete_transfer(*stream, *epoch),
             CancelTransfer { stream, epoch } => self.cancel_transfer(*stream, *epoch),
             RecoverSession { session, streams, last } => self.recover_session(*session, streams, *last),
@@ -224,19 +244,23 @@ impl Apply<'_> {
             PutPolicy { name, version, needs, component } => {
                 self.put_policy(name, version, *needs, component)
             }
-            ActivatePolicy { policy, after } => self.activate_policy(*policy, *after),
+            ActivatePolicy { policy, after } => self.activate_policy(*policy, &Settings::default(), *after),
+            ActivateConfigured { policy, settings, after } => self.activate_policy(*policy, settings, *after),
             RefusePolicy { name, policy, why } => self.refuse_policy(name, *policy, why),
             LimitFaults { policy, faults } => self.limit_faults(*policy, *faults),
             RollBackPolicy { policy, index, faults } => self.roll_back_policy(*policy, *index, *faults),
-            ShadowPolicy { policy } => self.shadow_policy(*policy),
+            ShadowPolicy { policy } => self.shadow_policy(*policy, &Config::default()),
+            ShadowConfigured { policy, config } => self.shadow_policy(Some(*policy), config),
             RemovePolicy { policy } => self.remove_policy(*policy),
             Report { load } => self.report(*load),
             ResetPlacement => self.reset_placement(),
             Leave => self.leave(),
+            SetAutoRebalance(settings) => Ok(self.set_auto_rebalance(*settings)),
             PruneArchive(floor) => self.prune_archive(*floor),
             RemoveNode { node } => self.remove_node(*node),
             ReadmitNode { node } => self.readmit_node(*node),
             PruneSessions { sessions } => self.prune_sessions(sessions),
+            Advertise { addresses } => self.advertise(addresses),
             Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),
         }

@@ -28,6 +28,9 @@ impl Apply<'_> {
         if node == *old {
             return Ok(Done::Redundant(Answer::Done));
         }
+        if node.labels != old.labels {
+            self.state.change_constraints(self.index);
+        }
         self.state.put_node(node);
         Ok(Done::Applied(Answer::Done))
     }

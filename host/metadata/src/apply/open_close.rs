@@ -2,12 +2,14 @@
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
+use crate::decision::Decision;
 use crate::model::*;
 
 impl Apply<'_> {
     /// Opens a stream for the proposer. The epoch that it names makes a late copy harmless; every open
-    /// adds one. Whether the proposer was chosen is a matter of routing and not asked here.
-    pub(super) fn open(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
+    /// adds one. Whether the proposer was chosen depends on a policy, so only the proposer checks that. `basis`
+    /// proves that it did so under the current constraints.
+    pub(super) fn open(&mut self, id: StreamId, epoch: StreamEpoch, basis: Option<u64>) -> CommandResult {
         let stream = self.existing(id)?;
         if stream.ownership == Ownership::Opened(self.by) {
             return Ok(Done::Redundant(Answer::Opened(stream.epoch)));
@@ -20,6 +22,16 @@ impl Apply<'_> {
         if stream.damaged {
             return Err(Rejection::Damaged(stream.end));
         }
+        if self.state.is_enforced() {
+            self.check_basis(basis.ok_or(Rejection::StaleDecision)?)?;
+        }
+        let (from, node) = (stream.ownership.last_node(), Some(self.by.node));
+        if from != node {
+            let reason = "opened by the node that received the request".into();
+            let decision = Decision { node, by: Digest::BUILTIN, failed: false, reason };
+            self.record(id, from, self.state.trigger_for(stream), decision);
+        }
+        self.state.approvals.remove(&id);
         let next = StreamEpoch(epoch.0 + 1);
         let by = self.by;
         self.state.change_stream(id, |stream| {

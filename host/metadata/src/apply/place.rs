@@ -1,110 +1,96 @@
-//! The `Place` command: calls the active policy and falls back to the built-in rule.
+//! `Place` and `PlaceDecided`.
 //!
-//! Fencing state must never depend on the result.
+//! Fencing state must never depend on a policy's result. Every result therefore leaves the stream `Placed` or
+//! `Refused`, which fencing does not distinguish.
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
-use crate::least_ratio;
+use crate::decision::{Decision, Event, Trigger};
 use crate::model::*;
-use crate::placement::{Candidate, Choice, Chosen, Placement, Subject};
-use crate::records::{Needs, Policy};
-use crate::state::State;
-use std::collections::BTreeMap;
+use crate::placement::Chosen;
+use crate::version::V15;
 
 impl Apply<'_> {
-    /// Assigns an owner, or returns the existing one.
-    pub(super) fn place(&mut self, id: StreamId) -> CommandResult {
+    /// Assigns an owner, or returns the existing one. `carried` is the proposer's decision and its basis.
+    pub(super) fn place(&mut self, id: StreamId, carried: Option<(u64, &Decision)>) -> CommandResult {
         let stream = self.existing(id)?;
-        match stream.ownership {
-            Ownership::Opened(session) => {
-                return match self.state.retired(session) {
-                    Some(ended) if !ended.keeps_streams() => Err(Rejection::WaitsForRecovery(session)),
-                    _ => Ok(Done::Redundant(Answer::Owner(session.node))),
-                };
-            }
-            Ownership::Placed(node) if self.state.placement_holds(node) => {
-                return Ok(Done::Redundant(Answer::Owner(node)));
-            }
-            Ownership::Unplaced | Ownership::Placed(_) | Ownership::Closed(_) => {}
+        if let Ownership::Opened(session) = stream.ownership {
+            return match self.state.retired(session) {
+                Some(ended) if !ended.keeps_streams() => Err(Rejection::WaitsForRecovery(session)),
+                _ => Ok(Done::Redundant(Answer::Owner(session.node))),
+            };
+        }
+        let incumbent = self.state.incumbent(stream);
+        if let Some(node) = incumbent.filter(|node| self.state.is_approved(id, *node)) {
+            return Ok(Done::Redundant(Answer::Owner(node)));
         }
         let candidates = self.state.choices();
-        let chosen = self.state.choose(self.placement, self.by.node, stream, &candidates);
-        let chosen = chosen.ok_or(Rejection::NoCandidate)?;
-        let Chosen { node, by, failed } = chosen;
-        self.placement.placed(self.state, stream, self.by.node, &candidates, chosen);
-        self.state.change_stream(id, |stream| stream.ownership = Ownership::Placed(node));
-        self.state.loads.modify(&node, |reported| reported.placed_since += 1);
-        self.state.active.record_placement(failed);
-        Ok(Done::Applied(Answer::Placed { node, by }))
-    }
-}
-
-impl State {
-    /// The policy that is asked; without one the built-in rule decides.
-    pub fn asked_policy(&self) -> Option<&Policy> {
-        let policy = self.policy(self.active_policy().policy);
-        policy.filter(|_| self.common_engine().is_some())
-    }
-
-    /// Nodes that may be given streams, by id, as the active policy is shown them.
-    pub fn choices(&self) -> Vec<Candidate> {
-        self.candidates(self.asked_policy().map_or_else(Needs::default, |policy| policy.needs))
-    }
-
-    /// Which of the candidates shall have the stream, as if `proposer` had it placed: the active policy is
-    /// asked, the built-in rule decides where it does not. For planners too; only `Place` counts.
-    pub fn choose(
-        &self,
-        placement: &dyn Placement,
-        proposer: NodeId,
-        stream: &Stream,
-        candidates: &[Candidate],
-    ) -> Option<Chosen> {
-        if candidates.is_empty() {
-            return None;
-        }
-        let answer = self.asked_policy().map(|policy| match self.active.is_suspended() {
-            false => (policy.digest, self.call_policy(placement, policy, proposer, stream, candidates)),
-            true => {
-                placement.suspended(policy.digest);
-                (policy.digest, Choice::Fault)
+        let decision = match carried {
+            Some((basis, decision)) => {
+                self.check_basis(basis)?;
+                let valid = match decision.node {
+                    Some(node) => incumbent == Some(node) || candidates.iter().any(|it| it.id == node),
+                    None => candidates.is_empty() || self.state.is_enforced(),
+                };
+                valid.then(|| decision.clone()).ok_or(Rejection::StaleDecision)?
             }
-        });
-        if let Some((by, Choice::Node(node))) = answer {
-            return Some(Chosen { node, by, failed: false });
-        }
-        let failed = matches!(answer, Some((_, Choice::Fault)));
-        Some(Chosen { node: least_ratio::choose(candidates)?, by: Digest::BUILTIN, failed })
-    }
-
-    /// The stream as a policy is shown it.
-    pub fn subject(&self, needs: Needs, proposer: NodeId, stream: &Stream) -> Subject {
-        let labelled = self.node(proposer).filter(|_| needs.labels);
-        Subject {
-            id: stream.id,
-            name: stream.name.clone(),
-            content_type: stream.content_type.clone(),
-            proposer,
-            proposer_labels: labelled.map_or_else(BTreeMap::new, |node| (*node.labels).clone()),
-        }
-    }
-
-    /// Calls the policy. Choosing a node that is not a candidate is a fault.
-    fn call_policy(
-        &self,
-        placement: &dyn Placement,
-        policy: &Policy,
-        proposer: NodeId,
-        stream: &Stream,
-        candidates: &[Candidate],
-    ) -> Choice {
-        let subject = self.subject(policy.needs, proposer, stream);
-        match placement.place(policy.digest, &subject, candidates) {
-            Choice::Node(node) if candidates.binary_search_by_key(&node, |it| it.id).is_err() => {
-                placement.not_a_candidate(policy.digest, node);
-                Choice::Fault
+            None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
+            None => self.state.decide_placement(self.placement, self.by.node, stream, &candidates),
+        };
+        let (from, trigger) = (stream.ownership.last_node(), self.state.trigger_for(stream));
+        let Decision { node, by, failed, .. } = decision;
+        let (ownership, answer) = match node {
+            None if candidates.is_empty() => return Err(Rejection::NoCandidate),
+            None => (Ownership::Refused(from), Answer::PlacementRefused(decision.reason.clone())),
+            Some(node) if incumbent == Some(node) => {
+                self.approve(id, node);
+                return Ok(Done::Applied(Answer::Placed { node, by }));
             }
-            choice => choice,
+            Some(node) => {
+                self.placement.placed(
+                    self.state,
+                    stream,
+                    self.by.node,
+                    &candidates,
+                    Chosen { node, by, failed },
+                );
+                self.state.loads.modify(&node, |reported| reported.placed_since += 1);
+                self.approve(id, node);
+                (Ownership::Placed(node), Answer::Placed { node, by })
+            }
+        };
+        self.state.change_stream(id, |stream| stream.ownership = ownership);
+        // Suspension would let a few bad names lift the constraints of all other streams.
+        if !self.state.is_enforced() {
+            self.state.active.record_placement(failed);
+        }
+        self.record(id, from, trigger, decision);
+        Ok(Done::Applied(answer))
+    }
+
+    /// Fails if the policy or a label has changed since the proposer decided.
+    pub(super) fn check_basis(&self, basis: u64) -> Result<(), Rejection> {
+        if basis == self.state.constraints_index() { Ok(()) } else { Err(Rejection::StaleDecision) }
+    }
+
+    /// Lets `node` open the stream until the constraints change.
+    pub(super) fn approve(&mut self, id: StreamId, node: NodeId) {
+        if self.state.is_enforced() {
+            self.state.approvals.insert(id, node);
+        }
+    }
+
+    pub(super) fn record(
+        &mut self,
+        id: StreamId,
+        from: Option<NodeId>,
+        trigger: Trigger,
+        decision: Decision,
+    ) {
+        if self.state.version >= V15 {
+            let (index, at_ms) = (self.index, self.at_ms);
+            let (policy, activation) = (self.state.active.policy, self.state.active.index);
+            self.state.history.push(id, Event { index, at_ms, trigger, from, policy, activation, decision });
         }
     }
 }

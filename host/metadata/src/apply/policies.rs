@@ -3,6 +3,7 @@
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Outcome, Rejection};
+use crate::decision::{Config, Deployment, MAX_CONFIG, OnFailure, Settings};
 use crate::digest::sha256;
 use crate::model::*;
 use crate::records::*;
@@ -68,18 +69,27 @@ impl Apply<'_> {
     }
 
     /// Makes a policy decide from this index on. The built-in rule can always be activated.
-    pub(super) fn activate_policy(&mut self, policy: Digest, after: Option<u64>) -> CommandResult {
+    pub(super) fn activate_policy(
+        &mut self,
+        policy: Digest,
+        settings: &Settings,
+        after: Option<u64>,
+    ) -> CommandResult {
         if policy != Digest::BUILTIN && self.state.policy(policy).is_none() {
             return Err(Rejection::NoPolicy(policy));
         }
+        check_size(&settings.config)?;
+        let settings = if policy == Digest::BUILTIN { Settings::default() } else { settings.clone() };
         let active = &self.state.active;
-        if active.policy == policy || after.is_some_and(|after| after != active.index) {
+        let (old, new) = ((active.policy, self.state.policy_settings().clone()), (policy, settings));
+        if old == new || after.is_some_and(|after| after != active.index) {
             return Ok(Done::Redundant(Answer::Policy(active.policy)));
         }
-        let shadow = active.shadow.filter(|shadow| *shadow != policy);
-        let before = active.before.iter().chain([&active.policy]).copied().filter(|it| *it != policy);
-        self.state.active =
-            Active { policy, index: self.index, before: before.collect(), shadow, failing: 0 };
+        let mut stack = self.state.rollback_stack();
+        stack.retain(|earlier| *earlier != new);
+        stack.push(old);
+        self.state.set_rollback_stack(&stack);
+        self.state.set_active(self.index, policy, new.1);
         self.audit(PolicyChange::Activated, policy);
         Ok(Done::Applied(Answer::Policy(policy)))
     }
@@ -90,6 +100,9 @@ impl Apply<'_> {
         if known.fault_limit == faults {
             return Ok(Done::Redundant(Answer::Policy(policy)));
         }
+        if faults.is_some() {
+            self.check_may_roll_back(policy)?;
+        }
         self.state.policies.modify(&policy, |policy| policy.fault_limit = faults);
         self.audit(PolicyChange::Limited(faults), policy);
         Ok(Done::Applied(Answer::Policy(policy)))
@@ -98,34 +111,46 @@ impl Apply<'_> {
     /// Takes back an activation that went wrong, once, whoever asks for it. What was rolled back is not gone back
     /// to: each further one leads to an earlier policy, the last to the built-in rule.
     pub(super) fn roll_back_policy(&mut self, policy: Digest, index: u64, faults: u64) -> CommandResult {
+        let mut stack = self.state.rollback_stack();
+        let (last, settings) = stack.pop().unwrap_or((Digest::BUILTIN, Settings::default()));
         let active = &self.state.active;
-        let (last, before) = match active.before.split_last() {
-            Some((last, before)) => (*last, before),
-            None => (Digest::BUILTIN, [].as_slice()),
-        };
-        if (active.policy, active.index) != (policy, index) || last == policy {
+        let unchanged = last == policy && settings == *self.state.policy_settings();
+        if (active.policy, active.index) != (policy, index) || unchanged {
             return Ok(Done::Redundant(Answer::Policy(active.policy)));
         }
-        let shadow = active.shadow.filter(|shadow| *shadow != last);
-        self.state.active =
-            Active { policy: last, index: self.index, before: before.into(), shadow, failing: 0 };
+        if faults > 0 {
+            self.check_may_roll_back(policy)?;
+        }
+        self.state.set_rollback_stack(&stack);
+        self.state.set_active(self.index, last, settings);
         self.audit(PolicyChange::RolledBack(faults), policy);
         Ok(Done::Applied(Answer::Policy(last)))
     }
 
+    fn check_may_roll_back(&self, policy: Digest) -> Result<(), Rejection> {
+        let fails_closed = self.state.policy_settings().on_failure == OnFailure::Refuse;
+        if fails_closed && self.state.active.policy == policy {
+            Err(Rejection::RollbackNotAllowed)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Has a policy asked beside the active one, or none.
-    pub(super) fn shadow_policy(&mut self, policy: Option<Digest>) -> CommandResult {
+    pub(super) fn shadow_policy(&mut self, policy: Option<Digest>, config: &Config) -> CommandResult {
+        check_size(config)?;
         let before = self.state.active.shadow;
         if let Some(policy) = policy {
             self.state.policy(policy).ok_or(Rejection::NoPolicy(policy))?;
-            if self.state.active.policy == policy {
+            if self.state.active.policy == policy && self.state.policy_settings().config == *config {
                 return Err(Rejection::PolicyInUse(policy));
             }
         }
-        if before == policy {
+        if before == policy && self.state.shadow_config() == config {
             return Ok(Done::Redundant(Answer::Done));
         }
         self.state.active.shadow = policy;
+        self.state.deployment.shadow = config.clone();
         match (policy, before) {
             (Some(begun), _) => self.audit(PolicyChange::ShadowBegun, begun),
             (None, Some(ended)) => self.audit(PolicyChange::ShadowEnded, ended),
@@ -140,25 +165,32 @@ impl Apply<'_> {
         if self.state.policy(policy).is_none() {
             return Err(Rejection::NoPolicy(policy));
         }
-        let active = &mut self.state.active;
+        let active = &self.state.active;
         if active.policy == policy || [active.previous(), active.shadow].contains(&Some(policy)) {
             return Err(Rejection::PolicyInUse(policy));
         }
-        if active.before.contains(&policy) {
-            active.before = active.before.iter().copied().filter(|it| *it != policy).collect();
-        }
+        let mut stack = self.state.rollback_stack();
+        stack.retain(|(earlier, _)| *earlier != policy);
+        self.state.set_rollback_stack(&stack);
         self.audit(PolicyChange::Removed, policy);
         self.state.policies.remove(&policy);
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Derives the placement state from the fencing state alone: activates the built-in rule, and clears all
-    /// placements and cached placement outcomes.
+    /// Clears everything that a policy's results influence. An enforced policy stays active and runs only on
+    /// proposers from now on. Any other is replaced by the native rule.
     pub(super) fn reset_placement(&mut self) -> CommandResult {
-        self.state.active = Active { index: self.index, ..Active::default() };
-        self.audit(PolicyChange::Reset, Digest::BUILTIN);
-        let placed: Vec<StreamId> =
-            self.state.derived.placed.values().flat_map(|placed| placed.iter().copied()).collect();
+        if self.state.is_enforced() {
+            self.state.deployment.diverged = true;
+        } else {
+            self.state.active = Active { index: self.index, ..Active::default() };
+            self.state.deployment = Deployment::default();
+        }
+        self.state.change_constraints(self.index);
+        self.state.clear_decisions();
+        self.audit(PolicyChange::Reset, self.state.active.policy);
+        let placed = self.state.derived.placed.values().flatten().copied();
+        let placed: Vec<StreamId> = placed.chain(self.state.refused()).collect();
         for stream in placed {
             self.state.change_stream(stream, |stream| stream.ownership = Ownership::Unplaced);
         }
@@ -199,6 +231,13 @@ impl Apply<'_> {
             self.state.audit.remove(&oldest);
         }
     }
+}
+
+fn check_size(config: &Config) -> Result<(), Rejection> {
+    if config.text().len() > MAX_CONFIG {
+        return Err(Rejection::TooLarge(format!("the configuration has more than {MAX_CONFIG} bytes")));
+    }
+    Ok(())
 }
 
 fn clear_placement_outcomes(progress: &mut Progress) {

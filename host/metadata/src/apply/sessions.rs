@@ -62,6 +62,7 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     };
     let session = live.session;
     state.loads.remove(&node.id);
+    state.addresses.remove(&node.id);
     let progress = state.live.remove(&session).unwrap_or_default();
     state.put_node(node);
     state.put_retired(Retired {
@@ -91,7 +92,7 @@ pub(super) fn evict(state: &mut State, index: u64, session: Session, why: Retire
     // A transfer to an evicted node would never complete.
     let coming: Vec<StreamId> = state.coming(session.node).collect();
     for stream in coming {
-        state.change_stream(stream, |stream| stream.transfer = None);
+        state.cancel_transfer(stream);
     }
     Ok(Done::Applied(Answer::Done))
 }

@@ -7,10 +7,19 @@
 use super::open_close::release_ownership;
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
+use crate::decision::{Decision, Trigger, clean_reason};
 use crate::model::*;
+use crate::state::State;
 
 impl Apply<'_> {
-    pub(super) fn transfer(&mut self, id: StreamId, epoch: StreamEpoch, target: NodeId) -> CommandResult {
+    pub(super) fn transfer(
+        &mut self,
+        id: StreamId,
+        epoch: StreamEpoch,
+        target: NodeId,
+        trigger: Trigger,
+        reason: &str,
+    ) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         let node = self.state.node(target).filter(|node| node.live.is_some());
         if !node.ok_or(Rejection::NoNode(target))?.takes_streams() {
@@ -22,6 +31,7 @@ impl Apply<'_> {
                 false => Err(Rejection::TransferPending(pending.target)),
             };
         }
+        let from = stream.ownership.last_node();
         match stream.ownership {
             Ownership::Opened(Session { node, .. }) | Ownership::Placed(node) if node == target => {
                 return Err(Rejection::SameNode(target));
@@ -30,10 +40,18 @@ impl Apply<'_> {
                 let transfer = Some(Transfer { source, target });
                 self.state.change_stream(id, |stream| stream.transfer = transfer);
             }
-            Ownership::Unplaced | Ownership::Placed(_) | Ownership::Closed(_) => {
+            Ownership::Unplaced | Ownership::Placed(_) | Ownership::Closed(_) | Ownership::Refused(_) => {
                 self.state.change_stream(id, |stream| stream.ownership = Ownership::Placed(target));
             }
         }
+        let manual = matches!(trigger, Trigger::Manual | Trigger::Forced);
+        let by = if manual { Digest::BUILTIN } else { self.state.active.policy };
+        self.record(
+            id,
+            from,
+            trigger,
+            Decision { node: Some(target), by, failed: false, reason: clean_reason(reason) },
+        );
         Ok(Done::Applied(Answer::Done))
     }
 
@@ -57,7 +75,15 @@ impl Apply<'_> {
         if self.stream_at(id, epoch)?.transfer.is_none() {
             return Err(Rejection::NoTransfer);
         }
-        self.state.change_stream(id, |stream| stream.transfer = None);
+        self.state.cancel_transfer(id);
         Ok(Done::Applied(Answer::Done))
+    }
+}
+
+impl State {
+    pub(super) fn cancel_transfer(&mut self, id: StreamId) {
+        self.change_stream(id, |stream| stream.transfer = None);
+        self.approvals.remove(&id);
+        self.history.retract(id);
     }
 }

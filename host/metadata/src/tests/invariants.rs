@@ -9,10 +9,13 @@ use std::collections::BTreeSet;
 pub(crate) fn check(state: &State) {
     let mut sums: Sums = hash_scalars(state);
     sums.add(state.streams.recomputed());
+    sums.add(state.approvals.recomputed());
+    sums.add(state.history.events.recomputed());
     sums.add(state.nodes.recomputed());
     sums.add(state.live.recomputed());
     sums.add(state.retired.recomputed());
     sums.add(state.removed.recomputed());
+    sums.add(state.addresses.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
     sums.add(state.unlinked.recomputed());

@@ -3,8 +3,10 @@
 //! `Cluster` proposes like real nodes and checks every invariant after each step. There is one file per group
 //! of rules, plus `attacks.rs` for adversarial interleavings and `properties.rs` for random sequences.
 
+mod addresses;
 mod attacks;
 mod backups;
+mod constraints;
 mod encoding;
 mod invariants;
 mod nodes_sessions;
@@ -22,6 +24,7 @@ mod transfers;
 mod trims;
 mod upgrades;
 
+use crate::decision::{PlaceRequest, Verdict};
 use crate::*;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -30,6 +33,7 @@ use std::sync::Mutex;
 #[derive(Default)]
 pub(crate) struct Fake {
     pub(crate) choice: Option<Choice>,
+    pub(crate) verdict: Option<fn(&PlaceRequest<'_>) -> Verdict>,
     pub(crate) asked: Mutex<Vec<(Digest, Subject, Vec<Candidate>)>>,
     pub(crate) nonsense: Mutex<Vec<NodeId>>,
 }
@@ -45,6 +49,11 @@ impl Placement for Fake {
         let mut asked = self.asked.lock().expect("no test panics with it");
         asked.push((policy, subject.clone(), candidates.to_vec()));
         self.choice.unwrap_or(Choice::None)
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        let choice = self.place(request.policy, request.subject, request.candidates);
+        self.verdict.map_or(choice.into(), |verdict| verdict(request))
     }
 
     fn not_a_candidate(&self, _: Digest, named: NodeId) {

@@ -6,6 +6,7 @@
 #![allow(clippy::manual_is_multiple_of, reason = "a remainder is a case here, seldom a multiple")]
 
 use super::*;
+use crate::decision::{Config, OnFailure, Settings, Trigger};
 use proptest::prelude::*;
 
 /// One step, as raw numbers: kind, who, which, variations.
@@ -79,6 +80,19 @@ impl Writer {
         let active = state.active_policy();
         let policies: Vec<Digest> = state.policies().map(|policy| policy.digest).collect();
         let policy = policies.get(usize::from(y) % policies.len().max(1)).copied().unwrap_or(sha256(b"none"));
+        if state.version() >= version::V15 {
+            match (kind % 40, &known) {
+                (5 | 6, _) if state.proposer_decides() => {
+                    let mut commands = [Command::Place { stream }];
+                    state.attach_decisions(&cluster.placement, by.node, &mut commands);
+                    return commands[0].clone();
+                }
+                (8..=11, _) => return state.open_command(stream, epoch),
+                (22 | 23, Some(it)) => return state.transfer_command(it, node, Trigger::Drain, "drain"),
+                (38, _) if x % 6 > 2 => return enforce(policy, y),
+                _ => {}
+            }
+        }
         match kind % 40 {
             0..=4 => self.create(cluster, by, which, x, y),
             5..=7 => Command::Place { stream },
@@ -256,20 +270,37 @@ impl Writer {
     }
 }
 
+fn enforce(policy: Digest, variant: u8) -> Command {
+    let on_failure = if variant % 2 == 0 { OnFailure::Refuse } else { OnFailure::Fallback };
+    let settings = Settings { config: Config::new(&variant.to_string()), on_failure, can_refuse: true };
+    Command::ActivateConfigured { policy, settings, after: None }
+}
+
 fn kind_of(command: &Command) -> String {
     let text = format!("{command:?}");
     let text = text.strip_prefix("Subscribe(").unwrap_or(&text);
     text.split([' ', '(']).next().unwrap_or_default().to_string()
 }
 
-/// Runs the steps on four nodes: the cluster, and what was written to it.
-fn run_steps(steps: &[Step]) -> (Cluster, Writer) {
+/// Runs the steps on four nodes: the cluster, and what was written to it. With `enforced`, the cluster starts
+/// at the latest version with a policy that can refuse.
+fn run_steps(steps: &[Step], enforced: bool) -> (Cluster, Writer) {
     let mut cluster = Cluster::default();
     let mut writer = Writer::default();
     for node in 1..=NODES {
-        let register = registration(node, 1);
+        let register = Register { info: NodeInfo { protocol: 2, ..info(node, 1) }, ..registration(node, 1) };
         writer.entries.push(Entry::Register(register.clone()));
         applied(cluster.register(register));
+    }
+    if enforced {
+        let commands = vec![policies::put("p", &[0]), enforce(sha256(&[0]), 0)];
+        let batch = Batch { session: session(1, 1), number: 1, at_ms: 0, commands };
+        cluster.numbers.insert(batch.session, batch.number);
+        for entry in [Entry::Upgrade(version::LATEST), Entry::Batch(batch)] {
+            cluster.entry(&entry);
+            writer.entries.push(entry);
+        }
+        assert!(cluster.state.is_enforced());
     }
     for step in steps {
         writer.step(&mut cluster, *step);
@@ -291,9 +322,10 @@ proptest! {
     #[test]
     fn random_sequences_keep_the_invariants_and_the_same_log_gives_the_same_state(
         steps in steps(),
+        enforced in any::<bool>(),
         cut in any::<proptest::sample::Index>(),
     ) {
-        let (cluster, Writer { entries, .. }) = run_steps(&steps);
+        let (cluster, Writer { entries, .. }) = run_steps(&steps, enforced);
         let cut = cut.index(entries.len());
         let mut state = State::new();
         for (n, entry) in entries.iter().enumerate() {
@@ -310,8 +342,8 @@ proptest! {
 
     /// Whatever a node's policy answers, fencing is the same; after a reset so is everything else.
     #[test]
-    fn no_answer_of_a_policy_changes_what_fencing_rests_on(steps in steps()) {
-        let (cluster, Writer { entries, .. }) = run_steps(&steps);
+    fn no_answer_of_a_policy_changes_what_fencing_rests_on(steps in steps(), enforced in any::<bool>()) {
+        let (cluster, Writer { entries, .. }) = run_steps(&steps, enforced);
         let odd = Odd::default();
         let mut state = State::new();
         let mut next = 0;
@@ -352,7 +384,7 @@ fn a_sequence_that_left_a_cursor_without_a_stream() {
         (40, 0, 18, 0, 61),
         (228, 138, 75, 0, 0),
     ];
-    run_steps(&steps);
+    run_steps(&steps, false);
 }
 
 /// The sequences are worth something only when every kind of command gets through now and then.
@@ -363,7 +395,7 @@ fn random_sequences_reach_every_kind_of_command() {
     let mut applied: BTreeMap<String, u64> = BTreeMap::new();
     for _ in 0..200 {
         let steps = steps().new_tree(&mut runner).expect("a plain strategy").current();
-        let (_, writer) = run_steps(&steps);
+        let (_, writer) = run_steps(&steps, false);
         writer.applied.into_iter().for_each(|(kind, n)| *applied.entry(kind).or_default() += n);
     }
     println!("{applied:?}");
@@ -385,6 +417,14 @@ impl Placement for Odd {
             4 => Choice::Fault,
             3 => Choice::Node(NodeId(77)),
             _ => Choice::Node(candidates[n as usize % candidates.len()].id),
+        }
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        let choice = self.place(request.policy, request.subject, request.candidates);
+        match self.0.load(std::sync::atomic::Ordering::Relaxed) % 3 {
+            1 => Verdict::Refuse("odd".into()),
+            _ => choice.into(),
         }
     }
 

@@ -91,6 +91,7 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
         if commands.is_empty() {
             continue;
         }
+        let commands = attach_decisions(&core, session, commands).await;
         let number = match last {
             Some((of, number)) if of == session => number + 1,
             // A session begins at what the state knows of it: 0, unless its registration was a repeat.
@@ -112,6 +113,21 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
         };
         respond(&core, &sessions, session, result, replies);
     }
+}
+
+/// Runs the policy here if apply must not. With one entry in flight, each decision sees this node's earlier ones.
+async fn attach_decisions(core: &Core, session: Session, mut commands: Vec<Command>) -> Vec<Command> {
+    let view = core.published.view();
+    if !view.proposer_decides() || !commands.iter().any(|it| matches!(it, Command::Place { .. })) {
+        return commands;
+    }
+    tracing::debug!("running the policy on the proposer");
+    let placement = core.placement.clone();
+    let decide = move || {
+        view.attach_decisions(&*placement, session.node, &mut commands);
+        commands
+    };
+    core.env.blocking(decide).await
 }
 
 fn session_error(sessions: &Sessions, session: Session) -> Option<ProposeError> {

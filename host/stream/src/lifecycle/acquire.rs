@@ -12,9 +12,7 @@ use crate::write::checkpoint::Writers;
 use crate::{Inner, log};
 use bytes::Bytes;
 use headwater_env::{count, fail_point};
-use headwater_metadata::{
-    Answer, Command, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamEpoch, StreamId, View,
-};
+use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId};
 use headwater_raft::ProposeError;
 use headwater_store::layout;
 use headwater_store::object::{self, ReadError};
@@ -24,8 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Maximum nodes listed in a placement error.
-const MAX_LISTED_NODES: usize = 20;
 /// Minimum interval between releases of streams that failed to load. During a store outage, every request
 /// would otherwise add two metadata log entries.
 const UNLOADABLE_RELEASE_INTERVAL: Duration = Duration::from_secs(5);
@@ -159,7 +155,8 @@ impl Inner {
             }
             let mut views = self.log.views();
             views.borrow_and_update();
-            match next(&self.log.view(), id, self.session) {
+            let view = self.log.view();
+            match next(&view, id, self.session) {
                 Step::Absent | Step::Deleted | Step::Damaged(_) if !fresh => {
                     self.barrier().await?;
                     fresh = true;
@@ -186,7 +183,7 @@ impl Inner {
                     if slot.is_none() {
                         slot = Some(self.reserve_slot(deadline).await?);
                     }
-                    let rejected = self.propose_open(id, epoch).await?;
+                    let rejected = self.propose_open(id, view.open_command(id, epoch)).await?;
                     if rejected {
                         // The local view has changed or soon will. Retry after a short delay.
                         self.env.clock.sleep(Duration::from_millis(5)).await;
@@ -213,43 +210,9 @@ impl Inner {
         }
     }
 
-    /// Requests placement and returns the chosen node and deciding policy. Fails with `Moved` if the stream
-    /// was already elsewhere. Returns `None` if it is missing or cannot be opened yet, which the caller sees
-    /// in the next view.
-    pub(crate) async fn place(&self, id: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
-        // Placement would name the retired session's node, which may be down again.
-        if self.waits_for_recovery(id) {
-            return Ok(None);
-        }
-        match self.propose(Command::Place { stream: id }).await? {
-            Outcome::Applied(Answer::Placed { node, by }) => {
-                count(&self.counters.places);
-                Ok(Some((node, by)))
-            }
-            Outcome::Redundant(Answer::Owner(node)) => {
-                count(&self.counters.places_redundant);
-                if node == self.me() { Ok(None) } else { Err(StreamError::Moved(node)) }
-            }
-            Outcome::Rejected(Rejection::WaitsForRecovery(_) | Rejection::NoStream(_)) => Ok(None),
-            Outcome::Rejected(Rejection::NoCandidate) => {
-                Err(StreamError::NoCandidate(explain_no_candidate(&self.log.view()).into()))
-            }
-            Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
-            other => {
-                tracing::warn!(stream = %id, ?other, "stream placement was rejected");
-                Err(StreamError::unavailable("the stream could not be placed"))
-            }
-        }
-    }
-
-    fn waits_for_recovery(&self, id: StreamId) -> bool {
-        let view = self.log.view();
-        view.stream(id).is_some_and(|stream| view.waits_for_recovery(stream).is_some())
-    }
-
     /// Returns true if `Open` was rejected for a reason that a later view will show.
-    async fn propose_open(&self, id: StreamId, epoch: StreamEpoch) -> Result<bool, StreamError> {
-        match self.propose(Command::Open { stream: id, epoch }).await? {
+    async fn propose_open(&self, id: StreamId, open: Command) -> Result<bool, StreamError> {
+        match self.propose(open).await? {
             Outcome::Applied(_) | Outcome::Redundant(_) => Ok(false),
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
             Outcome::Rejected(Rejection::NoStream(_)) => Err(StreamError::NotFound),
@@ -372,20 +335,6 @@ impl Inner {
             StreamError::unavailable("linearizable metadata read failed: the cluster has no quorum")
         })
     }
-}
-
-/// Explains why each node is not accepting streams.
-fn explain_no_candidate(view: &View) -> String {
-    let why = |node: &Node| match &node.live {
-        None => "is not registered",
-        Some(live) if live.leaving => "is stopping",
-        Some(_) if node.draining => "is draining",
-        Some(_) => "has no slots",
-    };
-    let nodes =
-        view.nodes().filter(|node| !node.takes_streams() && !view.is_removed(node.id)).take(MAX_LISTED_NODES);
-    let nodes: Vec<_> = nodes.map(|node| format!("node {} {}", node.id, why(node))).collect();
-    nodes.join(", ")
 }
 
 pub(crate) fn propose_error(error: ProposeError) -> StreamError {

@@ -5,6 +5,7 @@ mod create;
 mod delete;
 pub(crate) mod expiry;
 mod fork;
+mod place;
 pub mod recover;
 pub(crate) mod release;
 pub(crate) mod step;

@@ -61,10 +61,17 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
 ///
 /// To save a hop, the receiving node opens a released stream directly if it is a candidate and the built-in
 /// policy, which accepts any candidate, is active. A custom policy is always consulted. If there are no
-/// candidates, the receiving node opens the stream.
+/// candidates, the receiving node opens the stream, unless the policy is enforced.
 pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool {
     match effective {
         Effective::Unplaced => true,
+        Effective::Closed(_) if view.is_enforced() => {
+            // Planted bug: see tests/simulation/planted.rs.
+            headwater_env::fail_point_blocking!("bug.revive_unchecked", {
+                return false;
+            });
+            true
+        }
         Effective::Closed(_) => {
             let active = view.active_policy().policy;
             let built_in = active == Digest::BUILTIN || active == headwater_policy::builtin().0;

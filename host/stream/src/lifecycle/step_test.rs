@@ -54,7 +54,7 @@ impl Fixture {
             slots: 1,
             labels: BTreeMap::new(),
             engine: Digest([0; 32]),
-            protocol: 1,
+            protocol: 2,
             wal: WalForm::Objects,
             lock: LockIdentity { boot: "b".into(), device: 1, inode: 1 },
             evict_after: std::time::Duration::from_secs(5),
@@ -231,4 +231,23 @@ fn a_restarted_owner_waits_for_its_own_recovery_and_others_go_to_it() {
     let view = fixture.state.view();
     assert_eq!(next(&view, fixture.id, session(1, 200)), Step::WaitForRecovery(session(1, 100)));
     assert_eq!(next(&view, fixture.id, session(2, 100)), Step::Moved(NodeId(1)));
+}
+
+#[test]
+fn an_enforced_policy_prevents_revival_without_candidates() {
+    let mut fixture = Fixture::new();
+    fixture.state.apply(fixture.state.index() + 1, &Entry::Upgrade(version::V15), &Rule);
+    for node in (1..=3).map(NodeId) {
+        fixture.apply(1, 100, Command::SetNode { node, slots: Some(0), labels: None, draining: None });
+    }
+    let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+    fixture.apply(1, 100, Command::PutPolicy { name, version, needs, component: "p".into() });
+    for can_refuse in [false, true] {
+        let settings = decision::Settings { can_refuse, ..Default::default() };
+        fixture.apply(1, 100, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None });
+        assert_eq!(
+            has_to_be_placed(&fixture.state.view(), Effective::Closed(NodeId(1)), NodeId(1)),
+            can_refuse
+        );
+    }
 }

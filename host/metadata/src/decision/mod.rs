@@ -1,0 +1,99 @@
+//! Placement decisions with configuration, refusals and reasons. See `docs/design/placement.md`.
+
+mod evaluate;
+mod history;
+mod settings;
+
+pub(crate) use history::History;
+pub use history::{Event, MAX_EVENTS, MAX_HISTORIES};
+pub(crate) use settings::Deployment;
+pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Settings};
+
+use crate::model::{Digest, NodeId};
+use crate::placement::{Candidate, Choice, Subject};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Size limit of a reason, in bytes.
+pub const MAX_REASON: usize = 200;
+
+/// Why a stream needs a decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Trigger {
+    /// It never had an owner.
+    FirstUse,
+    /// Its node is no longer registered.
+    Failover,
+    /// It was released and is needed again.
+    Revival,
+    /// Its node is draining.
+    Drain,
+    /// Its node is shutting down.
+    Shutdown,
+    /// The cluster is rebalancing, or its node is no longer permitted.
+    Rebalance,
+    /// Asks whether the only candidate is permitted. Anything but a refusal permits it.
+    Check,
+    /// An operator transferred it. Never passed to a policy.
+    Manual,
+    /// An operator transferred it against the policy. Never passed to a policy.
+    Forced,
+}
+
+/// The input of one policy call.
+#[derive(Clone, Copy, Debug)]
+pub struct PlaceRequest<'a> {
+    /// The component.
+    pub policy: Digest,
+    /// Its configuration.
+    pub config: &'a Config,
+    /// The stream.
+    pub subject: &'a Subject,
+    /// The nodes to choose from, in id order. Never empty.
+    pub candidates: &'a [Candidate],
+    /// The node that has the stream or had it last.
+    pub previous: Option<NodeId>,
+    /// Why the policy is called.
+    pub trigger: Trigger,
+}
+
+/// The result of one policy call, with its reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// This node, which must be a candidate.
+    Node(NodeId, Arc<str>),
+    /// Any candidate.
+    NoPreference(Arc<str>),
+    /// None of the candidates.
+    Refuse(Arc<str>),
+    /// The policy failed.
+    Fault(Arc<str>),
+}
+
+impl From<Choice> for Verdict {
+    fn from(choice: Choice) -> Verdict {
+        match choice {
+            Choice::Node(node) => Verdict::Node(node, Arc::default()),
+            Choice::None => Verdict::NoPreference(Arc::default()),
+            Choice::Fault => Verdict::Fault(Arc::default()),
+        }
+    }
+}
+
+/// A verdict after validation and fallback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    /// The chosen node, or `None` for a refusal.
+    pub node: Option<NodeId>,
+    /// The policy that decided, or [`Digest::BUILTIN`] for the native rule.
+    pub by: Digest,
+    /// Whether the policy failed.
+    pub failed: bool,
+    /// One line of text. May be empty unless this is a refusal or a failure.
+    pub reason: Arc<str>,
+}
+
+/// Truncates a reason and makes it a single line.
+pub(crate) fn clean_reason(reason: &str) -> Arc<str> {
+    reason[..reason.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ").into()
+}

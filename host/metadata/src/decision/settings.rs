@@ -1,0 +1,174 @@
+//! The settings that are activated and rolled back together with a policy.
+
+use crate::digest::{Sum, hash, sha256};
+use crate::extension::is_default;
+use crate::model::Digest;
+use crate::records::Active;
+use crate::state::State;
+use crate::version::V15;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, LazyLock};
+
+/// Size limit of a configuration, in bytes.
+pub const MAX_CONFIG: usize = 64 << 10;
+/// Depth of the rollback stack.
+pub const MAX_ROLLBACKS: usize = crate::MAX_POLICIES;
+
+/// A policy's configuration. Cheap to clone and compare.
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
+#[serde(from = "Arc<str>", into = "Arc<str>")]
+pub struct Config {
+    text: Arc<str>,
+    digest: Digest,
+}
+
+impl Config {
+    /// Wraps text without validating it.
+    pub fn new(text: &str) -> Config {
+        Config::from(Arc::<str>::from(text))
+    }
+
+    /// The text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The SHA-256 of the text.
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Whether there is no configuration.
+    pub fn is_empty(&self) -> bool {
+        self.text.is_empty()
+    }
+}
+
+impl Default for Config {
+    fn default() -> Config {
+        static EMPTY: LazyLock<Config> = LazyLock::new(|| Config::new(""));
+        EMPTY.clone()
+    }
+}
+
+impl PartialEq for Config {
+    fn eq(&self, other: &Config) -> bool {
+        self.digest == other.digest
+    }
+}
+
+impl From<Arc<str>> for Config {
+    fn from(text: Arc<str>) -> Config {
+        Config { digest: sha256(text.as_bytes()), text }
+    }
+}
+
+impl From<Config> for Arc<str> {
+    fn from(config: Config) -> Arc<str> {
+        config.text
+    }
+}
+
+/// What happens to a stream when the policy fails on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnFailure {
+    /// The native rule decides.
+    #[default]
+    Fallback,
+    /// The stream is refused.
+    Refuse,
+}
+
+/// The settings of one activation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// The configuration.
+    pub config: Config,
+    /// What a failure means.
+    pub on_failure: OnFailure,
+    /// Whether the component's interface has refusals.
+    pub can_refuse: bool,
+}
+
+/// Complements [`Active`]. Nothing here depends on a policy's result, so it is fencing state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Deployment {
+    pub(crate) settings: Settings,
+    /// The settings of the last entries of `Active::before`. Earlier entries have the defaults.
+    before: Arc<[Settings]>,
+    pub(crate) shadow: Config,
+    constraints_index: u64,
+    /// Equal engines have disagreed about this activation.
+    pub(crate) diverged: bool,
+}
+
+impl Deployment {
+    /// Runs after every entry, so it hashes digests instead of texts.
+    pub(crate) fn hash(&self) -> Sum {
+        if is_default(self) {
+            return Sum::default();
+        }
+        let Deployment { settings, before, shadow, constraints_index, diverged } = self;
+        let summary = |Settings { config, on_failure, can_refuse }: &Settings| {
+            (config.digest, *on_failure, *can_refuse)
+        };
+        let before: Vec<_> = before.iter().map(summary).collect();
+        hash("deployment", &(summary(settings), before, shadow.digest, constraints_index, diverged))
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    /// The settings of the active policy.
+    pub fn policy_settings(&self) -> &Settings {
+        &self.deployment.settings
+    }
+
+    /// The configuration of the shadow policy.
+    pub fn shadow_config(&self) -> &Config {
+        &self.deployment.shadow
+    }
+
+    /// Whether the active policy can forbid nodes.
+    pub fn is_enforced(&self) -> bool {
+        let settings = self.policy_settings();
+        settings.can_refuse || settings.on_failure == OnFailure::Refuse
+    }
+
+    /// The log index of the last change of the active policy or of a node's labels. Always 0 at version 14.
+    pub fn constraints_index(&self) -> u64 {
+        self.deployment.constraints_index
+    }
+
+    /// Earlier activations. A rollback restores the last one.
+    pub fn rollback_stack(&self) -> Vec<(Digest, Settings)> {
+        let (policies, settings) = (&self.active.before, &self.deployment.before);
+        let defaults =
+            std::iter::repeat_n(Settings::default(), policies.len().saturating_sub(settings.len()));
+        policies.iter().copied().zip(defaults.chain(settings.iter().cloned())).collect()
+    }
+
+    pub(crate) fn set_rollback_stack(&mut self, stack: &[(Digest, Settings)]) {
+        let stack = &stack[stack.len().saturating_sub(MAX_ROLLBACKS)..];
+        self.active.before = stack.iter().map(|(policy, _)| *policy).collect();
+        self.deployment.before = stack.iter().map(|(_, it)| it.clone()).skip_while(is_default).collect();
+    }
+
+    /// Switches policies at `index`. Ends the shadow if that is what became active.
+    pub(crate) fn set_active(&mut self, index: u64, policy: Digest, settings: Settings) {
+        if self.active.shadow == Some(policy) && self.deployment.shadow == settings.config {
+            (self.active.shadow, self.deployment.shadow) = (None, Config::default());
+        }
+        self.active = Active { policy, index, failing: 0, ..self.active.clone() };
+        (self.deployment.settings, self.deployment.diverged) = (settings, false);
+        self.change_constraints(index);
+    }
+
+    /// Invalidates all decisions made before `index`.
+    pub(crate) fn change_constraints(&mut self, index: u64) {
+        if self.version >= V15 {
+            self.deployment.constraints_index = index;
+            self.approvals = crate::digest::Table::new();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Settings, refusals, rechecks, carried decisions and history.
+
+use super::*;
+use crate::decision::*;
+
+const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };
+
+/// Requires the zone that the configuration names, and fails on `/bad`.
+fn require_zone(request: &PlaceRequest<'_>) -> Verdict {
+    if request.subject.name.starts_with("/bad") {
+        return Verdict::Fault("panic\n".repeat(100).into());
+    }
+    match request.candidates.iter().find(|it| it.labels["zone"] == request.config.text()) {
+        Some(candidate) => Verdict::Node(candidate.id, "in the zone".into()),
+        None => Verdict::Refuse("not in the zone".into()),
+    }
+}
+
+fn activate(cluster: &mut Cluster, zone: &str) -> Outcome {
+    let settings = Settings { config: Config::new(zone), on_failure: OnFailure::Refuse, can_refuse: true };
+    cluster.propose(ONE, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None })
+}
+
+fn requiring(zone: &str) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.state.version = version::V15;
+    cluster.placement.verdict = Some(require_zone);
+    let needs = Needs { labels: true, load: false };
+    applied(cluster.propose(
+        ONE,
+        Command::PutPolicy { name: "p".into(), version: "1".into(), needs, component: "p".into() },
+    ));
+    applied(activate(&mut cluster, zone));
+    cluster
+}
+
+fn label(cluster: &mut Cluster, node: u64, zone: &str) {
+    let labels = Some(BTreeMap::from([("zone".into(), zone.into())]));
+    applied(
+        cluster.propose(ONE, Command::SetNode { node: NodeId(node), slots: None, labels, draining: None }),
+    );
+}
+
+fn roll_back(cluster: &mut Cluster, faults: u64) -> Outcome {
+    let Active { policy, index, .. } = *cluster.state.active_policy();
+    cluster.propose(ONE, Command::RollBackPolicy { policy, index, faults })
+}
+
+fn decided(cluster: &Cluster, stream: StreamId) -> Command {
+    let mut commands = [Command::Place { stream }];
+    cluster.state.attach_decisions(&cluster.placement, ONE.node, &mut commands);
+    commands[0].clone()
+}
+
+fn owner(node: u64) -> Answer {
+    Answer::Owner(NodeId(node))
+}
+
+#[test]
+fn a_refusal_and_a_placement_have_the_same_fencing_digest() {
+    let (mut refusing, mut placing) = (requiring("none"), requiring("none"));
+    placing.placement.verdict = None;
+    let [refusal, placement] = [&mut refusing, &mut placing].map(|cluster| {
+        let stream = cluster.create(ONE, "/a");
+        cluster.place(ONE, stream)
+    });
+    assert_eq!(applied(refusal), Answer::PlacementRefused("not in the zone".into()));
+    assert_eq!(placed(placement), owner(1));
+    assert_eq!(refusing.state.digests().fencing, placing.state.digests().fencing);
+    assert_ne!(refusing.state.digests().placement, placing.state.digests().placement);
+
+    // After the reset, both apply the proposer's refusal.
+    let stream = StreamId(1);
+    for cluster in [&mut refusing, &mut placing] {
+        applied(cluster.propose(ONE, Command::ResetPlacement));
+        assert_eq!(rejected(cluster.place(ONE, stream)), Rejection::StaleDecision);
+    }
+    let command = decided(&refusing, stream);
+    assert_eq!(placing.propose(ONE, command.clone()), refusing.propose(ONE, command));
+    assert_eq!(refusing.state.digests(), placing.state.digests());
+    assert!(placing.state.refused().eq([stream]));
+}
+
+#[test]
+fn failures_refuse_only_their_own_streams() {
+    let mut cluster = requiring("z3");
+    let (bad, good) = (cluster.create(ONE, "/bad"), cluster.create(ONE, "/good"));
+    for _ in 0..40 {
+        let Answer::PlacementRefused(reason) = applied(cluster.place(ONE, bad)) else { panic!("placed") };
+        assert!(reason.starts_with("the policy failed: panic panic") && reason.len() == MAX_REASON);
+    }
+    assert_eq!(cluster.state.history(bad).len(), 1);
+    assert_eq!(placed(cluster.place(ONE, good)), owner(3));
+    assert_eq!(rejected(roll_back(&mut cluster, 40)), Rejection::RollbackNotAllowed);
+}
+
+#[test]
+fn placements_are_rechecked_after_a_change() {
+    let mut cluster = requiring("z3");
+    let stream = cluster.create(ONE, "/a");
+    assert_eq!(placed(cluster.place(ONE, stream)), owner(3));
+    label(&mut cluster, 2, "z3");
+    assert_eq!(cluster.effective(stream), Effective::Unplaced);
+    assert_eq!(placed(cluster.place(ONE, stream)), owner(3), "a permitted node keeps the stream");
+    let open = cluster.state.open_command(stream, StreamEpoch(0));
+    label(&mut cluster, 3, "other");
+    assert_eq!(rejected(cluster.propose(session(3, 100), open)), Rejection::StaleDecision);
+    assert_eq!(rejected(cluster.open(session(3, 100), stream, 0)), Rejection::StaleDecision);
+    assert_eq!(placed(cluster.place(ONE, stream)), owner(2));
+}
+
+#[test]
+fn a_transfer_that_outlives_its_check_does_not_reach_the_target() {
+    let mut cluster = requiring("z1");
+    label(&mut cluster, 2, "z1");
+    let stream = cluster.create(ONE, "/a");
+    applied(cluster.propose(ONE, cluster.state.open_command(stream, StreamEpoch(0))));
+    let transfer = cluster.state.transfer_command(cluster.stream(stream), NodeId(2), Trigger::Manual, "");
+    applied(cluster.propose(ONE, transfer.clone()));
+    label(&mut cluster, 2, "other");
+    assert_eq!(rejected(cluster.propose(ONE, transfer)), Rejection::StaleDecision);
+    applied(cluster.close(ONE, stream, 1, 0));
+    assert_eq!(cluster.effective(stream), Effective::Unplaced);
+    assert_eq!(placed(cluster.place(ONE, stream)), owner(1));
+}
+
+#[test]
+fn carried_decisions_are_validated() {
+    let mut cluster = requiring("z3");
+    let info = NodeInfo { engine: Digest([8; 32]), ..info(2, 1) };
+    applied(cluster.register(Register { info, ..registration(2, 200) }));
+    let stream = cluster.create(ONE, "/a");
+    let command = decided(&cluster, stream);
+    applied(cluster.set(ONE, 3, None, Some(true)));
+    assert_eq!(rejected(cluster.propose(ONE, command.clone())), Rejection::StaleDecision);
+    applied(cluster.set(ONE, 3, None, Some(false)));
+    applied(activate(&mut cluster, "z2"));
+    assert_eq!(rejected(cluster.propose(ONE, command)), Rejection::StaleDecision);
+    let command = decided(&cluster, stream);
+    cluster.placement.verdict = Some(|_| panic!("apply ran the policy"));
+    assert_eq!(placed(cluster.propose(ONE, command)), owner(2));
+}
+
+#[test]
+fn a_restore_approves_nothing() {
+    let mut cluster = requiring("z3");
+    let stream = cluster.create(ONE, "/a");
+    placed(cluster.place(ONE, stream));
+    let restored = cluster.state.into_restored(NodeId(3));
+    assert!(restored.is_enforced() && !restored.is_approved(stream, NodeId(3)));
+}
+
+#[test]
+fn rollback_restores_the_configuration() {
+    let mut cluster = requiring("first");
+    redundant(activate(&mut cluster, "first"));
+    assert!(matches!(rejected(activate(&mut cluster, &"x".repeat(MAX_CONFIG + 1))), Rejection::TooLarge(_)));
+    applied(activate(&mut cluster, "second"));
+    applied(roll_back(&mut cluster, 0));
+    assert_eq!(cluster.state.policy_settings().config.text(), "first");
+    assert_eq!(applied(roll_back(&mut cluster, 0)), Answer::Policy(Digest::BUILTIN));
+    assert!(!cluster.state.is_enforced());
+    for version in 0..MAX_ROLLBACKS + 5 {
+        applied(activate(&mut cluster, &version.to_string()));
+    }
+    assert_eq!(cluster.state.rollback_stack().len(), MAX_ROLLBACKS);
+}
+
+#[test]
+fn history_is_bounded() {
+    let mut cluster = requiring("z3");
+    let stream = cluster.create(ONE, "/a");
+    for round in 0..10 {
+        applied(cluster.transfer(ONE, stream, 0, 1 + round % 2));
+    }
+    let events = cluster.state.history(stream).to_vec();
+    assert_eq!((events.len(), events[MAX_EVENTS - 1].index), (MAX_EVENTS, cluster.index));
+    for id in 2..=MAX_HISTORIES as u64 + 1 {
+        cluster.state.history.push(StreamId(id), Event { index: cluster.index + id, ..events[0].clone() });
+    }
+    assert_eq!(cluster.state.history(stream), []);
+    assert_eq!(cluster.state.history.events.map().len(), MAX_HISTORIES);
+}

@@ -1,0 +1,79 @@
+//! Requests an owner for a stream and reports why there is none.
+
+use crate::Inner;
+use crate::api::StreamError;
+use headwater_env::count;
+use headwater_metadata::{Answer, Command, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
+
+/// Maximum nodes listed in a placement error.
+const MAX_LISTED_NODES: usize = 20;
+/// How long a refusal is reused. Otherwise every retry would add a log entry and a policy call on each node.
+const REFUSAL_TTL_MS: u64 = 250;
+
+impl Inner {
+    /// Requests placement and returns the chosen node and deciding policy. Fails with `Moved` if the stream
+    /// was already elsewhere. Returns `None` if it is missing or cannot be opened yet, which the caller sees
+    /// in the next view.
+    pub(crate) async fn place(&self, id: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
+        // Placement would name the retired session's node, which may be down again.
+        if self.waits_for_recovery(id) {
+            return Ok(None);
+        }
+        self.check_not_refused(id)?;
+        match self.propose(Command::Place { stream: id }).await? {
+            Outcome::Applied(Answer::Placed { node, by }) => {
+                count(&self.counters.places);
+                Ok(Some((node, by)))
+            }
+            Outcome::Applied(Answer::PlacementRefused(reason)) => Err(refused(&reason)),
+            Outcome::Redundant(Answer::Owner(node)) => {
+                count(&self.counters.places_redundant);
+                if node == self.me() { Ok(None) } else { Err(StreamError::Moved(node)) }
+            }
+            Outcome::Rejected(
+                Rejection::WaitsForRecovery(_) | Rejection::NoStream(_) | Rejection::StaleDecision,
+            ) => Ok(None),
+            Outcome::Rejected(Rejection::NoCandidate) => {
+                Err(StreamError::NoCandidate(explain_no_candidate(&self.log.view()).into()))
+            }
+            Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            other => {
+                tracing::warn!(stream = %id, ?other, "stream placement was rejected");
+                Err(StreamError::unavailable("the stream could not be placed"))
+            }
+        }
+    }
+
+    fn waits_for_recovery(&self, id: StreamId) -> bool {
+        let view = self.log.view();
+        view.stream(id).is_some_and(|stream| view.waits_for_recovery(stream).is_some())
+    }
+
+    fn check_not_refused(&self, id: StreamId) -> Result<(), StreamError> {
+        let view = self.log.view();
+        let refusal = view.history(id).last().filter(|event| {
+            event.decision.node.is_none()
+                && event.index > view.constraints_index()
+                && event.at_ms.abs_diff(self.env.now_ms()) < REFUSAL_TTL_MS
+        });
+        refusal.map_or(Ok(()), |event| Err(refused(&event.decision.reason)))
+    }
+}
+
+fn refused(reason: &str) -> StreamError {
+    StreamError::NoCandidate(format!("the placement policy refused the stream: {reason}").into())
+}
+
+/// Explains why each node is not accepting streams.
+fn explain_no_candidate(view: &View) -> String {
+    let why = |node: &Node| match &node.live {
+        None => "is not registered",
+        Some(live) if live.leaving => "is stopping",
+        Some(_) if node.draining => "is draining",
+        Some(_) => "has no slots",
+    };
+    let nodes =
+        view.nodes().filter(|node| !node.takes_streams() && !view.is_removed(node.id)).take(MAX_LISTED_NODES);
+    let nodes: Vec<_> = nodes.map(|node| format!("node {} {}", node.id, why(node))).collect();
+    format!("no node accepts streams: {}", nodes.join(", "))
+}

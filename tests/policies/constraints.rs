@@ -1,0 +1,89 @@
+//! A `require` rule on real nodes: refusals and a rolling upgrade.
+
+use anyhow::{Result, ensure};
+use headwater_harness::streams::placed_stream;
+use headwater_harness::{Cluster, eventually, run};
+use std::io::Write;
+use std::path::PathBuf;
+
+const RULES: &str = "[[place]]\nprefix = \"/gpu/\"\nrequire = { kind = \"gpu\" }\n";
+
+async fn start(gpu_nodes: &[&str]) -> Result<Cluster> {
+    let log = "info,headwater_raft::propose=debug";
+    let cluster = headwater_harness::cluster!().slow_eviction().env("HEADWATER_LOG", log).start().await?;
+    let (node, config) = (cluster.node(1), cluster.folder().join("rules.toml"));
+    std::fs::write(&config, RULES)?;
+    for id in gpu_nodes {
+        node.command(&["label", id, "kind=gpu"]).await?;
+    }
+    node.command(&["policy", "push", "builtin:rules", "--name", "rules"]).await?;
+    node.command(&["policy", "activate", "rules", "--config", &config.to_string_lossy()]).await?;
+    Ok(cluster)
+}
+
+/// `HEADWATER_TEST_NEXT_BINARY`, or this build with a trailing byte. The fingerprint covers the executable.
+fn next_build(cluster: &Cluster) -> Result<PathBuf> {
+    if let Some(binary) = std::env::var_os("HEADWATER_TEST_NEXT_BINARY") {
+        return Ok(binary.into());
+    }
+    let path = cluster.folder().join("headwater-next");
+    std::fs::copy(env!("CARGO_BIN_EXE_headwater"), &path)?;
+    std::fs::OpenOptions::new().append(true).open(&path)?.write_all(b"\n")?;
+    Ok(path)
+}
+
+#[test]
+fn a_stream_is_refused_until_a_permitted_node_exists() {
+    run(async {
+        let cluster = start(&["3"]).await?;
+        let (client, url) = (cluster.client(), cluster.url(1, "/gpu/a"));
+        ensure!(placed_stream(&cluster, cluster.node(1), "/gpu/a").await? == 3);
+        cluster.node(3).kill().await?;
+        cluster.node(1).admin().evict(3).await?;
+        eventually("a refusal", || async {
+            let response = client.post(&url).content_type("text/plain").body("no\n").follow().await?;
+            let refused = response.status == 503 && response.header("retry-after").is_some();
+            ensure!(refused && response.text().contains("requires kind=gpu"), "{}", response.describe());
+            Ok(())
+        })
+        .await?;
+        placed_stream(&cluster, cluster.node(1), "/other").await?;
+        cluster.node(1).command(&["label", "2", "kind=gpu"]).await?;
+        client.append(&url, "yes\n").await?;
+        ensure!(cluster.agreed_owner("/gpu/a").await? == 2);
+        ensure!(client.read_all(&url).await? == "first of /gpu/a\nyes\n");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rule_holds_through_a_rolling_upgrade() {
+    run(async {
+        let cluster = start(&["2", "3"]).await?;
+        let (binary, mut streams) = (next_build(&cluster)?, Vec::new());
+        let mut check = async || {
+            for node in cluster.running() {
+                let stream = format!("/gpu/{}", streams.len());
+                cluster.client().create(node.url(&stream)).await?;
+                streams.push(stream);
+                for stream in &streams {
+                    cluster.client().append(node.url(stream), "x").await?;
+                    ensure!(cluster.agreed_owner(stream).await? != 1, "{stream} is on a forbidden node");
+                }
+            }
+            Ok(())
+        };
+        check().await?;
+        for node in cluster.nodes() {
+            node.terminate().await?;
+            check().await?;
+            node.configure(|settings| settings.binary = Some(binary.clone()));
+            node.start().await?;
+            check().await?;
+            let mixed = node.id() < 3;
+            let decided_here = node.log_of_this_start().contains("running the policy on the proposer");
+            ensure!(decided_here == mixed, "node {}: {}", node.id(), node.last_lines(20));
+        }
+        cluster.same_state().await.map(drop)
+    });
+}

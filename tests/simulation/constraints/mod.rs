@@ -1,0 +1,216 @@
+//! The constraints workload: `require` rules under kills, drains, shutdowns, label changes and policy swaps.
+
+mod oracle;
+
+use crate::chaos::{Options, Report, report_of};
+use crate::harness::{Cluster, client_url, machine};
+use anyhow::{Result, bail, ensure};
+use headwater_harness::Client;
+use headwater_harness::chaos::Random;
+use headwater_metadata::decision::{Config, OnFailure, Settings};
+use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
+use http::Method;
+use oracle::Oracle;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+const NODES: [u64; 3] = [1, 2, 3];
+const KINDS: [&str; 2] = ["gpu", "cpu"];
+const STREAMS: [&str; 8] = ["/a/1", "/a/2", "/a/3", "/a/4", "/b/1", "/b/2", "/b/3", "/free"];
+const ROUNDS: u64 = 8;
+
+/// Acknowledged records and their streams.
+type Acknowledged = Arc<Mutex<Vec<(&'static str, String)>>>;
+
+/// Runs one seed.
+pub fn simulate(seed: u64, options: Options) -> Report {
+    report_of(seed, options, async |cluster| Simulation::start(seed, cluster, options.bug).await.run().await)
+}
+
+struct Simulation {
+    cluster: Cluster,
+    random: Random,
+    bug: Option<&'static str>,
+    oracle: Arc<Mutex<Oracle>>,
+    observers: BTreeMap<u64, AbortHandle>,
+}
+
+impl Simulation {
+    async fn start(seed: u64, mut cluster: Cluster, bug: Option<&'static str>) -> Simulation {
+        let mut random = Random::new(seed);
+        let idle_close = Duration::from_secs(if random.below(2) == 0 { 1 } else { 600 });
+        cluster.configure(move |config| {
+            (config.evict_after, config.idle_close) = (Duration::from_secs(1), idle_close);
+            config.labels = kind(KINDS[usize::from(config.node.0 > 1)]);
+        });
+        cluster.max_store_latency_ms = random.below(30);
+        for (from, to) in NODES.into_iter().flat_map(|from| NODES.map(|to| (from, to))) {
+            cluster.world.delay(&machine(from), &machine(to), Duration::from_millis(random.below(25)));
+        }
+        cluster.bootstrap(3).await;
+        cluster.same_state().await;
+        Simulation { cluster, random, bug, oracle: Arc::default(), observers: BTreeMap::new() }
+    }
+
+    async fn run(mut self) -> Result<()> {
+        NODES.into_iter().for_each(|node| self.observe(node));
+        let needs = Needs { labels: true, load: false };
+        self.propose(Command::PutPolicy {
+            name: "rules".into(),
+            version: "1".into(),
+            needs,
+            component: rules().into(),
+        })
+        .await?;
+        self.activate_rules().await?;
+        let (acknowledged, mut writers) = (Acknowledged::default(), JoinSet::new());
+        for stream in STREAMS {
+            self.cluster.create(1, stream).await;
+            let random = Random::new(self.random.below(u64::MAX));
+            writers.spawn(write(self.cluster.client(), stream, random, acknowledged.clone()));
+        }
+        for _ in 0..ROUNDS {
+            self.round().await?;
+        }
+        writers.shutdown().await;
+        // With a node of each kind, every refused stream must become available again.
+        for (node, label) in NODES.into_iter().zip(KINDS) {
+            self.set_node(node, Some(label), None).await?;
+        }
+        for stream in STREAMS {
+            self.cluster.append(1, stream, "last\n").await;
+            let content = self.cluster.read(2, stream).await;
+            for (_, record) in acknowledged.lock().unwrap().iter().filter(|it| it.0 == stream) {
+                ensure!(content.contains(record), "{stream} lost {record:?}");
+            }
+        }
+        self.cluster.same_state().await;
+        self.oracle.lock().unwrap().verify()
+    }
+
+    /// Takes a node away, changes the constraints meanwhile and brings it back.
+    async fn round(&mut self) -> Result<()> {
+        let (fault, node) = (self.random.below(5), self.choose(&NODES));
+        match fault {
+            0 | 1 => self.cluster.kill(node),
+            2 => _ = self.cluster.stop(node).await,
+            3 => self.set_node(node, None, Some(true)).await?,
+            _ => self.move_streams().await?,
+        }
+        for _ in 0..self.random.below(3) {
+            self.change_constraints().await?;
+            sleep(Duration::from_millis(self.random.below(500))).await;
+        }
+        sleep(Duration::from_millis(self.random.below(2_500))).await;
+        if fault <= 2 {
+            self.observers[&node].abort();
+            self.cluster.start(node).await;
+            self.observe(node);
+        }
+        self.set_node(node, None, Some(false)).await?;
+        sleep(Duration::from_millis(self.random.below(1_000))).await;
+        Ok(())
+    }
+
+    async fn change_constraints(&mut self) -> Result<()> {
+        match self.random.below(8) {
+            0 => self.propose(Command::ActivatePolicy { policy: Digest::BUILTIN, after: None }).await,
+            // Makes proposers decide, as different engines do.
+            1 => self.propose(Command::ResetPlacement).await,
+            2..=4 => {
+                let (node, label) = (self.choose(&NODES), self.choose(&KINDS));
+                self.set_node(node, Some(label), None).await
+            }
+            _ => self.activate_rules().await,
+        }
+    }
+
+    async fn activate_rules(&mut self) -> Result<()> {
+        let rule = |prefix| {
+            format!("[[place]]\nprefix = {prefix:?}\nrequire = {{ kind = {:?} }}\n", self.choose(&KINDS))
+        };
+        let config = Config::new(&["/a/", "/b/"].map(rule).concat());
+        let on_failure = self.choose(&[OnFailure::Fallback, OnFailure::Refuse]);
+        let settings = Settings { config, on_failure, can_refuse: true };
+        self.propose(Command::ActivateConfigured {
+            policy: headwater_policy::digest_of(rules()),
+            settings,
+            after: None,
+        })
+        .await
+    }
+
+    async fn move_streams(&mut self) -> Result<()> {
+        for path in ["/admin/rebalance", "/admin/transfer", "/admin/transfer", "/admin/transfer"] {
+            let (via, to, stream) = (self.choose(&NODES), self.choose(&NODES), self.choose(&STREAMS));
+            let order = format!(r#"{{"stream":"{stream}","to":{to}}}"#);
+            let body = if path == "/admin/transfer" { &order } else { "{}" };
+            let response = self.cluster.admin(via, Method::POST, path, body).await;
+            ensure!(matches!(response.status.as_u16(), 200 | 202 | 409 | 503), "{path}: {response:?}");
+        }
+        Ok(())
+    }
+
+    async fn set_node(&mut self, node: u64, label: Option<&str>, draining: Option<bool>) -> Result<()> {
+        self.propose(Command::SetNode { node: NodeId(node), slots: None, labels: label.map(kind), draining })
+            .await
+    }
+
+    async fn propose(&mut self, command: Command) -> Result<()> {
+        for _ in 0..50 {
+            let via = self.choose(&self.cluster.running());
+            let metadata = &self.cluster.parts(via).metadata;
+            if let Ok(outcome) = metadata.propose(command.clone()).await {
+                ensure!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+                self.oracle.lock().unwrap().observe(&metadata.view(), &metadata.view());
+                return Ok(());
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        bail!("timed out proposing a command")
+    }
+
+    fn observe(&mut self, node: u64) {
+        if let Some(bug) = self.bug {
+            self.cluster.fail_point(node, bug, "error");
+        }
+        let (metadata, oracle) = (self.cluster.parts(node).metadata.clone(), self.oracle.clone());
+        let observer = tokio::spawn(async move {
+            let (mut views, mut before) = (metadata.views(), metadata.view());
+            while views.changed().await.is_ok() {
+                let after = metadata.view();
+                oracle.lock().unwrap().observe(&before, &after);
+                before = after;
+            }
+        });
+        self.observers.insert(node, observer.abort_handle());
+    }
+
+    fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.random.below(choices.len() as u64) as usize]
+    }
+}
+
+/// Appends through random nodes, with pauses that let the stream go idle.
+async fn write(client: Client, stream: &'static str, mut random: Random, acknowledged: Acknowledged) {
+    for number in 0..u64::MAX {
+        let longest = if random.below(4) == 0 { 4_000 } else { 400 };
+        sleep(Duration::from_millis(random.below(longest))).await;
+        let (url, record) = (client_url(1 + random.below(3)) + stream, format!("<{number}>\n"));
+        let response = client.post(url).content_type("text/plain").body(record.clone()).follow().await;
+        if response.is_ok_and(|response| response.status == 204) {
+            acknowledged.lock().unwrap().push((stream, record));
+        }
+    }
+}
+
+fn rules() -> &'static [u8] {
+    headwater_policy::shipped::get("rules").unwrap()
+}
+
+fn kind(value: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([("kind".to_owned(), value.to_owned())])
+}
