@@ -6,7 +6,7 @@ use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{live, subscriptions};
 use crate::request::{Sender, check_target, is_event_source, parse_head};
 use crate::response;
-use crate::route::Router;
+use crate::route::{PolicyInput, Router};
 use crate::settings::{ExtraOptions, Options};
 use crate::shared::Shared;
 use crate::spelling;
@@ -23,6 +23,7 @@ use headwater_policy::Policies;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -53,6 +54,7 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Frontend {
     pub(crate) shared: Arc<Shared>,
+    remote: Option<IpAddr>,
 }
 
 impl Frontend {
@@ -84,7 +86,12 @@ impl Frontend {
             stop: watch::Sender::new(false),
             id_prefix,
         };
-        Frontend { shared: Arc::new(shared) }
+        Frontend { shared: Arc::new(shared), remote: None }
+    }
+
+    /// A handle for the requests of one client connection.
+    pub(crate) fn for_connection(&self, remote: IpAddr) -> Frontend {
+        Frontend { shared: self.shared.clone(), remote: Some(remote) }
     }
 
     /// Serves the streams of this session from now on; `None` when it has ended.
@@ -190,6 +197,7 @@ impl Frontend {
         }
         check_target(head)?;
         let name = spelling::effective_name(&self.shared.log.view(), head.uri.path())?;
+        let input = PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path: &name };
         if let Some(canonical) = subscriptions::path::split(&name) {
             // An exact root or link wins, so keep the client's spelling where it means the same.
             let sent = subscriptions::path::split(head.uri.path());
@@ -199,13 +207,14 @@ impl Frontend {
             if root.len() > MAX_NAME {
                 return Err(BadName::TooLong.into());
             }
+            input.admit_reserved(upload.deadline()).await?;
             let reserved = subscriptions::Reserved { shared: &self.shared, head, root };
             return reserved.handle(rest, upload).await;
         }
         let request = parse_head(head)?;
         name::check(&name)?;
         let mut result =
-            Router { shared: &self.shared, sender, head, id, upload, request, placed_by: None }.run().await;
+            Router { shared: &self.shared, input, head, id, upload, request, placed_by: None }.run().await;
         self.shared.report_no_quorum(&mut result);
         result
     }

@@ -6,17 +6,22 @@
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
 //! - `canonical.rs`, `names.rs`, `matching.rs`: equivalent spellings of names, prefixes and patterns
-//! - `placement.rs`: the interface to policies
+//! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription.rs`, `subscribe.rs`, `follow.rs`: subscription types, commands and indexes
 
+#[doc(hidden)]
+pub mod addresses;
 mod apply;
 mod archive;
+mod auto_rebalance;
 mod canonical;
 #[doc(hidden)]
 pub mod codec;
 pub mod command;
+#[doc(hidden)]
+pub mod decision;
 mod digest;
 mod entry_hash;
 mod extension;
@@ -47,6 +52,8 @@ mod view;
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;
+#[doc(hidden)]
+pub use auto_rebalance::AutoRebalance;
 #[doc(hidden)]
 pub use canonical::canonical_name;
 pub use command::*;
