@@ -110,6 +110,7 @@ fn streams_from_version_14_each_stay_reachable() {
             let mut delete = tokio::process::Command::new(env!("CARGO_BIN_EXE_headwater"));
             let output = delete.args(["delete", name, "--url", &node.base()]).output().await?;
             ensure!(output.status.success() && output.stderr.is_ascii(), "{output:?}");
+            ensure!(!delete.output().await?.status.success(), "deleted {name} twice");
             cluster.same_state().await?;
             assert_eq!(node.command(&["ls"]).await?.lines().collect::<Vec<_>>(), left);
         }

@@ -129,6 +129,12 @@ impl Problem {
         )
     }
 
+    pub(crate) fn inexact_name() -> Problem {
+        let detail =
+            "no stream has exactly this name; to delete the equivalent one, use the name from `headwater ls`";
+        Problem { detail: detail.into(), ..Problem::not_found() }
+    }
+
     /// Maps a stream error. `lineage` encodes the offsets in its headers.
     pub fn stream(error: &StreamError, lineage: &Lineage, method: &Method) -> Problem {
         let text = error.to_string();

@@ -4,6 +4,7 @@
 //! Older streams keep their names, so several may be equivalent.
 
 use crate::canonical::{canonical_name, canonical_prefix};
+use crate::digest::{EntryHash, Sums, hash};
 use crate::model::StreamId;
 use crate::state::State;
 use crate::version::V15;
@@ -67,6 +68,13 @@ impl Names {
     }
 }
 
+/// A stream that has outlived one with an equivalent name.
+impl EntryHash<StreamId> for () {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("ambiguous", stream))
+    }
+}
+
 impl State {
     pub(crate) fn normalizes_names(&self) -> bool {
         self.version >= V15
@@ -125,6 +133,12 @@ impl State {
         })
     }
 
+    /// Whether another spelling of this stream's name once addressed a different stream.
+    #[doc(hidden)]
+    pub fn is_ambiguous(&self, stream: StreamId) -> bool {
+        self.ambiguous.get(&stream).is_some()
+    }
+
     /// Frees the name of a removed stream. Its spellings may now address an equivalent stream.
     pub(crate) fn remove_name(&mut self, name: &str) {
         let equivalent: Vec<StreamId> = self.derived.names.equivalent(name).collect();
@@ -132,6 +146,9 @@ impl State {
         self.derived.names.remove(name);
         let Some(before) = before else { return };
         for stream in equivalent.into_iter().filter_map(|id| before.stream(id)) {
+            if *stream.name != *name {
+                self.ambiguous.insert(stream.id, ());
+            }
             for subscription in before.possible_followers(&stream.name) {
                 self.update_followed(&before, subscription, [stream]);
             }

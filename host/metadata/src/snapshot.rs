@@ -68,6 +68,7 @@ pub fn encode(state: &State) -> Vec<u8> {
         subscriptions: state.subscriptions.map().values().map(|subscription| &**subscription).collect(),
         signing_keys: state.signing_keys.map().iter().map(|(number, key)| (*number, key)).collect(),
         added: Added {
+            ambiguous: state.ambiguous.map().keys().copied().collect(),
             deployment: state.deployment.clone(),
             approvals: state.approvals.map().clone().into_iter().collect(),
             history: state.history.events.map().clone().into_iter().collect(),
@@ -141,6 +142,7 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     state.index = index;
     state.next_stream = image.next_stream;
     state.active = image.active;
+    state.ambiguous = image.added.ambiguous.into_iter().map(|id| (id, ())).collect();
     state.deployment = image.added.deployment;
     state.approvals = image.added.approvals.into_iter().collect();
     for (stream, events) in image.added.history {
@@ -234,6 +236,7 @@ extension! {
         4 => pins: Vec<(u64, Pin)>,
         7 => archive_floor: ArchiveFloor,
         8 => first_v15_stream: Option<StreamId>,
+        9 => ambiguous: Vec<StreamId>,
         11 => deployment: Deployment,
         12 => approvals: Vec<(StreamId, NodeId)>,
         13 => history: Vec<(StreamId, Arc<[Event]>)>,

@@ -36,6 +36,7 @@ pub struct State {
     pub(crate) approvals: Table<StreamId, NodeId>,
     pub(crate) history: History,
     pub(crate) streams: Table<StreamId, Arc<Stream>>,
+    pub(crate) ambiguous: Table<StreamId, ()>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) live: Table<Session, Progress>,
     pub(crate) retired: Table<Session, Retired>,
@@ -138,6 +139,7 @@ impl State {
             approvals: Table::new(),
             history: History::new(),
             streams: Table::new(),
+            ambiguous: Table::new(),
             nodes: Table::new(),
             live: Table::new(),
             retired: Table::new(),
@@ -170,6 +172,7 @@ impl State {
         sums.add(self.streams.sums());
         sums.add(self.approvals.sums());
         sums.add(self.history.events.sums());
+        sums.add(self.ambiguous.sums());
         sums.add(self.nodes.sums());
         sums.add(self.live.sums());
         sums.add(self.retired.sums());
@@ -299,6 +302,7 @@ impl State {
         if !stream.deleted {
             self.derived.uncount(id, stream.ownership);
         }
+        self.ambiguous.remove(&id);
         self.approvals.remove(&id);
         self.history.remove(id);
         self.derived.transferring(id, stream.transfer, None);

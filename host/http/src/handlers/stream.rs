@@ -252,6 +252,10 @@ impl Handler<'_> {
 
     /// DELETE.
     pub async fn delete(&self, target: &Target) -> HandlerResult {
+        // Retrying the deletion of one stream must not delete another.
+        if self.head.uri.path() != &*target.name && self.shared.log.view().is_ambiguous(target.id) {
+            return Err(Problem::inexact_name().into());
+        }
         let deleted = self.shared.with_quorum(self.deadline, self.streams.delete(target.id)).await?;
         deleted.map_err(|e| self.failed(e, Some(target)))?;
         Ok(response::empty(StatusCode::NO_CONTENT))

@@ -11,6 +11,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.streams.recomputed());
     sums.add(state.approvals.recomputed());
     sums.add(state.history.events.recomputed());
+    sums.add(state.ambiguous.recomputed());
     sums.add(state.nodes.recomputed());
     sums.add(state.live.recomputed());
     sums.add(state.retired.recomputed());
