@@ -24,6 +24,10 @@ pub fn parse(value: Value) -> Result<Range> {
     if start.len() > MAX_PREFIX {
         return Err(value.must(&format!("be at most {MAX_PREFIX} bytes")));
     }
+    // The last segment may be incomplete.
+    if start.rsplit(|byte| *byte == b'/').skip(1).any(|segment| matches!(segment, b"." | b"..")) {
+        return Err(value.must("not have . or .. segments, which are removed from stream names"));
+    }
     let mut end = start.clone();
     end.push(0xff);
     Ok(start..end)

@@ -130,6 +130,7 @@ fn errors_name_the_line_and_the_cause() {
         (place("nodes-per-tenant = 0"), "line 3: `nodes-per-tenant` must be a number from 1"),
         (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
         (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
+        (route("prefix = '/a/../b'"), "line 2: `prefix` must not have . or .. segments"),
         (route("prefix = '/100%'"), "line 2: `prefix` must spell %"),
         (route(&format!("prefix = '/{}'", "a".repeat(128))), "line 2: `prefix` must be at most 128"),
         (route("clients = ['::1',\n'10/8']"), "line 3: invalid network \"10/8\": expected"),
