@@ -135,7 +135,7 @@ fn a_policy_sees_named_headers_rejects_requests_and_fails_closed() {
         }
         get("/ok").header("x-tenant", &"x".repeat(8_000)).send().await?.expect(200)?;
         get("/ok").header("x-tenant", &"x".repeat(9_000)).send().await?.expect(431)?;
-        for (source, status) in [("/echo", 403), ("/ok", 201)] {
+        for (source, status) in [("/echo", 403), ("/ok/../%65cho", 403), ("/ok", 201)] {
             client
                 .put(node.url("/fork"))
                 .header("stream-forked-from", source)

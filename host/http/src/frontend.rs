@@ -197,7 +197,9 @@ impl Frontend {
         }
         check_target(head)?;
         let name = spelling::effective_name(&self.shared.log.view(), head.uri.path())?;
-        let input = PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path: &name };
+        // A stream created at version 14 may have another spelling, which must not evade a rule.
+        let path = &*canonical_name(&name);
+        let input = PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path };
         if let Some(canonical) = subscriptions::path::split(&name) {
             // An exact root or link wins, so keep the client's spelling where it means the same.
             let sent = subscriptions::path::split(head.uri.path());

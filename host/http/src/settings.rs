@@ -1,5 +1,6 @@
 //! Settings of the frontend.
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -25,11 +26,13 @@ pub struct Options {
 pub struct ExtraOptions {
     /// Maximum size of a catch-up response, in bytes.
     pub max_catch_up: u64,
+    /// Proxies whose `X-Forwarded-For` determines the client address.
+    pub trusted_proxies: Vec<IpNet>,
 }
 
 impl Default for ExtraOptions {
     fn default() -> ExtraOptions {
-        ExtraOptions { max_catch_up: 256 << 20 }
+        ExtraOptions { max_catch_up: 256 << 20, trusted_proxies: Vec::new() }
     }
 }
 

@@ -1,10 +1,12 @@
 //! The `serve` flags that `ServeArgs` and `ServeConfig` lack. Those structs have only public fields, so adding one
 //! would break their users. Add new flags here.
 
+use crate::addresses;
 use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
 use crate::peer_rtt::raft_heartbeat;
 use clap::{Args, Command, FromArgMatches};
 use headwater_node_http::ExtraOptions;
+use ipnet::IpNet;
 use serde::{Serialize, Serializer};
 use std::time::Duration;
 
@@ -20,6 +22,16 @@ pub struct ExtraFlags {
     /// streamed, so a higher value does not buffer more data.
     #[arg(long, env = "HEADWATER_MAX_CATCH_UP", value_name = "SIZE", default_value = "256MiB", value_parser = size)]
     max_catch_up: u64,
+    /// Additional base URL that a routing policy can redirect clients to, such as
+    /// internal=http://10.0.0.1:4437. Can be repeated.
+    #[arg(long, env = "HEADWATER_ADVERTISE_NAMED", value_name = "NAME=URL", value_delimiter = ',', value_parser = addresses::named_address)]
+    #[serde(serialize_with = "as_map")]
+    pub(crate) advertise_named: Vec<(String, String)>,
+    /// Address or network of a proxy whose X-Forwarded-For header gives routing policies the client address.
+    /// Can be repeated.
+    #[arg(long, env = "HEADWATER_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',', value_parser = addresses::network)]
+    #[serde(serialize_with = "as_strings")]
+    trusted_proxy: Vec<IpNet>,
 }
 
 impl ExtraFlags {
@@ -35,6 +47,7 @@ impl ExtraFlags {
     /// Validates value ranges and combinations with `config`.
     pub fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
         raft_heartbeat(config.evict_after, self.peer_rtt)?;
+        addresses::by_name(&self.advertise_named)?;
         if self.max_catch_up == 0 {
             return Err(ConfigError("--max-catch-up must be greater than 0".to_owned()));
         }
@@ -42,7 +55,7 @@ impl ExtraFlags {
     }
 
     pub(crate) fn frontend(&self) -> ExtraOptions {
-        ExtraOptions { max_catch_up: self.max_catch_up }
+        ExtraOptions { max_catch_up: self.max_catch_up, trusted_proxies: self.trusted_proxy.clone() }
     }
 }
 
@@ -54,6 +67,14 @@ impl Default for ExtraFlags {
 
 fn optional_duration<S: Serializer>(duration: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
     duration.map(show_duration).serialize(serializer)
+}
+
+fn as_map<S: Serializer>(pairs: &[(String, String)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().cloned())
+}
+
+fn as_strings<S: Serializer>(networks: &[IpNet], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(networks.iter().map(IpNet::to_string))
 }
 
 #[cfg(test)]

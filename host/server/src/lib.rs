@@ -4,6 +4,7 @@
 //! and the peer listener, register a session (`session.rs`), then serve (`serving.rs`). The admin listener
 //! starts first so that operators can see what a node is waiting for.
 
+mod addresses;
 mod archive;
 mod bootstrap;
 pub mod config;
@@ -44,6 +45,7 @@ use headwater_store::{Store, StoreError};
 use hooks::NodeHooks;
 use peer_service::LocalService;
 use session::Registration;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -96,6 +98,7 @@ pub enum NodeError {
 pub struct Node {
     parts: Arc<Parts>,
     client: Arc<dyn Listener>,
+    named_addresses: BTreeMap<String, String>,
     epoch: Epoch,
     bootstrapped: bool,
     tasks: JoinSet<()>,
@@ -126,6 +129,7 @@ impl Node {
     ) -> Result<Node, NodeError> {
         config.check()?;
         flags.check(&config)?;
+        let named_addresses = addresses::by_name(&flags.advertise_named)?;
         let raft_heartbeat = peer_rtt::raft_heartbeat(config.evict_after, flags.peer_rtt)?;
         let epoch = Epoch(env.now_ms());
         let secret = match &config.cluster_secret_file {
@@ -225,7 +229,7 @@ impl Node {
             nonce,
         });
         admin.show(parts.clone());
-        Ok(Node { parts, client, epoch, bootstrapped, tasks })
+        Ok(Node { parts, client, named_addresses, epoch, bootstrapped, tasks })
     }
 
     /// The addresses that it really listens on.
@@ -240,8 +244,8 @@ impl Node {
 
     /// Serves until `stop` resolves or the node may not serve any more.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<Exit, NodeError> {
-        let Node { parts, client, epoch, bootstrapped, mut tasks } = self;
-        let serving = Box::pin(serving::serve(&parts, client, epoch, bootstrapped, stop));
+        let Node { parts, client, named_addresses, epoch, bootstrapped, mut tasks } = self;
+        let serving = Box::pin(serving::serve(&parts, client, &named_addresses, epoch, bootstrapped, stop));
         let ended = tokio::select! {
             biased;
             ended = removal::exit_when_removed(&parts, serving) => ended,

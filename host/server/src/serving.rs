@@ -3,6 +3,7 @@
 //! An evicted or sealed session is followed by a new one, unless a later process replaced it or `--no-rejoin`
 //! is set. No state carries over: the new session recovers the old one.
 
+use super::addresses::advertise;
 use super::session::register;
 use super::{NodeError, Parts, Phase, policy_sync};
 use headwater_env::Listener;
@@ -14,6 +15,7 @@ use headwater_node_stream::{Options, Start, Streams};
 use headwater_raft::{Fatal, Standing, StoreSeen};
 use headwater_store::StoreError;
 use headwater_store::cache::BlockCache;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -83,6 +85,7 @@ impl headwater_node_stream::Lease for SessionLease {
 pub async fn serve(
     parts: &Arc<Parts>,
     client: Arc<dyn Listener>,
+    named_addresses: &BTreeMap<String, String>,
     mut epoch: Epoch,
     bootstrapped: bool,
     stop: impl Future<Output = ()>,
@@ -102,6 +105,7 @@ pub async fn serve(
             parts.install_builtin_policy().await;
         }
         let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
+        tasks.spawn(advertise(parts.env.clone(), parts.metadata.under(session), named_addresses.clone()));
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
             let until = parts.env.clock.monotonic() + parts.config.drain_timeout;
             if !parts.config.drain_timeout.is_zero() {

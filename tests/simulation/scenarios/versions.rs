@@ -5,6 +5,7 @@ use super::scenario;
 use crate::harness::{Cluster, until};
 use anyhow::{Result, ensure};
 use headwater_harness::load::{Load, Shape};
+use headwater_metadata::NodeId;
 use std::time::Duration;
 
 const OLD_BUILD: &str = "raft.build.v14";
@@ -66,6 +67,26 @@ fn leader_crash_at_each_step_of_finalizing_loses_nothing() {
             finalize_and_verify(cluster, load).await
         });
     }
+}
+
+#[test]
+fn named_addresses_are_published_after_finalizing_and_by_each_session() {
+    scenario(async |cluster| {
+        let address = |cluster: &Cluster| {
+            cluster.parts(1).metadata.view().addresses(NodeId(2)).map(|all| all["internal"].clone())
+        };
+        cluster.flags = vec!["--advertise-named", "internal=http://old"];
+        cluster.fail_point(1, "raft.bootstrap.v14", "error");
+        let load = start_at_version_14(cluster).await?;
+        ensure!(address(cluster).is_none());
+        finalize_and_verify(cluster, load).await?;
+        until(|| address(cluster).as_deref() == Some("http://old")).await;
+        cluster.flags = vec!["--advertise-named", "internal=http://new"];
+        cluster.kill(2);
+        cluster.restart(2).await?;
+        until(|| address(cluster).as_deref() == Some("http://new")).await;
+        Ok(())
+    });
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::input::PolicyInput;
 use super::policy::{self, Route};
 use crate::error::{Problem, RETRY_AFTER};
 use headwater_env::{Backoff, count};
-use headwater_metadata::{Effective, View};
+use headwater_metadata::{Effective, View, canonical_name};
 use headwater_policy::{Action, Operation, Ownership, RouteRequest};
 use http::Method;
 use std::sync::Arc;
@@ -61,7 +61,11 @@ impl PolicyInput<'_> {
     /// A fork exposes the data of its source, so the policy must not reject a read of the source.
     pub(super) fn admit_fork(&self, view: &View, source: &str) -> Result<(), Problem> {
         let effective = view.stream_by_name(source).map_or(Effective::Unregistered, |it| view.effective(it));
-        PolicyInput { path: source, ..*self }.admit(view, Operation::Read, policy::ownership(effective))
+        PolicyInput { path: &canonical_name(source), ..*self }.admit(
+            view,
+            Operation::Read,
+            policy::ownership(effective),
+        )
     }
 
     /// Any node serves the subscription API, so only a rejection applies to it.

@@ -30,7 +30,9 @@ impl RequestSource for PolicyInput<'_> {
 
     fn client(&self) -> Option<IpAddr> {
         match self.sender {
-            Sender::Client => client::resolve(self.remote?, &self.head.headers, &[]),
+            Sender::Client => {
+                client::resolve(self.remote?, &self.head.headers, &self.shared.extra.trusted_proxies)
+            }
             Sender::Peer => client::from_peer(&self.head.headers),
         }
     }
