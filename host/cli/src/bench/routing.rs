@@ -27,8 +27,8 @@ pub struct RoutingArgs {
     /// Number of connections, each with one request in flight.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
-    /// Rounds per policy. Each round runs each request type for half a second.
-    #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Rounds per policy. Each round runs each request type for half a second. A multiple of 4 balances the order.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     turns: u16,
     /// Directory for all cluster data.
     #[arg(long, value_name = "DIR", default_value = "headwater-routing")]
