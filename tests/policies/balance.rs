@@ -11,7 +11,6 @@ async fn expect(node: &Node, command: &str, code: i32, phrases: &[&str]) -> Resu
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     ensure!(output.status.code() == Some(code), "{command}: {}: {text}", output.status);
     ensure!(phrases.iter().all(|phrase| text.contains(phrase)), "{command}: {text}");
-    println!("$ headwater {command}\n{text}");
     Ok(())
 }
 
@@ -30,6 +29,7 @@ fn an_operator_finds_and_fixes_a_misplaced_stream() {
         placed_stream(&cluster, node, "/gpu/a%20b").await?;
 
         expect(node, "explain /gpu/a%20b", 0, &["decided   node 2, by rules", "first-use"]).await?;
+        expect(node, "explain http://localhost/x", 2, &["only the path"]).await?;
         expect(node, "explain /missing", 1, &["not found"]).await?;
         expect(node, "transfer /gpu/a%20b --to 1", 1, &["kind=gpu", "--force"]).await?;
         expect(node, "transfer /gpu/a%20b --to 1 --force --wait", 0, &[]).await?;
@@ -42,8 +42,8 @@ fn an_operator_finds_and_fixes_a_misplaced_stream() {
         expect(node, "rebalance --auto on --dry-run", 2, &["--dry-run"]).await?;
         expect(node, "rebalance --auto on --budget 0", 1, &["1 to 60000"]).await?;
         expect(node, "rebalance --auto on --cooldown 2d", 1, &["1s to 1d"]).await?;
-        expect(node, "rebalance --auto on --budget 90 --cooldown 1h", 0, &["true"]).await?;
-        expect(node, "cluster", 0, &["budget 90 per minute, cool-down 1h"]).await?;
-        expect(node, "rebalance", 0, &["1 of 1 moved"]).await
+        expect(node, "rebalance --auto on --budget 90 --cooldown 20m", 0, &["true"]).await?;
+        expect(node, "cluster", 0, &["budget 90 per minute, cool-down 20m"]).await?;
+        expect(node, "rebalance", 0, &["1 move\n", "1 of 1 moved"]).await
     });
 }

@@ -24,12 +24,12 @@ pub struct TransferRequest {
 /// A query that names one stream.
 #[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct CancelTransferQuery {
+pub struct StreamQuery {
     /// Stream name, with its leading slash.
     pub stream: String,
 }
 
-impl FromStr for CancelTransferQuery {
+impl FromStr for StreamQuery {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -44,7 +44,7 @@ impl FromStr for CancelTransferQuery {
     }
 }
 
-impl fmt::Display for CancelTransferQuery {
+impl fmt::Display for StreamQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
             &form_urlencoded::Serializer::new(String::new()).append_pair("stream", &self.stream).finish(),

@@ -12,7 +12,7 @@ use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::explain::{
     Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger,
 };
-use headwater_node_api::transfers::CancelTransferQuery;
+use headwater_node_api::transfers::StreamQuery;
 
 /// Explain a stream's owner
 ///
@@ -21,12 +21,12 @@ use headwater_node_api::transfers::CancelTransferQuery;
     get,
     path = "/admin/explain",
     operation_id = "explain",
-    params(CancelTransferQuery),
+    params(StreamQuery),
     responses((status = 200, body = Explanation, description = "The explanation."), BadRequest, NotFound),
 )]
 pub async fn get(
     LocalNode(state): LocalNode,
-    Query(query): Query<CancelTransferQuery>,
+    Query(query): Query<StreamQuery>,
 ) -> Result<Json<Explanation>, Problem> {
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;

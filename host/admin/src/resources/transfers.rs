@@ -9,7 +9,7 @@ use crate::{AdminState, Problem, deadline};
 use headwater_metadata::decision::Trigger;
 use headwater_metadata::{self as model, Command, NodeId, Outcome, Rejection, View};
 use headwater_node_api::streams::Stream;
-use headwater_node_api::transfers::{CancelTransferQuery, TransferRequest};
+use headwater_node_api::transfers::{StreamQuery, TransferRequest};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -89,12 +89,12 @@ async fn checked_command(
     delete,
     path = "/admin/transfer",
     operation_id = "cancelTransfer",
-    params(CancelTransferQuery),
+    params(StreamQuery),
     responses((status = 200, body = Stream, description = "The stream."), BadRequest, NotFound, Conflict),
 )]
 pub async fn cancel(
     LocalNode(state): LocalNode,
-    Query(query): Query<CancelTransferQuery>,
+    Query(query): Query<StreamQuery>,
 ) -> Result<Json<Stream>, Problem> {
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;

@@ -39,6 +39,7 @@ pub enum ClusterCommand {
     /// Show who chose a stream's owner and why, its recent moves, and what the policy would decide now.
     Explain {
         /// Stream name (its URL path).
+        #[arg(value_parser = stream_path)]
         name: String,
         #[command(flatten)]
         admin: AdminArgs,

@@ -5,13 +5,11 @@ use crate::output::format::{cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
 use crate::paths;
 use headwater_node_api::explain::{Decider, Explanation, PlacementDecision, PlacementEvent};
-use headwater_node_api::transfers::CancelTransferQuery;
+use headwater_node_api::transfers::StreamQuery;
 use headwater_node_protocol::time;
 
 pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Result<()> {
-    let body = client
-        .get(&format!("/admin/explain?{}", CancelTransferQuery { stream: paths::stream(name) }))
-        .await?;
+    let body = client.get(&format!("/admin/explain?{}", StreamQuery { stream: paths::stream(name) })).await?;
     if as_json {
         print_json(&body);
         return Ok(());

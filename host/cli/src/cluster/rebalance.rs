@@ -35,7 +35,7 @@ fn print_plan(plan: &RebalancePlan) {
     if !plan.moves.is_empty() {
         print_table(&["STREAM", "FROM", "TO", "REASON"], &plan.moves.iter().map(row).collect::<Vec<_>>());
     }
-    out!("{} moves", plan.planned);
+    out!("{}", plural(plan.planned, "move"));
 }
 
 async fn wait(client: &AdminClient, env: &Env, planned: u64, as_json: bool) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::paths;
 use headwater_node_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_api::streams::Stream;
-use headwater_node_api::transfers::{CancelTransferQuery, TransferRequest};
+use headwater_node_api::transfers::{StreamQuery, TransferRequest};
 use serde_json::{Value, json};
 
 pub async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
@@ -20,7 +20,7 @@ pub async fn transfer(client: &AdminClient, name: &str, to: u64, force: bool) ->
 }
 
 pub async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
-    client.delete(&format!("/admin/transfer?{}", CancelTransferQuery { stream: paths::stream(name) })).await
+    client.delete(&format!("/admin/transfer?{}", StreamQuery { stream: paths::stream(name) })).await
 }
 
 /// Sets the given limits and returns the stream. Unset limits keep their value unless `clear_others` is true.

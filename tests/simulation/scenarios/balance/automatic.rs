@@ -116,7 +116,7 @@ fn streams_follow_policy_and_label_changes() {
         configure(cluster, json!({ "enabled": true })).await?;
         set_kind(cluster, 3, "gpu").await?;
         activate(cluster, "rules", GPU_RULE).await?;
-        until(|| assigned(cluster, 3) == 6).await;
+        until(|| assigned(cluster, 3) == 6 && moves(cluster) == 4).await;
         set_kind(cluster, 3, "cpu").await?;
         reported(cluster, "violations", 6).await?;
         set_kind(cluster, 2, "gpu").await?;
