@@ -5,7 +5,7 @@ use headwater_harness::{placed_stream, run};
 use serde_json::Value;
 
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/prebuilt/probe.wasm");
-const CONFIG: &str = "panic /bad\nroute-panic /lost\nrefuse /never\n";
+const CONFIG: &str = "panic /bad\r\nroute-panic /lost\r\nrefuse /never";
 
 #[test]
 fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
@@ -41,7 +41,7 @@ fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
         policy(&["activate", "probe", "--config", &config]).await?;
 
         placed_stream(&cluster, node, "/bad/1").await?;
-        node.command(&["create", "/lost/1"]).await?;
+        placed_stream(&cluster, node, "/lost/1").await?;
         let log = policy(&["log"]).await?;
         ensure!(log.contains("place /bad/1 (FirstUse") && log.contains(".rs:"), "{log}");
         let failures: Vec<Value> = serde_json::from_str(&policy(&["log", "--failures", "--json"]).await?)?;
@@ -53,7 +53,13 @@ fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
         }
         fails(&["log", "--export", "0"], "no recent failure").await?;
 
-        policy(&["activate", "probe", "--on-failure", "refuse"]).await?;
+        let forecast = policy(&["forecast", "probe", "--names", "/bad/{n}", "--streams", "2"]).await?;
+        ensure!(forecast.contains("first failure: /bad/1: panicked at"), "{forecast}");
+        policy(&["shadow", "probe", "--config", &file("empty", "")?]).await?;
+        ensure!(policy(&["list"]).await?.contains("active,shadow"));
+
+        let activated = node.operate(&["policy", "activate", "probe", "--on-failure", "refuse"]).await?;
+        ensure!(String::from_utf8(activated.stderr)?.contains("rebalance --status"));
         ensure!(policy(&["config"]).await? == CONFIG);
         ensure!(
             serde_json::from_str::<Value>(&policy(&["config", "--json"]).await?)?["on_failure"] == "refuse"

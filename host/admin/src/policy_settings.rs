@@ -71,6 +71,7 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
 pub fn describe(view: &View) -> PolicySettings {
     let settings = view.policy_settings();
     PolicySettings {
+        enforced: view.is_enforced(),
         version: view.active_policy().index,
         config: settings.config.text().to_owned(),
         on_failure: match settings.on_failure {

@@ -42,6 +42,8 @@ pub struct PolicySettings {
     pub config: String,
     /// What happens when the policy fails.
     pub on_failure: FailureMode,
+    /// Whether the policy can forbid nodes.
+    pub enforced: bool,
 }
 
 /// What happens when a policy fails: the native rule decides (`fallback`) or the stream is refused (`refuse`).

@@ -49,6 +49,9 @@ pub struct Simulation {
     pub unplaced: u64,
     /// Decisions that fell back to the built-in rule, by cause.
     pub fallbacks: BTreeMap<String, u64>,
+    /// The reason of the first refusal and the message of the first failure, if any.
+    #[serde(default)]
+    pub problems: Vec<String>,
 }
 
 /// One node's share of a simulation.

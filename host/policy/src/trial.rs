@@ -12,7 +12,7 @@ use headwater_metadata::decision::{Config, OnFailure, Trigger};
 use headwater_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A node as a person describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -149,6 +149,8 @@ pub struct Trial {
     pub(crate) counters: Counters,
     description: Description,
     pub(crate) on_failure: OnFailure,
+    first_refusal: OnceLock<String>,
+    first_failure: OnceLock<String>,
 }
 
 impl Trial {
@@ -184,12 +186,20 @@ impl Trial {
             counters: Counters::default(),
             description,
             on_failure: OnFailure::Fallback,
+            first_refusal: OnceLock::new(),
+            first_failure: OnceLock::new(),
         }
     }
 
     /// The policy's self-description.
     pub fn description(&self) -> &Description {
         &self.description
+    }
+
+    /// Describes the first refused and the first failed placement, if there were any.
+    #[doc(hidden)]
+    pub fn problems(&self) -> Vec<String> {
+        self.first_refusal.get().into_iter().chain(self.first_failure.get()).cloned().collect()
     }
 
     /// The candidates among these nodes, as this policy sees them: in id order, labels only if it asks.
@@ -240,10 +250,16 @@ impl Trial {
         {
             Ok(PlaceResult { node: None, refused: false, reason, .. }) => (Cause::NoAnswer, false, reason),
             Ok(PlaceResult { node, refused, reason, .. }) => {
+                if refused {
+                    self.first_refusal.get_or_init(|| format!("first refusal: {}: {reason}", subject.name));
+                }
                 return Ok(Decided { node, fallback: None, refused, reason });
             }
             Err(Fault { cause: Cause::Host, message }) => return Err(ResourceError(message.to_string())),
-            Err(Fault { cause, message }) => (cause, self.on_failure == OnFailure::Refuse, message),
+            Err(Fault { cause, message }) => {
+                self.first_failure.get_or_init(|| format!("first failure: {}: {message}", subject.name));
+                (cause, self.on_failure == OnFailure::Refuse, message)
+            }
         };
         let node = least_ratio::choose(candidates).filter(|_| !refused);
         Ok(Decided { node, fallback: Some(cause), refused, reason })

@@ -66,7 +66,7 @@ pub async fn run(
             .map_err(|error| error.to_string())?;
         let trial = trial.with_on_failure(settings.on_failure);
         let result = simulate_while(&trial, &setup, &has_time).map_err(|error| error.to_string())?;
-        Ok(describe(digest, &setup, &result.steps[0]))
+        Ok(describe(digest, &setup, &result.steps[0], trial.problems()))
     });
     task.await.map_err(|_| Problem::internal("simulation task failed"))?.map(Json).map_err(Problem::conflict)
 }
@@ -85,7 +85,7 @@ fn registered_nodes(view: &View) -> Vec<Named> {
     nodes.collect()
 }
 
-fn describe(digest: Digest, setup: &Setup, step: &Step) -> Simulation {
+fn describe(digest: Digest, setup: &Setup, step: &Step, problems: Vec<String>) -> Simulation {
     let nodes = setup.nodes.iter().map(|Named { node, .. }| SimulatedNode {
         id: node.id,
         slots: node.slots,
@@ -97,6 +97,7 @@ fn describe(digest: Digest, setup: &Setup, step: &Step) -> Simulation {
         digest: digest.to_string(),
         streams: setup.streams,
         nodes: nodes.collect(),
+        problems,
         unplaced: step.spread.unplaced,
         fallbacks: step.fallbacks.iter().map(|(&cause, &count)| (cause.to_owned(), count)).collect(),
     }

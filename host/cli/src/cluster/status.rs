@@ -42,7 +42,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     out!("transfers {}", cluster.transfers);
     let policy = cluster.policy;
     out!(
-        "policy    {} {} (active from index {}, {} fallbacks on this node)",
+        "policy    {} {} (active from index {}; all policies: {} fallbacks on this node)",
         sanitize(&policy.name),
         short_digest(&policy.digest),
         policy.activated_index,

@@ -6,7 +6,7 @@ pub mod table;
 use headwater_node_api::Exit;
 use serde_json::Value;
 use std::fmt;
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 
 /// Like `println!`, but exits instead of panicking if the write fails.
 macro_rules! out {
@@ -16,8 +16,22 @@ pub(crate) use out;
 
 /// Prints a line. Exits with success on a broken pipe (`| head`), and with an error on any other failure.
 pub(crate) fn line(text: fmt::Arguments<'_>) {
-    let text = format::escape(&text.to_string());
-    let Err(error) = writeln!(std::io::stdout(), "{text}") else { return };
+    write(&format!("{}\n", format::escape(&text.to_string())));
+}
+
+/// Prints the contents of a file: escaped in a terminal, and otherwise byte for byte.
+pub(crate) fn print_file(text: &str) {
+    if std::io::stdout().is_terminal() {
+        text.lines().for_each(|line| out!("{line}"));
+    } else {
+        write(text);
+    }
+}
+
+fn write(text: &str) {
+    let mut stdout = std::io::stdout().lock();
+    let Err(error) = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) else { return };
+    drop(stdout);
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(Exit::Done as i32);
     }

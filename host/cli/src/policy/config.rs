@@ -2,9 +2,8 @@
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, short_digest};
-use crate::output::{out, print_json};
+use crate::output::{print_file, print_json};
 use headwater_node_api::policies::{FailureMode, PolicyList, PolicySettings};
-use std::io::IsTerminal;
 
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
@@ -12,25 +11,15 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     if as_json {
         print_json(&body["settings"]);
     } else if settings.config.is_empty() {
-        eprintln!("the active policy has no configuration");
+        note!("the active policy has no configuration");
     } else {
         print_file(&settings.config);
     }
     Ok(())
 }
 
-/// Prints the contents of a file with a final newline. Control characters are replaced only in a terminal.
-pub fn print_file(text: &str) {
-    if std::io::stdout().is_terminal() {
-        text.lines()
-            .for_each(|line| out!("{}", line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}")));
-    } else {
-        out!("{}", text.strip_suffix('\n').unwrap_or(text));
-    }
-}
-
 /// Describes the settings on stderr, unless they are the defaults.
-pub fn print_summary(PolicySettings { version, config, on_failure }: &PolicySettings) {
+pub fn print_summary(PolicySettings { version, config, on_failure, .. }: &PolicySettings) {
     let config = match (config.len(), on_failure) {
         (0, FailureMode::Fallback) => return,
         (0, FailureMode::Refuse) => "no configuration".to_owned(),
@@ -39,5 +28,5 @@ pub fn print_summary(PolicySettings { version, config, on_failure }: &PolicySett
             format!("configuration {} ({})", short_digest(&digest), plural(size as u64, "byte"))
         }
     };
-    eprintln!("activation {version}: {config}, --on-failure {}", cell(on_failure));
+    note!("activation {version}: {config}, --on-failure {}", cell(on_failure));
 }

@@ -54,6 +54,11 @@ fn print_active(body: &Value, as_json: bool) -> anyhow::Result<()> {
     print_result(body, &digest, &message, as_json);
     if !as_json {
         super::config::print_summary(&settings);
+        if settings.enforced {
+            note!(
+                "to list refused streams and open streams on forbidden nodes: headwater rebalance --status"
+            );
+        }
     }
     Ok(())
 }

@@ -1,9 +1,8 @@
 //! The failed calls in `headwater policy log`.
 
-use super::config::print_file;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, short_digest};
-use crate::output::{out, print_json};
+use crate::output::{out, print_file, print_json};
 use anyhow::Context;
 use headwater_node_api::policies::{PolicyFailure, PolicyFailures};
 use headwater_node_protocol::time;
@@ -26,7 +25,7 @@ pub async fn append(client: &AdminClient) {
             out!("");
             print(&failures);
         }
-        Err(error) => eprintln!("cannot list failed calls: {error:#}"),
+        Err(error) => note!("cannot list failed calls: {error:#}"),
     }
 }
 
@@ -44,7 +43,7 @@ pub async fn export(client: &AdminClient, id: &str, as_json: bool) -> anyhow::Re
 async fn fetch(client: &AdminClient) -> anyhow::Result<Vec<PolicyFailure>> {
     let PolicyFailures { failures, missing_nodes } = decode(&client.get("/admin/policy-failures").await?)?;
     if !missing_nodes.is_empty() {
-        eprintln!("cannot fetch failed calls from these nodes: {}", cell(missing_nodes));
+        note!("cannot fetch failed calls from these nodes: {}", cell(missing_nodes));
     }
     Ok(failures)
 }
@@ -55,5 +54,5 @@ fn print(failures: &[PolicyFailure]) {
         out!("failure {}  {time}  {} ({digest})  nodes {}", cell(id), cell(name), cell(nodes));
         out!("  {}\n  {}", cell(input), cell(message));
     }
-    eprintln!("to reproduce a failure: headwater policy log --export ID > failure.toml");
+    note!("to reproduce a failure: headwater policy log --export ID > failure.toml");
 }

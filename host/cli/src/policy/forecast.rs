@@ -38,6 +38,7 @@ fn render(forecast: &Simulation) -> String {
     let mut text = table::render(&["NODE", "SLOTS", "HAS", "GETS", ""], &rows);
     let fallbacks = forecast.fallbacks.iter().map(|(cause, count)| (cause.as_str(), *count));
     text.extend(warnings(forecast.unplaced, fallbacks).into_iter().map(|line| line + "\n"));
+    text.extend(forecast.problems.iter().map(|problem| cell(problem) + "\n"));
     text
 }
 
@@ -49,8 +50,14 @@ mod tests {
     fn reports_unplaced_streams_and_fallbacks() {
         let nodes =
             [1, 2].map(|id| SimulatedNode { id, slots: 1, draining: false, assigned: 4, gets: 3 }).into();
-        let clean =
-            Simulation { digest: String::new(), streams: 6, nodes, unplaced: 0, fallbacks: [].into() };
+        let clean = Simulation {
+            digest: String::new(),
+            streams: 6,
+            nodes,
+            unplaced: 0,
+            fallbacks: [].into(),
+            problems: Vec::new(),
+        };
         let table = render(&clean);
         assert_eq!(table.lines().count(), 3, "{table}");
         let faulty = Simulation { unplaced: 1, fallbacks: [("trap".to_owned(), 6)].into(), ..clean };

@@ -32,6 +32,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
 fn row(list: &PolicyList, policy: &Policy) -> Vec<String> {
     let state = match &policy.digest {
         _ if policy.broken.is_some() => "cannot run",
+        digest if list.active == *digest && list.shadow.as_ref() == Some(digest) => "active,shadow",
         digest if list.active == *digest => "active",
         digest if list.shadow.as_ref() == Some(digest) => "shadow",
         digest if list.previous.as_ref() == Some(digest) => "previous",

@@ -15,7 +15,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     let rows: Vec<_> = decode::<PolicyList>(&body)?.audit.iter().map(row).collect();
-    print_table(&["TIME", "NODE", "DIGEST", "POLICY", "WHAT"], &rows);
+    print_table(&["TIME", "INDEX", "NODE", "DIGEST", "POLICY", "WHAT"], &rows);
     super::failures::append(client).await;
     Ok(())
 }
@@ -28,7 +28,7 @@ fn row(entry: &AuditEntry) -> Vec<String> {
     } else {
         (short_digest(&entry.digest), sanitize(&entry.name))
     };
-    vec![time::format(entry.at_ms), node, digest, name, describe(entry)]
+    vec![time::format(entry.at_ms), cell(entry.index), node, digest, name, describe(entry)]
 }
 
 fn describe(entry: &AuditEntry) -> String {
@@ -62,7 +62,7 @@ mod tests {
             row(&decode(&change).unwrap()).join(" ")
         };
         let digest = "0123456789abcdef".repeat(4);
-        let prefix = "2000-02-29T12:30:45.123Z 2 0123456789ab spread";
+        let prefix = "2000-02-29T12:30:45.123Z 7 2 0123456789ab spread";
         assert_eq!(line("activated", None, &digest, "spread"), format!("{prefix} activated"));
         assert_eq!(
             line("rolled-back", Some(5), &digest, "spread"),
@@ -70,7 +70,7 @@ mod tests {
         );
         assert_eq!(
             line("activated", None, &Digest::BUILTIN.to_string(), ""),
-            "2000-02-29T12:30:45.123Z 2 - native activated"
+            "2000-02-29T12:30:45.123Z 7 2 - native activated"
         );
     }
 }

@@ -12,24 +12,26 @@ pub const BAR_WIDTH: usize = 32;
 /// Renders every step, side by side with `other` if given.
 pub fn report(setup: &Setup, simulated: &Simulated, other: Option<&Simulated>) -> String {
     let mut text = String::new();
-    for policy in std::iter::once(simulated).chain(other).map(|s| &s.policy) {
+    let runs: Vec<_> = std::iter::once(simulated).chain(other).collect();
+    let mut names: Vec<&str> = runs.iter().map(|run| run.policy.name.as_str()).collect();
+    if names.get(1) == names.first() {
+        names[1] = "--against";
+    }
+    for policy in runs.iter().map(|run| &run.policy) {
         let _ = writeln!(text, "{} {}: {}", policy.name, policy.version, policy.summary);
     }
     for (index, step) in simulated.steps.iter().enumerate() {
-        let comparison = other.and_then(|other| Some((other, other.steps.get(index)?)));
         let _ = writeln!(
             text,
             "\n{}{}",
             step.what,
             if index > 0 && setup.rebalance { ", then all streams are reassigned" } else { "" }
         );
-        let columns = std::iter::once((simulated, step)).chain(comparison);
-        let (names, steps): (Vec<&str>, Vec<&Step>) =
-            columns.map(|(run, step)| (run.policy.name.as_str(), step)).unzip();
-        text.push_str(&indented(&nodes(&steps, &names)));
-        for (step, name) in steps.iter().zip(&names) {
+        let steps: Vec<&Step> = runs.iter().filter_map(|run| run.steps.get(index)).collect();
+        text.push_str(&indented(&nodes(&steps, &names[..steps.len()])));
+        for ((step, name), run) in steps.iter().zip(&names).zip(&runs) {
             let label = if steps.len() > 1 { format!("{name}: ") } else { String::new() };
-            for line in summary(step, setup, index) {
+            for line in summary(step, run.steps[..index].last(), setup) {
                 let _ = writeln!(text, "  {label}{line}");
             }
         }
@@ -77,7 +79,7 @@ fn nodes(steps: &[&Step], names: &[&str]) -> String {
     render(&heading, &rows)
 }
 
-fn summary(step: &Step, setup: &Setup, index: usize) -> Vec<String> {
+fn summary(step: &Step, previous: Option<&Step>, setup: &Setup) -> Vec<String> {
     let mut lines = Vec::new();
     let below_share = |share: &Share| share.of_its_share.is_some_and(|share| share < 0.9995);
     let skew = match step.spread.skew {
@@ -89,12 +91,19 @@ fn summary(step: &Step, setup: &Setup, index: usize) -> Vec<String> {
         skew => format!("the fullest node is {:.1} % above its share", skew * 100.0),
     };
     let (min, mean, max) = step.spread.nodes_of_a_tenant;
-    lines.push(format!("{skew}; a tenant is on {mean:.1} nodes ({min} to {max})"));
+    if step.owners.iter().any(Option::is_some) {
+        lines.push(format!("{skew}; a tenant is on {mean:.1} nodes ({min} to {max})"));
+    }
+    let changes = previous.into_iter().flat_map(|previous| previous.owners.iter().zip(&step.owners));
+    let placed = changes.filter(|(before, after)| before.is_none() && after.is_some()).count() as u64;
+    if placed > 0 {
+        lines.push(format!("placed {} that had no owner", plural(placed, "stream")));
+    }
     let hypothetical = step.would_move.map(|hypothetical| match hypothetical {
         0 => "reassigning all streams would move nothing".to_owned(),
         count => format!("reassigning all streams would move {}", fraction(count, setup.streams)),
     });
-    let moved = (index > 0).then(|| format!("moved {}", fraction(step.moved, setup.streams)));
+    let moved = previous.map(|_| format!("moved {}", fraction(step.moved, setup.streams)));
     let moves: Vec<String> = moved.into_iter().chain(hypothetical).collect();
     if !moves.is_empty() {
         lines.push(moves.join("; "));
@@ -126,6 +135,25 @@ mod tests {
     use super::*;
     use headwater_policy::simulate::{parse_event, parse_nodes, simulate};
     use headwater_policy::{Trial, builtin};
+
+    #[test]
+    fn refused_streams_are_neither_moved_nor_balanced() {
+        let config =
+            headwater_metadata::decision::Config::new("[[place]]\nprefix = '/'\nrequire.kind = 'gpu'");
+        let rules =
+            Trial::load_configured(headwater_policy::shipped::get("rules").unwrap(), &config).unwrap();
+        let nodes = parse_nodes("a:1:kind=gpu,b:1").unwrap();
+        let events =
+            ["leave:a", "join:c:1:kind=gpu"].map(|event| parse_event(event, &nodes, &[]).unwrap()).into();
+        let setup =
+            Setup { nodes, streams: 20, names: None, tenants: 1, proposer: None, events, rebalance: false };
+        let text = report(&setup, &simulate(&rules, &setup).unwrap(), None);
+        let (left, joined) = text.split_once("a leaves").unwrap().1.split_once("c joins").unwrap();
+        assert!(left.contains("moved 0 of") && left.contains("20 streams unplaced"), "{left}");
+        assert!(!left.contains("its share"), "{left}");
+        assert!(joined.contains("placed 20 streams that had no owner"), "{joined}");
+        assert!(rules.problems()[0].contains("requires kind=gpu"), "{:?}", rules.problems());
+    }
 
     #[test]
     fn renders_each_step() {
@@ -164,6 +192,7 @@ c joins with slots 5
         assert!(report(&setup, &drained, None).contains("no node is above"), "{drained:?}");
         let both = report(&setup, &simulated, Some(&simulated));
         assert!(both.contains("least-ratio: every node has its share"), "{both}");
+        assert!(both.contains("--against: every node has its share"), "{both}");
         assert!(both.contains("  100 of 100 (100.0 %) on the same node"), "{both}");
     }
 }

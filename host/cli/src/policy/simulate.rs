@@ -81,11 +81,11 @@ pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit
                 .with_context(|| format!("invalid placement history {}", file.display()))?;
             setup.streams = history.placements.len() as u64;
             let baseline =
-                against.map_or_else(|| Ok(recorded(&history)), |other| replay(&other, &history))?;
+                against.as_ref().map_or_else(|| Ok(recorded(&history)), |other| replay(other, &history))?;
             (replay(&policy, &history)?, Some(baseline))
         }
         None => {
-            let baseline = against.map(|other| simulate(&other, &setup)).transpose()?;
+            let baseline = against.as_ref().map(|other| simulate(other, &setup)).transpose()?;
             (simulate(&policy, &setup)?, baseline)
         }
     };
@@ -98,6 +98,8 @@ pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit
             }
         }
     }
+    policy.problems().iter().for_each(|problem| note!("{problem}"));
+    against.iter().flat_map(|other| other.problems()).for_each(|problem| note!("--against: {problem}"));
     Ok(Exit::Done)
 }
 

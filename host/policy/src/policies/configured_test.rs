@@ -128,3 +128,35 @@ fn a_simulation_places_refused_streams_once_it_can() {
         assert_eq!(owners, [Some(2), Some(2), None, Some(3)]);
     }
 }
+
+#[test]
+fn a_policy_that_needs_a_configuration_can_be_pushed_without_one() {
+    // Results: a description at 16, an error at 64, "no preference" at 128, and zeros at 256.
+    let module = r#"(module
+        (memory (export "memory") 1)
+        (data (i32.const 0) "zone")
+        (data (i32.const 20) "\04\00\00\00\00\00\00\00\04")
+        (data (i32.const 64) "\01\00\00\00\00\00\00\00\04")
+        (data (i32.const 128) "\01")
+        (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) (i32.const 1024))
+        (func (export "headwater:policy/about@0.3.0#describe") (result i32) (i32.const 16))
+        (func (export "headwater:policy/diagnostics@0.3.0#panic-buffer") (result i32) (i32.const 256))
+        (func (export "headwater:policy/configuration@0.3.0#prepare") (param i32 i32) (result i32)
+            (select (i32.const 256) (i32.const 64) (local.get 1)))
+        (func (export "headwater:policy/configuration@0.3.0#load") (param i32 i32))
+        (func (export "headwater:policy/placement@0.3.0#place")
+            (param i64 i32 i32 i32 i32 i64 i32 i32 i32 i64 i32 i32 i32) (result i32) (i32.const 128))
+        (func (export "headwater:policy/routing@0.3.0#route")
+            (param i64 i32 i32 i64 i64) (result i32) (i32.const 256))
+        (func (export "headwater:policy/routing@0.3.0#route-request")
+            (param i64 i32 i32 i64 i64 i32 i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32) unreachable))"#;
+    let wit = include_str!("../../../../wit/0.3.0/policy.wit");
+    let component = headwater_guest_build::hostile::component(wit, module).unwrap();
+    let (policies, digest) = (policies(), digest_of(&component));
+    let pushed = policies.check_pushed(&component, 1, &|| true).unwrap();
+    assert_eq!(pushed.missing_config.as_deref(), Some("zone"));
+    policies.prepare(digest, component.into()).unwrap();
+    let check = |config| policies.check_config(digest, &Config::new(config), 1, &|| true);
+    assert_eq!(check("").unwrap_err().to_string(), "the policy needs a configuration: zone");
+    assert_eq!(check("a"), Ok(()));
+}

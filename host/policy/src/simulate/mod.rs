@@ -139,7 +139,11 @@ pub fn simulate_while(
         } else {
             world.retry_refused()?;
         }
-        let moved = before.iter().zip(world.owners()).filter(|(was, is)| was.is_some() && *was != is).count();
+        let moved = before
+            .iter()
+            .zip(world.owners())
+            .filter(|(was, is)| was.is_some() && is.is_some() && *was != is)
+            .count();
         steps.push(world.step(what, moved as u64)?);
     }
     Ok(Simulated { policy: policy.description().clone(), steps })
