@@ -267,6 +267,13 @@ fn wsm_02_policies_are_swapped_no_faster_than_what_they_decided_is_saved() {
         let cluster =
             headwater_harness::cluster!().slow_eviction().arg("--snapshot-every", "1000000").start().await?;
         let node = cluster.node(2);
+        // A placement that waits for compilation can be slow enough to trigger the snapshot early.
+        eventually("the default policy to be compiled", || async {
+            let policy = &node.admin().cluster().await?["policy"];
+            ensure!(policy["name"] == "least-ratio" && policy["routing"] == policy["digest"]);
+            Ok(())
+        })
+        .await?;
         placed_stream(&cluster, node, "/placed").await?;
         node.admin().arm("raft.snapshot.written", "pause").await?;
         activate(&cluster, "rendezvous", prebuilt("rendezvous")?.to_vec()).await?;
