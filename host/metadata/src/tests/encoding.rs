@@ -58,20 +58,26 @@ fn variant_names_and_positions_are_pinned() {
          CancelTransfer RecoverSession Replace Relocate Trim SetRetention Forget AcceptLoss PutPolicy \
          ActivatePolicy LimitFaults RollBackPolicy ShadowPolicy RemovePolicy Report RefusePolicy \
          ResetPlacement Leave Subscribe GiveUp KeepLog PruneArchive Pin RemoveNode ReadmitNode \
-         PruneSessions",
+         PruneSessions ActivateConfigured ShadowConfigured PlaceDecided OpenChecked TransferChecked \
+         Advertise SetAutoRebalance",
     );
     check_variants::<Piece>("Run Checkpoint");
     check_variants::<Outcome>("Applied Redundant Rejected");
-    check_variants::<Answer>("Done Stream Owner Placed Opened Policy Refused Subscribed");
+    check_variants::<Answer>("Done Stream Owner Placed Opened Policy Refused Subscribed PlacementRefused");
     check_variants::<Rejection>(
         "NotRegistered NoSession LowerEpoch EpochTaken LaterProcess Number NoNode NoStream NameTaken \
          StreamEpoch OpenElsewhere NotOpen WaitsForRecovery TransferPending NoTransfer SameNode NoSlots \
          NoCandidate NotContiguous NotFlushed ForeignObject MalformedRun UnlinkedObject Eof ForkPoint \
          NotCommitted Damaged NotDamaged NotRetired StillOpen NotCovering NoPolicy PolicyInUse TooLarge \
-         Subscription PolicyNamed NeedsVersion OutdatedNode NoPin NodeRemoved LastNode",
+         Subscription PolicyNamed NeedsVersion OutdatedNode NoPin NodeRemoved LastNode StaleDecision \
+         RollbackNotAllowed",
     );
     check_variants::<SessionState>("Unknown Registered Retired");
-    check_variants::<Ownership>("Unplaced Placed Opened Closed");
+    check_variants::<Ownership>("Unplaced Placed Opened Closed Refused");
+    check_variants::<decision::OnFailure>("Fallback Refuse");
+    check_variants::<decision::Trigger>(
+        "FirstUse Failover Revival Drain Shutdown Rebalance Check Manual Forced",
+    );
     check_variants::<Expiry>("Never Ttl At");
     check_variants::<WalFormat>("Objects Files");
     check_variants::<RetiredBy>("Replaced Evicted Silent");
