@@ -44,7 +44,7 @@ pub enum BenchCommand {
     Failover(failover::FailoverArgs),
     /// Measure the memory use and delivery time of live readers on a dedicated local node.
     Readers(readers::ReadersArgs),
-    /// Compare component and native routing throughput on a dedicated two-node local cluster.
+    /// Compare component and native routing throughput on dedicated local clusters.
     Routing(routing::RoutingArgs),
     /// Compare appends and creates with and without the metadata archive, on dedicated local clusters.
     Archive(archive::ArchiveArgs),

@@ -1,16 +1,17 @@
 //! `headwater bench routing`: measures the overhead of routing through a component.
 //!
-//! Interleaves short rounds of each policy, so that background noise affects all equally. The native rule is
-//! measured twice, and the difference shows the remaining noise.
+//! Each policy has its own cluster, and the load alternates between them faster than the machine's speed drifts.
+//! The native rule is measured twice, and the difference shows the remaining noise.
 
 use super::client::Connection;
-use super::measurement::{Measurement, cpu_time, run_workers};
+use super::measurement::cpu_time;
 use crate::local_cluster::{LocalCluster, LocalNode};
 use crate::output::{print_json, print_table};
 use crate::paths;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
+use futures_util::future::try_join_all;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use http::{Method, StatusCode};
@@ -19,7 +20,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::process::Child;
+use tokio::task::JoinSet;
 
 /// Arguments of `headwater bench routing`.
 #[derive(Args, Clone, Debug)]
@@ -33,7 +34,7 @@ pub struct RoutingArgs {
     /// Directory for all cluster data.
     #[arg(long, value_name = "DIR", default_value = "headwater-routing")]
     dir: PathBuf,
-    /// Client port of the first node. Other ports are assigned as in `headwater dev`.
+    /// Client port of the first node. Eight nodes get their ports as in `headwater dev`.
     #[arg(long, value_name = "PORT", default_value_t = 5637)]
     port: u16,
     /// Print JSON.
@@ -41,14 +42,13 @@ pub struct RoutingArgs {
     json: bool,
 }
 
-const ROUND: Duration = Duration::from_millis(500);
+const SLICE: Duration = Duration::from_millis(25);
+const SLICES_PER_TURN: usize = 20;
 const STREAMS: usize = 64;
-/// Lets the snapshot and the routing switch that follow an activation finish.
-const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// The label and policy of each variant. The first is the baseline.
 const VARIANTS: [(&str, &str); 4] =
     [("native", "native"), ("native again", "native"), ("default", "least-ratio"), ("rules", "rules")];
-/// The first row of a balanced Latin square: within four turns, each variant follows every other one.
+/// The first row of a balanced Latin square: within four passes, each variant follows every other one.
 const ORDER: [usize; 4] = [0, 1, 3, 2];
 /// Number of placement rules, and of routing rules.
 const RULES: usize = 100;
@@ -77,66 +77,85 @@ struct Workload {
     name: &'static str,
     method: Method,
     status: StatusCode,
-    urls: Arc<Vec<String>>,
     /// Each request has another client address, so that `rules` always misses the result cache.
     unique_clients: bool,
     totals: [Totals; 4],
 }
 
+/// The first node of one variant's cluster.
+struct Target {
+    own: Arc<[String]>,
+    others: Arc<[String]>,
+    /// Each with the number of its next request.
+    connections: Vec<(usize, Connection)>,
+}
+
 /// Runs the benchmark.
 pub async fn run(args: RoutingArgs, env: Env) -> anyhow::Result<Exit> {
-    let mut cluster = LocalCluster::prepare(&env, &args.dir, 2, args.port)
-        .await?
-        .named_address("internal")
-        .serve_args(vec!["--trusted-proxy=127.0.0.1".to_owned()])
-        .start()?;
+    let mut clusters = Vec::new();
     let results = async {
-        cluster.wait_ready().await?;
-        measure(&args, &env, &cluster.nodes[0], &cluster.children[0]).await
+        for number in 0..VARIANTS.len() as u16 {
+            let (dir, port) =
+                (args.dir.join(format!("cluster-{number}")), args.port.saturating_add(2 * number));
+            let cluster = LocalCluster::prepare(&env, &dir, 2, port).await?.named_address("internal");
+            clusters.push(cluster.serve_args(vec!["--trusted-proxy=127.0.0.1".to_owned()]).start()?);
+        }
+        try_join_all(clusters.iter_mut().map(LocalCluster::wait_ready)).await?;
+        measure(&args, &env, &clusters).await
     }
     .await;
-    cluster.stop().await;
+    for cluster in &mut clusters {
+        cluster.stop().await;
+    }
     report(&results?, args.json);
     Ok(Exit::Done)
 }
 
-async fn measure(
-    args: &RoutingArgs,
-    env: &Env,
-    node: &LocalNode,
-    child: &Child,
-) -> anyhow::Result<Vec<Workload>> {
+async fn prepare(args: &RoutingArgs, env: &Env, node: &LocalNode, policy: &str) -> anyhow::Result<Target> {
     let admin = node.admin_client(env)?;
     let rules = headwater_policy::shipped::get("rules").context("the rules policy is missing")?;
     admin.call(Method::PUT, &paths::admin_policy("rules"), Bytes::from_static(rules)).await?;
+    let request = match policy {
+        "rules" => json!({ "digest": policy, "config": rules_config() }),
+        _ => json!({ "digest": policy }),
+    };
+    admin.submit("/admin/policies/activate", &request).await?;
     let (own, others) = streams(env, node).await?;
-    let workload = |name, method, status, urls| {
-        let (urls, totals) = (Arc::new(urls), Default::default());
-        Workload { name, method, status, urls, unique_clients: false, totals }
+    let connections = (0..usize::from(args.connections)).map(|first| (first, Connection::new(env))).collect();
+    Ok(Target { own: own.into(), others: others.into(), connections })
+}
+
+async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> anyhow::Result<Vec<Workload>> {
+    let mut targets = Vec::new();
+    for (cluster, (_, policy)) in clusters.iter().zip(VARIANTS) {
+        targets.push(prepare(args, env, &cluster.nodes[0], policy).await?);
+    }
+    let workload = |name, method, status, unique_clients| Workload {
+        name,
+        method,
+        status,
+        unique_clients,
+        totals: Default::default(),
     };
     let mut workloads = [
-        workload("redirect", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, others.clone()),
-        workload("append of 1 KiB", Method::POST, StatusCode::NO_CONTENT, own),
-        Workload {
-            unique_clients: true,
-            ..workload("redirect, new clients", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, others)
-        },
+        workload("redirect", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, false),
+        workload("append of 1 KiB", Method::POST, StatusCode::NO_CONTENT, false),
+        workload("redirect, new clients", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, true),
     ];
-    for workload in &mut workloads {
-        let turns = 0..usize::from(args.turns);
-        for variant in turns.flat_map(|turn| ORDER.map(|first| (first + turn) % VARIANTS.len())) {
-            let request = match VARIANTS[variant] {
-                (_, "rules") => json!({ "digest": "rules", "config": rules_config() }),
-                (_, policy) => json!({ "digest": policy }),
-            };
-            admin.submit("/admin/policies/activate", &request).await?;
-            env.clock.sleep(SETTLE_TIME).await;
-            let before = cpu_time(env, child)?;
-            let row = load(args, env, workload).await?;
-            let totals = &mut workload.totals[variant];
-            totals.cpu_time += cpu_time(env, child)?.saturating_sub(before);
-            totals.elapsed += row.elapsed;
-            totals.requests += row.latencies.count();
+    let cpu_times =
+        || clusters.iter().map(|it| cpu_time(env, &it.children[0])).collect::<Result<Vec<_>, _>>();
+    // Appends run last, because they leave background work.
+    for index in [0, 2, 1] {
+        let (workload, before) = (&mut workloads[index], cpu_times()?);
+        let passes = 0..usize::from(args.turns) * SLICES_PER_TURN;
+        for variant in passes.flat_map(|pass| ORDER.map(|first| (first + pass) % VARIANTS.len())) {
+            let start = env.clock.monotonic();
+            let requests = load(env, workload, &mut targets[variant]).await.context(workload.name)?;
+            workload.totals[variant].requests += requests;
+            workload.totals[variant].elapsed += env.clock.monotonic() - start;
+        }
+        for ((totals, after), before) in workload.totals.iter_mut().zip(cpu_times()?).zip(before) {
+            totals.cpu_time = after.saturating_sub(before);
         }
     }
     Ok(workloads.into())
@@ -172,36 +191,35 @@ async fn streams(env: &Env, node: &LocalNode) -> anyhow::Result<(Vec<String>, Ve
     Ok((own, others))
 }
 
-/// Runs a workload for one round.
-async fn load(args: &RoutingArgs, env: &Env, workload: &Workload) -> anyhow::Result<Measurement> {
-    let (connections, unique_clients) = (usize::from(args.connections), workload.unique_clients);
-    let (method, expected, urls) = (workload.method.clone(), workload.status, workload.urls.clone());
-    let row = run_workers(connections, env, move |worker, env| {
-        let (method, urls) = (method.clone(), urls.clone());
-        let body = if method == Method::POST { Bytes::from_static(&[b'x'; 1024]) } else { Bytes::new() };
-        async move {
-            let (mut client, mut row) = (Connection::new(&env), Measurement::default());
-            let end = env.clock.monotonic() + ROUND;
-            for number in (worker..).step_by(connections) {
-                let start = env.clock.monotonic();
-                if start >= end {
-                    break;
-                }
+/// Runs a workload for one slice and returns the number of requests.
+async fn load(env: &Env, workload: &Workload, target: &mut Target) -> anyhow::Result<u64> {
+    let (urls, body): (_, &'static [u8]) =
+        if workload.method == Method::POST { (&target.own, &[b'x'; 1024]) } else { (&target.others, &[]) };
+    let (end, step) = (env.clock.monotonic() + SLICE, target.connections.len());
+    let mut workers = JoinSet::new();
+    for (mut number, mut client) in target.connections.drain(..) {
+        let (env, urls, method) = (env.clone(), urls.clone(), workload.method.clone());
+        let (expected, unique_clients) = (workload.status, workload.unique_clients);
+        workers.spawn(async move {
+            let mut requests = 0u64;
+            while env.clock.monotonic() < end {
                 let url = &urls[number % urls.len()];
-                client.forwarded_for =
-                    unique_clients.then(|| Ipv4Addr::from_bits(0x7f01_0000 + number as u32));
-                let result = client.once(method.clone(), url, body.clone()).await.and_then(|status| {
-                    ensure!(status == expected, "{url} returned {status}");
-                    Ok(())
-                });
-                row.record(result, env.clock.monotonic() - start, body.len());
+                let address = Ipv4Addr::from_bits(0x7f80_0000 | (number as u32 & 0x7f_ffff));
+                client.forwarded_for = unique_clients.then_some(address);
+                let status = client.once(method.clone(), url, Bytes::from_static(body)).await?;
+                ensure!(status == expected, "{url} returned {status}");
+                (number, requests) = (number + step, requests + 1);
             }
-            row
-        }
-    })
-    .await?;
-    ensure!(row.errors == 0, "{}: {}", workload.name, row.error.unwrap_or_default());
-    Ok(row)
+            anyhow::Ok((requests, (number, client)))
+        });
+    }
+    let mut total = 0;
+    for worker in workers.join_all().await {
+        let (requests, connection) = worker?;
+        target.connections.push(connection);
+        total += requests;
+    }
+    Ok(total)
 }
 
 fn report(workloads: &[Workload], as_json: bool) {
