@@ -1,0 +1,63 @@
+"""MinIO behind a proxy that adds 30 ms to each request and counts them."""
+
+import os
+import time
+
+import load
+from servers import Testbed, free_port
+from settings import HERE, MIB, TARGET, Row
+
+KEY, SECRET = "bench-access-key", "bench-secret-key"
+CURL_OPTIONS = [
+    *("-sSf", "--no-progress-meter", "--noproxy", "*", "-o", os.devnull),
+    *("--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{KEY}:{SECRET}"),
+    "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD",
+]
+
+
+class Bucket(Testbed):
+    """A testbed whose nodes use the bucket."""
+
+    async def start(self) -> None:
+        port, minio = free_port(), free_port()
+        self.endpoint = f"http://127.0.0.1:{port}"
+        self.store = "s3://bench"
+        self.env = {
+            "HOME": str(self.path),
+            "MINIO_ROOT_USER": KEY,
+            "MINIO_ROOT_PASSWORD": SECRET,
+            "MINIO_UPDATE": "off",
+            "MINIO_CALLHOME_ENABLE": "off",
+            "MINIO_BROWSER": "off",
+            "AWS_ACCESS_KEY_ID": KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
+            "AWS_ENDPOINT_URL_S3": self.endpoint,
+            "AWS_METADATA_ENDPOINT": self.endpoint,
+            "AWS_ALLOW_HTTP": "true",
+        }
+        program, data = str(TARGET / "tools/minio/bin/minio"), str(self.path / "store")
+        self.spawn(
+            "minio", [program, "server", f"--address=127.0.0.1:{minio}", data], minio
+        )
+        proxy = ["node", str(HERE / "proxy.mjs"), str(port), str(minio), "30"]
+        await self.spawn("proxy", proxy, port).ready("/minio/health/cluster")
+        url = f"{self.endpoint}/bench"
+        await load.output("curl", *CURL_OPTIONS, "--retry", 5, "-XPUT", url)
+
+    async def requests(self) -> Row:
+        """Requests since the last call, with keys such as `PUT_wal`."""
+        async with load.session() as http:
+            response = await http.get(f"{self.endpoint}/counts")
+            return dict(await response.json(content_type=None))
+
+    async def range_read_rate(self) -> float:
+        """MB/s of reading 64 MiB with 16 parallel range requests."""
+        file, url, size = self.path / "plain", f"{self.endpoint}/bench/plain", 4 * MIB
+        file.write_bytes(os.urandom(16 * size))
+        await load.output("curl", *CURL_OPTIONS, "-T", file, url)
+        command = ["curl", "--parallel", "--parallel-immediate"]
+        for first in range(0, 16 * size, size):
+            command += [*CURL_OPTIONS, f"-r{first}-{first + size - 1}", url, "--next"]
+        start = time.monotonic()
+        await load.output(*command[:-1])
+        return 16 * size / (time.monotonic() - start) / 1e6

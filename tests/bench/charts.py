@@ -1,0 +1,58 @@
+"""Draws the charts of docs/performance.md from the saved results."""
+
+import json
+
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from settings import HERE, RESULTS, Row
+
+IMAGES = HERE.parents[1] / "docs/images"
+BLUE, GREY = "#1769aa", "#a0a7b0"
+
+
+def results(name: str) -> list[Row]:
+    return list(json.loads((RESULTS / f"{name}.json").read_text()))
+
+
+def save(figure: Figure, name: str) -> None:
+    for axes in figure.axes:
+        axes.spines[["top", "right"]].set_visible(False)
+    IMAGES.mkdir(exist_ok=True)
+    figure.savefig(IMAGES / f"{name}.png", dpi=110)
+
+
+def bars(axes: Axes, rows: list[Row], key: str, title: str) -> None:
+    for server, shift, colour in ("Headwater", -0.2, BLUE), ("Electric", 0.2, GREY):
+        values = [row[f"{server.lower()}_{key}"] for row in rows]
+        positions = [index + shift for index in range(len(rows))]
+        drawn = axes.barh(positions, values, 0.4, color=colour, label=server)
+        labels = [f"{v:,.0f}" if v >= 10 else f"{v:.1f}" for v in values]
+        axes.bar_label(drawn, labels, padding=3)
+    axes.set(title=title, xticks=[], xmargin=0.2)
+
+
+def draw() -> None:
+    rows = results("appends")
+    figure = Figure((9, 3.6), layout="constrained")
+    rate, latency = figure.subplots(1, 2, sharey=True)
+    bars(rate, rows, "rate", "Appends of 1 KiB per second")
+    bars(latency, rows, "p99_ms", "p99 latency, ms")
+    labels = [f"{row['connections']} / {row['streams']:,}" for row in rows]
+    rate.set_yticks(range(len(rows)), labels)
+    rate.set_ylabel("Connections / streams")
+    rate.invert_yaxis()
+    rate.legend(frameon=False)
+    save(figure, "appends")
+
+    rows = results("s3-interval")
+    figure = Figure((7, 3.2), layout="constrained")
+    axes = figure.subplots()
+    points = [(row["p50_ms"], row["dollars"]) for row in rows]
+    axes.plot(*zip(*points, strict=True), "o-", color=BLUE)
+    for row, point in zip(rows, points, strict=True):
+        label = f"{row['interval_ms']} ms"
+        axes.annotate(label, point, (6, 6), textcoords="offset points")
+    axes.margins(0.12)
+    axes.set(xlabel="Median append latency, ms", ylabel="Dollars per month")
+    axes.set(title="One node at 100 appends/s, by --wal-interval", xlim=0, ylim=0)
+    save(figure, "s3-cost")

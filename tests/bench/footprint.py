@@ -1,0 +1,49 @@
+"""Memory use and restart time of one node on a local disk."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+
+import load
+from servers import Testbed
+from settings import MIB, Row, Settings
+
+
+async def streams(settings: Settings) -> AsyncIterator[Row]:
+    count = settings.streams or 1_000_000
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(settings.binary, 1)
+        empty, start = node.memory(), time.monotonic()
+
+        async def usage() -> Row:
+            # The allocator returns freed memory after a delay.
+            await asyncio.sleep(3)
+            return {
+                "bytes_each": (node.memory() - empty) / count,
+                "peak_bytes_each": (node.memory("VmHWM") - empty) / count,
+            }
+
+        await load.create(node.url, count)
+        rate = count / (time.monotonic() - start)
+        yield {"creates_per_s": rate, "empty_mib": empty / MIB} | await usage()
+        for _ in range(settings.rounds or 3):
+            node.kill()
+            start = time.monotonic()
+            node.start()
+            await node.ready()
+            async with load.session() as http:
+                await http.post(f"{node.url}/s{count - 1}", data=b"x")
+            yield {"restart_s": time.monotonic() - start} | await usage()
+
+
+async def memory(settings: Settings) -> AsyncIterator[Row]:
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(settings.binary, 1, "--memory-limit=256MiB")
+        await load.fill(f"{node.url}/old", 1024, connections=8)
+        start = time.monotonic()
+        await asyncio.gather(
+            load.fill(f"{node.url}/new", 1536, connections=8),
+            *(load.read(f"{node.url}/old", 1024) for _ in range(4)),
+        )
+        seconds = time.monotonic() - start
+        yield {"peak_mib": node.memory("VmHWM") / MIB, "seconds": seconds}

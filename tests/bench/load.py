@@ -1,0 +1,85 @@
+"""Load generators that work with any Durable Streams server."""
+
+import asyncio
+import json
+import os
+import time
+from collections.abc import Awaitable, Callable
+
+import aiohttp
+from settings import HERE, MIB, Row
+
+
+def session() -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0),
+        headers={"content-type": "application/octet-stream"},
+        timeout=aiohttp.ClientTimeout(total=60),
+        raise_for_status=True,
+    )
+
+
+async def output(*command: object) -> str:
+    process = await asyncio.create_subprocess_exec(
+        *map(str, command), stdout=asyncio.subprocess.PIPE
+    )
+    stdout, _ = await process.communicate()
+    if process.returncode:
+        raise RuntimeError(f"{command[0]} exited with status {process.returncode}")
+    return stdout.decode()
+
+
+async def measure(*command: object) -> Row:
+    """Runs a program whose last line of output is a JSON object."""
+    return dict(json.loads((await output(*command)).splitlines()[-1]))
+
+
+async def wrk(url: str, connections: int, streams: int, seconds: int) -> Row:
+    options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s"]
+    row = await measure("wrk", *options, "-s", HERE / "append.lua", url, "--", streams)
+    if errors := row.pop("errors"):
+        raise RuntimeError(f"{errors} appends to {url} failed")
+    return row
+
+
+async def create(url: str, count: int) -> None:
+    """Creates /s0, /s1 and so on."""
+    options = ["-sSf", "--no-progress-meter", "--noproxy", "*", "-L", "--fail-early"]
+    parallel = ["--parallel", "--parallel-immediate", "--parallel-max", "200"]
+    request = ["-XPUT", "-Hcontent-type:application/octet-stream"]
+    await output("curl", *options, *parallel, *request, f"{url}/s[0-{count - 1}]")
+
+
+async def fill(url: str, mebibytes: int, connections: int = 4) -> None:
+    """Creates a stream and appends 1 MiB at a time."""
+    body, remaining = os.urandom(MIB), iter(range(mebibytes))
+
+    async def write() -> None:
+        for _ in remaining:
+            await http.post(url, data=body)
+
+    async with session() as http:
+        await http.put(url)
+        await asyncio.gather(*(write() for _ in range(connections)))
+
+
+async def read(url: str, mebibytes: int, times: int = 1) -> Row:
+    return await measure("node", HERE / "catch-up.mjs", url, mebibytes * MIB, times)
+
+
+async def paced(
+    rate: int, seconds: int, send: Callable[[int], Awaitable[object]]
+) -> list[float]:
+    """Sends at a fixed rate. Returns milliseconds since each intended send time."""
+    start, latencies = time.monotonic(), []
+
+    async def timed(number: int) -> None:
+        await send(number)
+        latencies.append((time.monotonic() - start - number / rate) * 1000)
+
+    async with asyncio.TaskGroup() as tasks:
+        for number in range(rate * seconds):
+            if (delay := start + number / rate - time.monotonic()) > 0:
+                await asyncio.sleep(delay)
+            tasks.create_task(timed(number))
+    return latencies

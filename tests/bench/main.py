@@ -1,0 +1,58 @@
+"""Runs benchmarks, prints one line per measurement and saves the rows as JSON."""
+
+import argparse
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import disk
+import footprint
+import s3
+from settings import RESULTS, TARGET, Row, Settings, show
+
+BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
+    "appends": disk.appends,
+    "catch-up": disk.catch_up,
+    "delivery": disk.delivery,
+    "streams": footprint.streams,
+    "memory": footprint.memory,
+    "s3-interval": s3.interval,
+    "s3-background": s3.background,
+    "s3-read": s3.cold_read,
+    "s3-failover": s3.failover,
+}
+
+
+async def run(name: str, settings: Settings) -> None:
+    rows = []
+    async for row in BENCHMARKS[name](settings):
+        show(name, row)
+        rows.append(row)
+    (RESULTS / f"{name}.json").write_text(json.dumps(rows, indent=2))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__)
+    parser.add_argument("names", nargs="+", choices=[*BENCHMARKS, "charts"])
+    parser.add_argument("--binary", type=Path, default=TARGET / "release/headwater")
+    parser.add_argument("--rounds", type=int, help="repetitions, or kills")
+    parser.add_argument("--seconds", type=int, help="duration of each load")
+    parser.add_argument("--streams", type=int, help="number of streams for `streams`")
+    args = parser.parse_args()
+    if not args.binary.is_file():
+        parser.error(f"{args.binary} does not exist: run `cargo build --release`")
+    settings = Settings(args.binary.resolve(), args.rounds, args.seconds, args.streams)
+    RESULTS.mkdir(parents=True, exist_ok=True)
+    for name in args.names:
+        if name == "charts":
+            # matplotlib takes a second to import.
+            import charts
+
+            charts.draw()
+        else:
+            asyncio.run(run(name, settings))
+
+
+if __name__ == "__main__":
+    main()

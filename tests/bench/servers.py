@@ -1,0 +1,122 @@
+"""Starts servers on loopback and removes them and their data afterwards."""
+
+import asyncio
+import itertools
+import os
+import secrets
+import socket
+import subprocess
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import aiohttp
+from settings import RESULTS, TARGET
+
+# Below the ephemeral range, so a restarted node finds its ports free.
+PORTS = itertools.count(21000)
+
+
+def free_port() -> int:
+    while True:
+        port = next(PORTS)
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+
+
+class Server:
+    """A child process that serves HTTP at `url` and its status at `admin`."""
+
+    def __init__(
+        self, command: list[str], env: dict[str, str], log: Path, port: int, admin: int
+    ) -> None:
+        self.command, self.log = command, log
+        # Real cloud credentials and node settings must not reach a benchmark.
+        ignored = ("AWS_", "MINIO_", "HEADWATER_")
+        self.env = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
+        self.env |= {"NO_PROXY": "127.0.0.1"} | env
+        self.url = f"http://127.0.0.1:{port}"
+        self.admin = f"http://127.0.0.1:{admin}"
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                self.command, env=self.env, stdout=log, stderr=log
+            )
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    async def ready(self, path: str = "/ready") -> None:
+        deadline = time.monotonic() + 60
+        async with aiohttp.ClientSession() as http:
+            while self.process.poll() is None and time.monotonic() < deadline:
+                with suppress(aiohttp.ClientError):
+                    async with http.get(self.admin + path) as response:
+                        if response.status < 500:
+                            return
+                await asyncio.sleep(0.02)
+        raise RuntimeError(f"{self.command[0]} did not become ready: see {self.log}")
+
+    def cpu_seconds(self) -> float:
+        stat = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2]
+        return sum(map(int, stat.split()[11:13])) / os.sysconf("SC_CLK_TCK")
+
+    def memory(self, field: str = "VmRSS") -> int:
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.partition(f"{field}:")[2].split()[0]) * 1024
+
+
+class Testbed(ExitStack):
+    """A temporary directory and the servers that use it. Logs are kept."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # Writeback from the previous run would slow this one.
+        os.sync()
+        self.path = Path(self.enter_context(tempfile.TemporaryDirectory(dir=RESULTS)))
+        (self.path / "secret").write_text(secrets.token_hex())
+        (self.path / "store").mkdir()
+        self.store = (self.path / "store").as_uri()
+        self.env: dict[str, str] = {}
+
+    def spawn(self, name: str, command: list[str], port: int, admin: int = 0) -> Server:
+        log = RESULTS / f"{name}.log"
+        log.unlink(missing_ok=True)
+        server = Server(command, self.env, log, port, admin or port)
+        self.callback(server.kill)
+        return server
+
+    async def electric(self) -> Server:
+        port = free_port()
+        program = str(TARGET / "tools/peer/bin/durable-streams-server")
+        command = [program, "--port", str(port), "--data-dir", str(self.path / "data")]
+        server = self.spawn("electric", command, port)
+        await server.ready()
+        return server
+
+    async def cluster(self, binary: Path, size: int, *flags: str) -> list[Server]:
+        peers = [f"127.0.0.1:{free_port()}" for _ in range(size)]
+        nodes = []
+        for number, peer in enumerate(peers, 1):
+            port, admin = free_port(), free_port()
+            command = [
+                str(binary),
+                "serve",
+                f"--node-id={number}",
+                f"--data={self.path / str(number)}",
+                f"--store={self.store}",
+                f"--listen=127.0.0.1:{port}",
+                f"--admin=127.0.0.1:{admin}",
+                f"--peer={peer}",
+                f"--cluster-secret-file={self.path / 'secret'}",
+                *([f"--join={peers[0]}"] if number > 1 else []),
+                *flags,
+            ]
+            nodes.append(self.spawn(f"node{number}", command, port, admin))
+            await nodes[-1].ready()
+        return nodes
