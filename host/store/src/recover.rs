@@ -136,33 +136,46 @@ fn to_replayed(log: &SealedLog, (seq, read): Read, held: Option<Vec<Extent>>) ->
 /// Deletes a session's WAL once the last part of its recovery is applied. Returns false if a retry is needed.
 /// The seal is never deleted.
 pub async fn delete_log(store: &Store, log: &SealedLog) -> bool {
-    if log.form == WalForm::Objects {
-        let path = |seq| layout::wal(log.session, WalSeq(seq));
-        let numbers: Vec<_> = (log.from.0..log.end.0).map(path).collect();
-        for chunk in numbers.chunks(500) {
-            if let Err(failure) = store.delete_many(chunk.to_vec()).await {
-                tracing::debug!(?failure, session = %log.session, "failed to delete a recovered WAL; will retry");
-                return false;
-            }
+    match log.form {
+        WalForm::Objects => {
+            let replayed: Vec<_> = (log.from.0..log.end.0).map(WalSeq).collect();
+            delete_objects(store, log.session, &replayed).await
+                && delete_listed(store, log.session, log.from).await
         }
+        WalForm::Files => folder::delete(store, log.session).await,
     }
-    delete_rest(store, log.session, log.form).await
 }
 
 /// Deletes the remains of a recovered WAL: concurrent uploads after the seal and undeleted objects before the
 /// trim point. An incomplete listing only leaves garbage. Undecodable objects are kept because they may be
 /// seals.
 pub async fn delete_rest(store: &Store, session: Session, form: WalForm) -> bool {
-    if form == WalForm::Files {
-        return folder::delete(store, session).await;
+    match form {
+        WalForm::Objects => delete_listed(store, session, WalSeq(0)).await,
+        WalForm::Files => folder::delete(store, session).await,
     }
+}
+
+/// Objects below `trim` cannot be seals, so they are deleted without being read.
+async fn delete_listed(store: &Store, session: Session, trim: WalSeq) -> bool {
     let Ok(listed) = store.list(layout::wal_of(session)).await else { return false };
-    let mut clean = true;
+    let mut garbage = Vec::new();
     for path in listed {
         let Some((_, seq)) = layout::parse_wal(&path) else { continue };
-        if let (_, Ok(Decoded::Records { .. })) = read(store, session, seq).await {
-            clean &= store.delete_many(vec![path]).await.is_ok();
+        if seq < trim || matches!(read(store, session, seq).await, (_, Ok(Decoded::Records { .. }))) {
+            garbage.push(seq);
         }
     }
-    clean
+    delete_objects(store, session, &garbage).await
+}
+
+async fn delete_objects(store: &Store, session: Session, numbers: &[WalSeq]) -> bool {
+    for chunk in numbers.chunks(500) {
+        let paths = chunk.iter().map(|seq| layout::wal(session, *seq)).collect();
+        if let Err(failure) = store.delete_many(paths).await {
+            tracing::debug!(?failure, %session, "failed to delete a recovered WAL; will retry");
+            return false;
+        }
+    }
+    true
 }

@@ -25,6 +25,7 @@ pub struct RemoteStore {
     pub process: Arc<ProcessState>,
     /// Requests run here, so that one in flight still arrives after its sender is killed or paused.
     pub main_runtime: Handle,
+    pub base_latency: Duration,
     pub max_latency_ms: u64,
     pub random: Arc<Mutex<Random>>,
 }
@@ -40,6 +41,7 @@ impl RemoteStore {
             return std::future::pending().await;
         }
         let latency = Duration::from_millis(self.random.lock().unwrap().below(self.max_latency_ms + 1));
+        let latency = self.base_latency + latency;
         let exchange = async move {
             if !latency.is_zero() {
                 tokio::time::sleep(latency).await;

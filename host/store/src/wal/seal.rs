@@ -7,16 +7,14 @@
 //! A lost object must not be mistaken for the end. Each object records how far the WAL was durable when it
 //! was written, which distinguishes a lost object from a concurrent upload that never completed.
 
-use super::folder;
-use super::format::{self, Decoded};
+use super::scan::{Contents, Scan, Slot};
+use super::{Record, folder, format};
 use crate::header::check_version;
 use crate::layout;
 use crate::request::Created;
 use crate::{Store, StoreError};
-use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_env::fail_point;
 use headwater_metadata::{Session, WalForm, WalSeq};
-use std::future::ready;
 
 /// A sealed WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,24 +31,8 @@ pub struct SealedLog {
     pub end: WalSeq,
 }
 
-/// The result of reading one sequence number.
-struct Slot {
-    seq: WalSeq,
-    found: SlotContents,
-    /// The durable watermark in the object's header.
-    durable: WalSeq,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SlotContents {
-    /// Missing or undecodable. Only a create can tell whether the number is taken.
-    Nothing,
-    Seal,
-    Records,
-}
-
-/// Objects read concurrently.
-const READ_AHEAD: usize = 16;
+/// Numbers after an absent one that are searched for proof that it was acknowledged.
+const LOOKAHEAD: u64 = 15;
 
 /// Seals the WAL of `session`, given its registered nonce and format. `from` must be its trim point in a view
 /// that includes its retirement.
@@ -67,87 +49,110 @@ pub async fn seal(
     from: WalSeq,
     by: Session,
 ) -> Result<SealedLog, StoreError> {
-    let end = match form {
-        WalForm::Objects => seal_objects(store, session, from, by).await?,
-        WalForm::Files => folder::seal(store, session, nonce, from, by).await?,
-    };
-    Ok(SealedLog { session, nonce, form, from, end })
+    Sealer::new(store, session, nonce, form, from).seal(by).await
 }
 
-async fn seal_objects(
-    store: &Store,
-    session: Session,
-    from: WalSeq,
-    by: Session,
-) -> Result<WalSeq, StoreError> {
-    let nonce = store.env().entropy.u128();
-    let mut first = from;
-    loop {
-        let (at, found) = first_end(store, session, first).await?;
-        if found == SlotContents::Seal {
-            return Ok(at);
+/// Like [`seal`], but hands out the objects that it reads on the way, so that recovery need not read them again.
+#[doc(hidden)]
+pub struct Sealer<'a> {
+    store: &'a Store,
+    /// Ends after the groups that have been handed out.
+    log: SealedLog,
+    scan: Scan<'a>,
+    /// The first slot without records, once the scan has reached it.
+    stop: Option<Slot>,
+}
+
+impl<'a> Sealer<'a> {
+    /// Takes the arguments of [`seal`].
+    pub fn new(store: &'a Store, session: Session, nonce: u128, form: WalForm, from: WalSeq) -> Self {
+        let log = SealedLog { session, nonce, form, from, end: from };
+        Sealer { store, log, scan: Scan::new(store, session, from), stop: None }
+    }
+
+    /// Returns the next group, as long as all are intact. No number before it is free, so it precedes any seal.
+    /// A file WAL yields nothing, because it can only be read once it is sealed.
+    pub async fn next_group(&mut self) -> Result<Option<Vec<Record>>, StoreError> {
+        if self.log.form == WalForm::Files || self.stop.is_some() {
+            return Ok(None);
         }
-        // Planted bug: see tests/simulation/planted.rs.
-        fail_point!("bug.skip_seal", {
-            return Ok(at);
-        });
-        fail_point!("store.seal.before_put");
-        let parts = format::encode_seal(session, nonce, at, by);
-        let path = layout::wal(session, at);
-        let created = store.create(&path, &parts).await;
-        let failed = |reason| StoreError::Failed { what: format!("seal {path}"), reason };
-        match created.map_err(failed)? {
-            Created::Stored => {
-                tracing::info!(%session, seq = %at, "sealed the WAL");
+        let slot = self.scan.next(u64::MAX).await?;
+        if let Contents::Records(records) = slot.contents {
+            self.log.end.0 += 1;
+            return Ok(Some(records));
+        }
+        self.stop = Some(slot);
+        Ok(None)
+    }
+
+    /// The first group that has not been handed out. Replay must continue here after sealing.
+    pub fn position(&self) -> WalSeq {
+        self.log.end
+    }
+
+    /// Seals the WAL.
+    pub async fn seal(mut self, by: Session) -> Result<SealedLog, StoreError> {
+        let log = self.log;
+        let end = match log.form {
+            WalForm::Objects => self.seal_objects(by).await?,
+            WalForm::Files => folder::seal(self.store, log.session, log.nonce, log.from, by).await?,
+        };
+        Ok(SealedLog { end, ..log })
+    }
+
+    async fn seal_objects(&mut self, by: Session) -> Result<WalSeq, StoreError> {
+        let (store, session) = (self.store, self.log.session);
+        let nonce = store.env().entropy.u128();
+        loop {
+            let Slot { seq: at, contents, .. } = self.find_end().await?;
+            if matches!(contents, Contents::Seal) {
                 return Ok(at);
             }
-            // The owner or another sealer won, so rescan from here. A damaged object also occupies its
-            // number.
-            Created::Taken(found) => {
-                check_version(&found).map_err(|error| failed(error.to_string()))?;
-                let damaged = format::decode(session, at, &found).is_err();
-                first = WalSeq(at.0 + u64::from(damaged));
+            // Planted bug: see tests/simulation/planted.rs.
+            fail_point!("bug.skip_seal", {
+                return Ok(at);
+            });
+            fail_point!("store.seal.before_put");
+            let parts = format::encode_seal(session, nonce, at, by);
+            let path = layout::wal(session, at);
+            let created = store.create(&path, &parts).await;
+            let failed = |reason| StoreError::Failed { what: format!("seal {path}"), reason };
+            match created.map_err(failed)? {
+                Created::Stored => {
+                    tracing::info!(%session, seq = %at, "sealed the WAL");
+                    return Ok(at);
+                }
+                // The owner or another sealer won, so rescan from here. A damaged object also occupies its
+                // number.
+                Created::Taken(found) => {
+                    check_version(&found).map_err(|error| failed(error.to_string()))?;
+                    let damaged = format::decode(session, at, &found).is_err();
+                    self.scan = Scan::new(store, session, WalSeq(at.0 + u64::from(damaged)));
+                }
             }
         }
     }
-}
 
-/// Finds the first sequence number from `first` on that has no records and, according to later objects, never
-/// had any.
-async fn first_end(
-    store: &Store,
-    session: Session,
-    mut first: WalSeq,
-) -> Result<(WalSeq, SlotContents), StoreError> {
-    loop {
-        let slots =
-            stream::iter(first.0..).map(|seq| read_slot(store, session, WalSeq(seq))).buffered(READ_AHEAD);
-        let rest = slots.try_skip_while(|slot| ready(Ok(slot.found == SlotContents::Records)));
-        let rest: Vec<Slot> = rest.take(READ_AHEAD).try_collect().await?;
-        let (Some(end), Some(durable)) = (rest.first(), rest.iter().map(|slot| slot.durable).max()) else {
-            let reason = "no unused sequence number".into();
-            return Err(StoreError::Failed { what: "find the end of the WAL".into(), reason });
-        };
-        if end.found == SlotContents::Seal || durable <= end.seq {
-            return Ok((end.seq, end.found));
+    /// Finds the next sequence number that has no records and, according to later objects, never had any.
+    async fn find_end(&mut self) -> Result<Slot, StoreError> {
+        loop {
+            let slot = match self.stop.take() {
+                Some(slot) => slot,
+                None => self.scan.next(u64::MAX).await?,
+            };
+            if matches!(slot.contents, Contents::Records(_)) {
+                continue;
+            }
+            let mut durable = slot.durable;
+            for wanted in (1..=LOOKAHEAD).rev() {
+                durable = durable.max(self.scan.next(wanted).await?.durable);
+            }
+            if matches!(slot.contents, Contents::Seal) || durable <= slot.seq {
+                return Ok(slot);
+            }
+            // The object was acknowledged. Either it was written after our read, or it is lost and replay will
+            // report it.
+            self.scan = Scan::new(self.store, self.log.session, durable);
         }
-        // The object was acknowledged. Either it was written after our read, or it is lost and replay will
-        // report it.
-        first = durable;
     }
-}
-
-async fn read_slot(store: &Store, session: Session, seq: WalSeq) -> Result<Slot, StoreError> {
-    let path = layout::wal(session, seq);
-    let failed = |reason| StoreError::Failed { what: format!("read {path}"), reason };
-    let Some(object) = store.get(&path).await.map_err(failed)? else {
-        return Ok(Slot { seq, found: SlotContents::Nothing, durable: WalSeq(0) });
-    };
-    check_version(&object).map_err(|error| failed(error.to_string()))?;
-    let found = match format::decode(session, seq, &object) {
-        Ok(Decoded::Seal { .. }) => SlotContents::Seal,
-        Ok(Decoded::Records { .. }) => SlotContents::Records,
-        Err(_) => SlotContents::Nothing,
-    };
-    Ok(Slot { seq, found, durable: format::durable_before(session, seq, &object) })
 }

@@ -1,12 +1,12 @@
 //! Applies the replay rules of recovery outside a node, for backups and verification.
 
-use super::{RecoverError, Replay, group_into_runs};
+use super::RecoverError;
+use super::replay::Replay;
 use crate::Options;
 use crate::write::checkpoint::RecordMeta;
 use bytes::Bytes;
 use headwater_metadata::{Position, Session, Stream, View};
 use headwater_store::recover::Replayed;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Collects the uncommitted records of the streams that a view shows open in one session.
@@ -29,30 +29,25 @@ pub struct WalTail {
 impl<'a> TailReplay<'a> {
     /// Starts at the session's trim point in `view`.
     pub fn new(view: &'a View, session: Session) -> Self {
-        TailReplay(Replay { view, session, found: BTreeMap::new(), unknown: 0 })
+        TailReplay(Replay::new(view, session))
     }
 
     /// Adds the next WAL group. Records of streams opened after the view are ignored.
     pub fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
-        let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
-        records.iter().try_for_each(|record| self.0.take(record))?;
-        if let Replayed::Damaged { held, .. } = group {
-            self.0.lost(held.as_deref());
-        }
-        Ok(())
+        self.0.push(group)
     }
 
     /// Returns the tails in stream id order.
     pub fn finish(self) -> Vec<WalTail> {
-        let Replay { view, found, .. } = self.0;
+        let view = self.0.view;
         let run_bytes = Options::default().run_bytes;
-        let tails = found.into_iter().filter_map(|(id, found)| {
+        let tails = self.0.finish().into_iter().filter_map(|(id, mut found)| {
             Some(WalTail {
                 stream: view.stream(id)?.clone(),
-                runs: group_into_runs(found.start, found.bytes, run_bytes),
+                runs: found.take_runs(run_bytes),
                 metas: found.metas,
                 eof: found.eof,
-                damaged: found.damaged || found.suspect,
+                damaged: found.damaged,
             })
         });
         tails.collect()

@@ -1,0 +1,156 @@
+//! Collects the uncommitted records of a WAL by stream and detects gaps. Pure.
+
+use super::RecoverError;
+use crate::write::checkpoint::{DecodeError, RecordMeta};
+use bytes::Bytes;
+use headwater_metadata::{Ownership, Position, Session, Stream, StreamEpoch, StreamId, View};
+use headwater_store::recover::Replayed;
+use headwater_store::wal::{Extent, Record};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The uncommitted records of one stream.
+#[derive(Debug, Default)]
+pub(super) struct ReplayedStream {
+    /// The position of `bytes`.
+    start: Position,
+    next: Position,
+    bytes: Vec<Bytes>,
+    pub metas: Vec<RecordMeta>,
+    was_eof: bool,
+    pub eof: bool,
+    pub damaged: bool,
+    /// A lost object may have held records of this stream.
+    suspect: bool,
+}
+
+impl ReplayedStream {
+    /// Removes the buffered records, grouped into runs of about `run_bytes`. Runs are the unit of reading and
+    /// trimming.
+    pub fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>)> {
+        let mut runs: Vec<(Position, Vec<Bytes>)> = Vec::new();
+        for bytes in std::mem::take(&mut self.bytes) {
+            let from = self.start;
+            self.start.0 += bytes.len() as u64;
+            match runs.last_mut() {
+                Some((start, run)) if self.start.0 - start.0 <= run_bytes => run.push(bytes),
+                _ => runs.push((from, vec![bytes])),
+            }
+        }
+        runs
+    }
+
+    /// The position after the last record.
+    pub fn end(&self) -> Position {
+        self.next
+    }
+}
+
+pub(super) type ReplayedStreams = BTreeMap<StreamId, ReplayedStream>;
+
+/// Accumulates the uncommitted records of a WAL.
+pub(super) struct Replay<'a> {
+    pub view: &'a View,
+    session: Session,
+    pub found: ReplayedStreams,
+    /// Records whose stream and epoch were never opened, according to the view.
+    pub unknown: u64,
+    /// The size of the groups added since the caller reset this. One record keeps its whole group in memory.
+    pub buffered: u64,
+}
+
+pub(super) fn is_open_in(view: &View, id: StreamId, session: Session) -> Option<&Arc<Stream>> {
+    view.stream(id).filter(|stream| stream.ownership == Ownership::Opened(session) && !stream.deleted)
+}
+
+impl<'a> Replay<'a> {
+    pub fn new(view: &'a View, session: Session) -> Self {
+        Replay { view, session, found: BTreeMap::new(), unknown: 0, buffered: 0 }
+    }
+
+    /// Adds the next group.
+    pub fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
+        // Salvaged records passed their own checksums.
+        let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
+        self.push_records(records)?;
+        if let Replayed::Damaged { held, .. } = group {
+            self.lost(held.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Adds the records of the next group.
+    pub fn push_records(&mut self, records: &[Record]) -> Result<(), RecoverError> {
+        self.buffered += records.iter().map(Record::size).sum::<usize>() as u64;
+        records.iter().try_for_each(|record| self.take(record))
+    }
+
+    /// Ends the replay. Streams that may have lost records count as damaged.
+    pub fn finish(mut self) -> ReplayedStreams {
+        self.found.values_mut().for_each(|found| found.damaged |= found.suspect);
+        self.found
+    }
+
+    fn found(&mut self, stream: StreamId, epoch: StreamEpoch) -> Option<&mut ReplayedStream> {
+        let current = is_open_in(self.view, stream, self.session).filter(|s| s.epoch == epoch)?;
+        let (end, eof) = (current.end, current.eof);
+        Some(self.found.entry(stream).or_insert_with(|| ReplayedStream {
+            start: end,
+            next: end,
+            was_eof: eof,
+            ..ReplayedStream::default()
+        }))
+    }
+
+    /// Applies a record, unless it is already committed or follows a gap.
+    fn take(&mut self, record: &Record) -> Result<(), RecoverError> {
+        let Some(found) = self.found(record.stream, record.epoch) else {
+            self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
+            return Ok(());
+        };
+        let committed = record.end() < found.next
+            || (record.end() == found.next && (!record.bytes.is_empty() || found.eof || found.was_eof));
+        if found.damaged || committed {
+            return Ok(());
+        }
+        match RecordMeta::decode(&record.meta) {
+            Err(why @ DecodeError::Version(_)) => {
+                return Err(RecoverError::OtherBuild { stream: record.stream, why });
+            }
+            Ok(meta) if record.start == found.next => {
+                found.next = record.end();
+                found.bytes.push(record.bytes.clone());
+                found.eof |= record.eof;
+                found.metas.push(meta);
+                // The record is contiguous, so no lost object before it held data of this stream.
+                found.suspect = false;
+            }
+            _ => {
+                tracing::error!(stream = %record.stream, at = %found.next, record = %record.start, "recovery found a gap in a stream");
+                found.damaged = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the streams affected by a lost object.
+    fn lost(&mut self, held: Option<&[Extent]>) {
+        let Some(held) = held else {
+            let view = self.view;
+            for id in view.open_in(self.session) {
+                let Some(epoch) = view.stream(id).map(|stream| stream.epoch) else { continue };
+                if let Some(found) = self.found(id, epoch) {
+                    found.suspect = true;
+                }
+            }
+            return;
+        };
+        for extent in held {
+            if let Some(found) = self.found(extent.stream, extent.epoch)
+                && (extent.end > found.next || (extent.eof && !found.was_eof && !found.eof))
+            {
+                found.damaged = true;
+            }
+        }
+    }
+}
