@@ -6,7 +6,7 @@
 pub const SAME_APPEND: u8 = b'\n';
 
 /// Follows nesting and strings through bytes of JSON.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scan {
     /// Brackets that are open.
     pub depth: usize,
@@ -36,7 +36,7 @@ impl Scan {
 }
 
 /// Finds where messages end in bytes of a JSON stream that come in pieces.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Boundaries {
     scan: Scan,
     /// The last byte ended a message.

@@ -15,6 +15,9 @@ use base64::engine::general_purpose::STANDARD;
 use headwater_metadata::Position;
 use std::fmt::Write;
 
+/// Room for the fields of a `data` and a `control` event.
+const FRAMING_SIZE: usize = 320;
+
 /// How a stream's bytes become text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -56,7 +59,7 @@ impl State {
 }
 
 /// Turns pieces of a stream into events.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoder {
     encoding: Encoding,
     lineage: Lineage,
@@ -88,16 +91,21 @@ impl Encoder {
     /// Takes a piece. `last` is the state after it when it is the last one of a read: then a control event
     /// comes in any case.
     pub fn piece(&mut self, piece: &[u8], last: Option<State>, cursor: u64) -> String {
-        let mut out = String::new();
-        let closed = last.is_some_and(|state| state.closed);
+        let mut out = self.data(piece, last.is_some_and(|state| state.closed), cursor);
+        if last.is_some() || !out.is_empty() {
+            self.control(last.unwrap_or(State::more(cursor)), &mut out);
+        }
+        out
+    }
+
+    /// Encodes a piece without the final `control` event.
+    #[doc(hidden)]
+    pub fn data(&mut self, piece: &[u8], closed: bool, cursor: u64) -> String {
+        let mut out = String::with_capacity(piece.len() + FRAMING_SIZE);
         match self.encoding {
             Encoding::Binary => self.binary(piece, &mut out),
             Encoding::Text => self.text(piece, closed, &mut out),
             Encoding::Json => self.json(piece, cursor, &mut out),
-        }
-        // Nothing may stand within an event.
-        if self.begun == 0 && (last.is_some() || !out.is_empty()) {
-            self.control(last.unwrap_or(State::more(cursor)), &mut out);
         }
         out
     }
@@ -182,7 +190,12 @@ impl Encoder {
         out.push_str("\n\n");
     }
 
-    fn control(&self, state: State, out: &mut String) {
+    /// Appends a `control` event, unless a `data` event is incomplete.
+    #[doc(hidden)]
+    pub fn control(&self, state: State, out: &mut String) {
+        if self.begun > 0 {
+            return;
+        }
         let offset = offset::encode(&self.lineage, self.sent);
         // Writing to a string cannot fail.
         let _ = write!(out, "event: control\ndata:{{\"streamNextOffset\":\"{offset}\"");
@@ -194,8 +207,7 @@ impl Encoder {
                 out.push_str(",\"upToDate\":true");
             }
         }
-        out.push_str("}\n");
-        self.end(out);
+        out.extend(["}\nid:", &offset, "\n\n"]);
     }
 }
 

@@ -1,22 +1,37 @@
 //! A size-bounded cache of data object blocks.
 //!
 //! Objects are immutable, so nothing is invalidated. Concurrent reads of a block share one fetch. Eviction
-//! uses the CLOCK (second chance) algorithm.
+//! uses the CLOCK (second chance) algorithm, with a separate queue for long reads.
 
-use crate::Store;
-use crate::object::format::{BLOCK_SIZE, Index};
-use crate::object::reader::{body_range, cut, read_blocks, read_index};
-use crate::object::{Index as ObjectIndex, ReadError};
+mod chunk;
+mod file;
+mod memory;
+mod scan;
+#[cfg(test)]
+mod scan_test;
+mod task;
+
+#[doc(hidden)]
+pub use memory::{ReadMemory, Reservation};
+
+use crate::object::ReadError;
+use crate::object::format::{BLOCK_SIZE, BODY_OFFSET, Index};
+use crate::object::reader::{body_range, get_blocks, read_checked, read_index, verify_blocks};
+use crate::{Kind, Store};
 use bytes::Bytes;
+use chunk::{Chunk, Extent};
+use file::FilePool;
 use futures_util::FutureExt;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::future::try_join;
+use futures_util::stream::BoxStream;
 use headwater_env::add;
 use headwater_metadata::{ObjectKey, Position, Run};
 use parking_lot::Mutex;
+use scan::Scan;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
-use tokio::sync::OnceCell;
-use tokio::task::JoinSet;
+use tokio::sync::{OnceCell, Semaphore};
 
 headwater_env::counters! {
     /// Counters of a block cache.
@@ -42,18 +57,21 @@ struct Inner {
     block: u64,
     state: Mutex<State>,
     counters: CacheCounters,
+    memory: ReadMemory,
+    read_ahead: Arc<Semaphore>,
+    files: Arc<FilePool>,
 }
 
 /// A block of an object, or its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Id {
     Index(ObjectKey),
-    Block(ObjectKey, u64),
+    Block(Chunk),
 }
 
 #[derive(Clone)]
 enum Value {
-    Index(Arc<ObjectIndex>),
+    Index(Arc<Index>),
     Block(Bytes),
 }
 
@@ -74,20 +92,48 @@ struct Waiter<'a> {
 #[derive(Default)]
 struct State {
     slots: BTreeMap<Id, Slot>,
-    /// Filled slots, in CLOCK order.
+    small: Queue,
+    bulk: Queue,
+}
+
+/// Filled slots and their sizes, in CLOCK order.
+#[derive(Default)]
+struct Queue {
     clock: VecDeque<(Id, u64)>,
     bytes: u64,
 }
 
-/// Blocks prefetched per reader.
-const READ_AHEAD: usize = 3;
+/// The kind of read that filled a slot.
+#[derive(Clone, Copy)]
+enum Class {
+    Small,
+    /// Evicted first while such slots take more than a quarter of the cache.
+    Bulk,
+}
+
+/// Approximate memory of a slot besides its value.
+const SLOT_OVERHEAD: u64 = 384;
+/// Concurrent read-ahead requests per node.
+const READ_AHEAD_REQUESTS: usize = 128;
+/// The same for a file store, where each request takes a thread.
+const READ_AHEAD_THREADS: usize = 8;
 
 impl BlockCache {
     /// Holds up to `budget` bytes in blocks of `block` bytes (rounded up to a multiple of 64 KiB).
     pub fn new(store: &Store, budget: u64, block: u64) -> BlockCache {
         let block = block.max(1).div_ceil(BLOCK_SIZE) * BLOCK_SIZE;
-        let (store, counters) = (store.clone(), CacheCounters::default());
-        BlockCache { inner: Arc::new(Inner { store, budget, block, state: Mutex::default(), counters }) }
+        let requests = if store.kind() == Kind::File { READ_AHEAD_THREADS } else { READ_AHEAD_REQUESTS };
+        let inner = Inner {
+            store: store.clone(),
+            budget,
+            block,
+            state: Mutex::default(),
+            counters: CacheCounters::default(),
+            memory: ReadMemory::new(store.memory()),
+            read_ahead: Arc::new(Semaphore::new(requests)),
+            files: Arc::default(),
+        };
+        BlockCache { inner: Arc::new(inner) }
     }
 
     /// Like `object::read_range`, through the cache.
@@ -97,26 +143,31 @@ impl BlockCache {
         from: Position,
         to: Position,
     ) -> BoxStream<'static, Result<Bytes, ReadError>> {
-        let Some(wanted) = body_range(run, from, to) else { return stream::empty().boxed() };
-        let (cache, key, size) = (self.clone(), run.object, self.inner.block);
-        let numbers = stream::iter(wanted.start / size..wanted.end.div_ceil(size));
-        let blocks = numbers.map(move |number| {
-            let (cache, wanted) = (cache.clone(), wanted.clone());
-            async move {
-                let mut block = Box::pin(async move { cache.block(key, number).await });
-                let block = match (&mut block).now_or_never() {
-                    Some(in_memory) => in_memory?,
-                    None => spawn_scoped(block).await?,
-                };
-                Ok(cut(block, number * size, &wanted))
-            }
+        self.read_runs([(*run, from..to)])
+    }
+
+    /// Reads a range of each run in order, with read-ahead across runs. The stream ends after an error.
+    #[doc(hidden)]
+    pub fn read_runs(
+        &self,
+        ranges: impl IntoIterator<Item = (Run, Range<Position>)>,
+    ) -> BoxStream<'static, Result<Bytes, ReadError>> {
+        let extents = ranges.into_iter().filter_map(|(run, range)| {
+            Some(Extent { run, wanted: body_range(&run, range.start, range.end)? })
         });
-        blocks.buffered(READ_AHEAD).boxed()
+        Scan::new(self.clone(), extents.collect()).into_stream()
+    }
+
+    /// The memory for reads in progress.
+    #[doc(hidden)]
+    pub fn memory(&self) -> &ReadMemory {
+        &self.inner.memory
     }
 
     /// Bytes in memory.
     pub fn bytes(&self) -> u64 {
-        self.inner.state.lock().bytes
+        let state = self.inner.state.lock();
+        state.small.bytes + state.bulk.bytes
     }
 
     /// Returns a snapshot of the counters.
@@ -124,17 +175,35 @@ impl BlockCache {
         self.inner.counters.snapshot()
     }
 
-    async fn block(&self, key: ObjectKey, number: u64) -> Result<Bytes, ReadError> {
-        let id = Id::Block(key, number);
+    fn cached(&self, chunk: Chunk) -> Option<Bytes> {
+        let mut state = self.inner.state.lock();
+        let slot = state.slots.get_mut(&Id::Block(chunk))?;
+        let Value::Block(bytes) = slot.cell.get()? else { return None };
+        slot.used = true;
+        add(&self.inner.counters.hits, 1);
+        Some(bytes.clone())
+    }
+
+    async fn fetch(&self, chunk: Chunk) -> Result<Bytes, ReadError> {
+        let (store, Chunk { object, start, end, crc }) = (&self.inner.store, chunk);
+        if let Some(crc) = crc {
+            let bytes = read_checked(store, object, BODY_OFFSET + start, chunk.len(), crc).await?;
+            // A small response can be a slice of a much larger receive buffer.
+            return Ok(Bytes::copy_from_slice(&bytes));
+        }
+        // An error of the index takes precedence, because it identifies truncated and unsupported objects.
+        let (index, bytes) =
+            try_join(self.index(object), get_blocks(store, object, start..end).map(Ok)).await?;
+        verify_blocks(object, &index, start..end, bytes?)
+    }
+
+    async fn chunk(&self, chunk: Chunk, class: Class) -> Result<Bytes, ReadError> {
+        let key = chunk.object;
         let fetch = async {
             add(&self.inner.counters.misses, 1);
-            let index = self.index(key).await?;
-            let start = number * self.inner.block;
-            let bytes = read_blocks(&self.inner.store, key, &index, start..start + self.inner.block).await?;
-            let len = bytes.len() as u64;
-            Ok((Value::Block(bytes), len))
+            Ok((Value::Block(self.fetch(chunk).boxed().await?), chunk.len()))
         };
-        match self.load(id, fetch).await? {
+        match self.load(Id::Block(chunk), class, fetch).await? {
             Value::Block(bytes) => Ok(bytes),
             Value::Index(_) => Err(crate::object::reader::damaged(
                 key,
@@ -145,11 +214,12 @@ impl BlockCache {
 
     async fn index(&self, key: ObjectKey) -> Result<Arc<Index>, ReadError> {
         let fetch = async {
-            let index = read_index(&self.inner.store, key).await?;
-            let len = (index.entries.len() * 160 + index.blocks.len() * 4) as u64;
+            // Reads need only the checksums.
+            let index = Index { entries: Vec::new(), ..read_index(&self.inner.store, key).boxed().await? };
+            let len = index.blocks.len() as u64 * 4;
             Ok((Value::Index(Arc::new(index)), len))
         };
-        match self.load(Id::Index(key), fetch).await? {
+        match self.load(Id::Index(key), Class::Small, fetch).await? {
             Value::Index(index) => Ok(index),
             Value::Block(_) => Err(crate::object::reader::damaged(
                 key,
@@ -162,6 +232,7 @@ impl BlockCache {
     async fn load(
         &self,
         id: Id,
+        class: Class,
         fetch: impl Future<Output = Result<(Value, u64), ReadError>>,
     ) -> Result<Value, ReadError> {
         let cell = {
@@ -179,40 +250,36 @@ impl BlockCache {
         let waiter = Waiter { inner: &self.inner, id, cell };
         let filled = waiter.cell.get_or_try_init(|| async {
             let (value, len) = fetch.await?;
-            self.inner.admit(id, &waiter.cell, len);
+            self.inner.admit(id, class, &waiter.cell, len + SLOT_OVERHEAD);
             Ok(value)
         });
         filled.await.cloned()
     }
 }
 
-/// Runs `work` in a task that is aborted when the caller is dropped. A stalled client stops polling its
-/// response body, which must not block other readers of the same block.
-async fn spawn_scoped<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
-    let mut task = JoinSet::new();
-    task.spawn(work);
-    task.join_all().await.remove(0)
-}
-
 impl Inner {
     /// Accounts for a newly filled slot and evicts until the cache fits its budget.
-    fn admit(&self, id: Id, cell: &Cell, len: u64) {
+    fn admit(&self, id: Id, class: Class, cell: &Cell, len: u64) {
         let mut state = self.state.lock();
         if !state.slots.get(&id).is_some_and(|slot| Arc::ptr_eq(&slot.cell, cell)) {
             return;
         }
-        state.bytes += len;
-        state.clock.push_back((id, len));
-        while state.bytes > self.budget {
-            let Some((id, len)) = state.clock.pop_front() else { break };
-            let Some(slot) = state.slots.get_mut(&id) else { continue };
-            if slot.used {
-                slot.used = false;
-                state.clock.push_back((id, len));
+        let State { slots, small, bulk } = &mut *state;
+        let queue = match class {
+            Class::Small => &mut *small,
+            Class::Bulk => &mut *bulk,
+        };
+        queue.bytes += len;
+        queue.clock.push_back((id, len));
+        while small.bytes + bulk.bytes > self.budget {
+            let queue = if bulk.bytes > self.budget / 4 { &mut *bulk } else { &mut *small };
+            let Some((id, len)) = queue.clock.pop_front() else { break };
+            if slots.get_mut(&id).is_some_and(|slot| std::mem::take(&mut slot.used)) {
+                queue.clock.push_back((id, len));
                 continue;
             }
-            state.slots.remove(&id);
-            state.bytes -= len;
+            slots.remove(&id);
+            queue.bytes -= len;
             add(&self.counters.evicted, 1);
         }
     }
@@ -232,8 +299,8 @@ impl Drop for Waiter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Kind;
     use crate::testing::{Fault, Faults, Op};
+    use futures_util::StreamExt;
     use headwater_env::sim::World;
     use headwater_metadata::{Epoch, NodeId, Session};
     use object_store::memory::InMemory;
@@ -246,11 +313,13 @@ mod tests {
         let store = Store::from_object_store(objects, Kind::Memory, World::new(1).env("n1"));
         let cache = BlockCache::new(&store, 1 << 20, 1 << 16);
         let object = ObjectKey { session: Session { node: NodeId(1), epoch: Epoch(100) }, number: 1 };
-        let run = Run { start: Position(0), end: Position(10), object, offset: 1 << 10, crc: 0, written: 0 };
+        let run =
+            Run { start: Position(0), end: Position(100_000), object, offset: 1 << 10, crc: 0, written: 0 };
         let mut reads = [(); 2].map(|()| cache.read(&run, run.start, run.end));
         for read in &mut reads {
             assert!(read.next().now_or_never().is_none());
         }
+        tokio::task::yield_now().await;
         let slots = || cache.inner.state.lock().slots.len();
         let [first, second] = reads;
         assert_eq!(slots(), 2, "the index and the block");

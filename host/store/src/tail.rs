@@ -3,10 +3,12 @@
 //!
 //! A tail does not track durability. Callers bound their reads.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use headwater_metadata::Position;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::once;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -153,39 +155,60 @@ impl Tail {
         if from < inner.start {
             return None;
         }
-        let (mut out, mut joined) = (Vec::new(), BytesMut::new());
-        let first = inner.pieces.partition_point(|(start, bytes)| start.0 + bytes.len() as u64 <= from.0);
-        for (start, bytes) in inner.pieces.range(first..) {
-            if *start >= to {
-                break;
+        let (mut out, mut slices) = (Vec::new(), inner.slices(from, to));
+        while let Some((bytes, range)) = slices.next() {
+            // Size the buffer first, so that it never grows under the lock.
+            let (mut len, mut following) = (range.len(), 0);
+            for (_, next) in slices.clone() {
+                if range.len().max(next.len()) >= COALESCE_BELOW || len >= COALESCED_SIZE {
+                    break;
+                }
+                len += next.len();
+                following += 1;
             }
-            let cut = from.0.saturating_sub(start.0) as usize;
-            let end = bytes.len().min((to.0 - start.0) as usize);
-            if cut >= end {
-                break;
-            }
-            if end - cut < COALESCE_BELOW {
-                joined.extend_from_slice(&bytes[cut..end]);
-            }
-            if end - cut >= COALESCE_BELOW || joined.len() >= COALESCED_SIZE {
-                flush(&mut joined, &mut out);
-            }
-            if end - cut >= COALESCE_BELOW {
-                out.push(bytes.slice(cut..end));
+            // A short slice would pin a possibly much larger record.
+            if following == 0 && len >= COALESCE_BELOW.min(bytes.len()) {
+                out.push(bytes.slice(range));
+            } else {
+                out.push(concatenate(once((bytes, range)).chain(slices.by_ref().take(following)), len));
             }
         }
-        flush(&mut joined, &mut out);
         Some(out)
+    }
+
+    /// Like [`Tail::read`], but copies the bytes into one buffer.
+    #[doc(hidden)]
+    pub fn copy(&self, from: Position, to: Position) -> Option<Bytes> {
+        let inner = self.inner.lock();
+        let len = to.min(inner.end).0.saturating_sub(from.0) as usize;
+        (from >= inner.start).then(|| concatenate(inner.slices(from, to), len))
+    }
+
+    /// Returns the record that contains `at`, and the offset of `at` in it.
+    #[doc(hidden)]
+    pub fn record_at(&self, at: Position) -> Option<(Bytes, usize)> {
+        let inner = self.inner.lock();
+        let (bytes, range) = inner.slices(at, Position(at.0 + 1)).next()?;
+        Some((bytes.clone(), range.start))
     }
 }
 
-fn flush(joined: &mut BytesMut, out: &mut Vec<Bytes>) {
-    if !joined.is_empty() {
-        out.push(joined.split().freeze());
-    }
+fn concatenate<'a>(slices: impl Iterator<Item = (&'a Bytes, Range<usize>)>, len: usize) -> Bytes {
+    let mut joined = Vec::with_capacity(len);
+    slices.for_each(|(bytes, range)| joined.extend_from_slice(&bytes[range]));
+    joined.into()
 }
 
 impl Inner {
+    /// The pieces that overlap `from..to`, each with its overlapping range.
+    fn slices(&self, from: Position, to: Position) -> impl Iterator<Item = (&Bytes, Range<usize>)> + Clone {
+        let first = self.pieces.partition_point(|(start, bytes)| start.0 + bytes.len() as u64 <= from.0);
+        self.pieces.range(first..).map_while(move |(start, bytes)| {
+            let offset = |at: Position| at.0.saturating_sub(start.0).min(bytes.len() as u64) as usize;
+            (offset(from) < offset(to)).then(|| (bytes, offset(from)..offset(to)))
+        })
+    }
+
     /// Memory used by committed pieces.
     fn committed_size(&self) -> u64 {
         let pieces = self.pieces.partition_point(|(start, _)| *start < self.committed);
@@ -203,6 +226,8 @@ impl Inner {
             self.start = end;
             self.pieces.pop_front();
         }
+        // The budget does not count empty slots.
+        self.pieces.shrink_to(2 * self.pieces.len());
         let left = self.committed_size();
         self.budget.used.fetch_sub(self.counted.saturating_sub(left), Ordering::Relaxed);
         self.counted = left.min(self.counted);
@@ -322,6 +347,10 @@ mod tests {
             tail.committed(Position(commit));
             prop_assert!(tail.start().0 <= commit);
             prop_assert!(budget.used() <= limit.max(9000 + PIECE_OVERHEAD));
+            let copy = tail.copy(Position(from), Position(from + len));
+            prop_assert_eq!(copy.map(Vec::from), all(&tail, from, from + len));
+            let byte = tail.record_at(Position(from)).map(|(record, offset)| record[offset]);
+            prop_assert_eq!(byte, whole.get(from as usize).copied().filter(|_| from >= tail.start().0));
             match all(&tail, from, from + len) {
                 None => prop_assert!(from < tail.start().0),
                 Some(bytes) => {

@@ -43,6 +43,34 @@ fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
 }
 
 #[test]
+fn cold_reads_beyond_the_memory_limit_are_rejected_and_admitted_ones_finish() {
+    scenario(async |cluster| {
+        cluster.flags = vec!["--memory-limit", "128MiB"];
+        cluster.start_three_with(5, |_| {}).await?;
+        cluster.open_stream_on(1, "/a").await?;
+        cluster.client().append(url(1, "/a"), vec![7; 2 * MIB]).await?;
+        cluster.move_stream("/a", 2).await?;
+        let mut stalled = Vec::new();
+        let rejected = loop {
+            let mut socket = cluster.socket(2, CLIENT_PORT).await?;
+            socket.send(request("GET", "/a?offset=-1", &[], b"")).await?;
+            let head = socket.head().await?;
+            if head.header("retry-after").is_some() {
+                break String::from_utf8(socket.body(&head).await?.to_vec())?;
+            }
+            stalled.push((socket, head));
+            ensure!(stalled.len() < 50, "no read was rejected");
+        };
+        ensure!(rejected.contains("read memory limit reached"), "{rejected}");
+        let expected = [b"first,".to_vec(), vec![7; 2 * MIB]].concat();
+        let (mut socket, head) = stalled.pop().context("no read was admitted")?;
+        ensure!(socket.body(&head).await? == expected);
+        ensure!(cluster.client().get(url(2, "/a?offset=-1")).send().await?.expect(200)?.body == expected);
+        Ok(())
+    });
+}
+
+#[test]
 fn catch_up_ends_at_the_lower_of_the_flag_and_the_query() {
     scenario(async |cluster| {
         cluster.flags = vec!["--max-catch-up", "10"];

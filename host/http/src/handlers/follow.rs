@@ -7,7 +7,8 @@ use crate::shared::Shared;
 use crate::target::Target;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_env::count;
+use headwater_env::wake::Relay;
+use headwater_env::{BoxFuture, count};
 use headwater_metadata::{Position, StreamId};
 use headwater_node_protocol::sse::{Encoder, Encoding, State};
 use headwater_node_stream::{Read, StreamError, Streams};
@@ -19,6 +20,8 @@ use std::time::Duration;
 
 /// Approximate size of one read.
 pub const EVENTS: u64 = 256 << 10;
+/// Bytes encoded at once, which bounds the events queued for a slow client.
+const MAX_PIECE: usize = 64 << 10;
 /// Idle time after which a keep-alive comment is sent.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -30,6 +33,10 @@ pub struct Follower {
     /// Whether that position is the tail.
     up_to_date: bool,
     read: Option<Read>,
+    /// Bytes taken from `read` and not yet encoded.
+    unsent: Bytes,
+    /// Resolves when the node stops. Registered once, because all readers share the channel.
+    stopped: Relay<BoxFuture<'static, ()>>,
     /// Monotonic time at which the response ends.
     end: Duration,
     cursor: u64,
@@ -49,11 +56,14 @@ impl Follower {
         // Jitter spreads the reconnects.
         let life = shared.options.sse_life;
         let early = live::within(life / 6, shared.env.entropy.u64());
+        let mut stop = shared.stop.subscribe();
         Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
             position: read.next,
             up_to_date: read.up_to_date,
             read: Some(read),
+            unsent: Bytes::new(),
+            stopped: Relay::new(Box::pin(async move { drop(stop.wait_for(|stop| *stop).await) })),
             end: shared.env.clock.monotonic() + life - early,
             cursor,
             streams,
@@ -68,7 +78,7 @@ impl Follower {
     /// The events as the body of a response.
     pub fn into_body(self) -> Body {
         let retry = futures_util::stream::iter([Ok(Frame::data(Bytes::from(self.shared.retry())))]);
-        let events = futures_util::stream::unfold(self, |mut follower| async move {
+        let events = futures_util::stream::unfold(Box::new(self), |mut follower| async move {
             let next = follower.next().await?;
             Some((next.map(Frame::data), follower))
         });
@@ -100,21 +110,21 @@ impl Follower {
     /// The next piece of a read, as events.
     async fn piece(&mut self, mut read: Read) -> Result<String, StreamError> {
         let done = State { up_to_date: read.up_to_date, closed: read.eof, cursor: self.cursor };
-        let piece = match read.body.next().await {
-            Some(piece) => piece?,
-            None => {
+        if self.unsent.is_empty() {
+            let Some(piece) = read.body.next().await else {
                 self.over = read.eof;
                 return Ok(self.encoder.piece(&[], Some(done), self.cursor));
-            }
-        };
-        read.start.0 += piece.len() as u64;
-        let last = (read.start == read.next).then_some(done);
-        let events = self.encoder.piece(&piece, last, self.cursor);
-        match last {
-            Some(_) => self.over = read.eof,
-            None => self.read = Some(read),
+            };
+            self.unsent = piece?;
         }
-        Ok(events)
+        let piece = self.unsent.split_to(self.unsent.len().min(MAX_PIECE));
+        read.start.0 += piece.len() as u64;
+        if read.start == read.next {
+            self.over = read.eof;
+            return Ok(self.shared.events.encode(self.id, &mut self.encoder, &piece, done));
+        }
+        self.read = Some(read);
+        Ok(self.encoder.piece(&piece, None, self.cursor))
     }
 
     /// Waits for data. Keep-alive comments detect disconnected readers.
@@ -124,11 +134,10 @@ impl Follower {
             return None;
         }
         let wait = left.min(KEEPALIVE_INTERVAL);
-        let mut stop = self.shared.stop.subscribe();
         let more = self.streams.follow(self.id, self.position, EVENTS, wait);
         let read = tokio::select! {
             biased;
-            _ = stop.wait_for(|stop| *stop) => return None,
+            () = &mut self.stopped => return None,
             read = more => read,
         };
         let now = self.shared.log.view().stream(self.id).map(|stream| stream.offsets);

@@ -93,7 +93,7 @@ async fn a_block_is_fetched_once_for_all_who_ask() {
     for read in futures_util::future::join_all(reads).await {
         assert_eq!(read.expect("read").concat(), bytes[1]);
     }
-    assert_eq!(faults.asked(Op::Get), 2, "the index and the block");
+    assert_eq!(faults.asked(Op::Get), 1, "a small run needs no index");
     assert_eq!(cache.counters().misses, 1);
 }
 

@@ -2,14 +2,19 @@
 
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
+use crate::checksum::crc32c;
 use crate::header;
 use crate::layout;
 use crate::request::{Failure, is_unreadable};
 use crate::version::UnsupportedVersion;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use headwater_env::count;
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run};
+use object_store::ObjectStoreExt;
 use std::ops::Range;
+use std::time::Duration;
 
 /// An error reading a data object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +58,8 @@ const CHUNK_SIZE: u64 = 1 << 20;
 const READ_AHEAD: usize = 2;
 /// Attempts before a read fails.
 const MAX_ATTEMPTS: u32 = 6;
+/// Timeout for the size of an object that cannot be read.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Enough for most indexes.
 const INDEX_READ_SIZE: u64 = 64 << 10;
 
@@ -73,7 +80,8 @@ pub fn read_range(
             let (store, index) = (store.clone(), index.clone());
             let (end, wanted) = ((start + CHUNK_SIZE).min(whole.end), wanted.clone());
             async move {
-                let bytes = read_blocks(&store, key, &index, start..end).await?;
+                let bytes =
+                    verify_blocks(key, &index, start..end, get_blocks(&store, key, start..end).await?)?;
                 Ok(cut(bytes, start, &wanted))
             }
         });
@@ -101,19 +109,24 @@ pub(crate) fn cut(bytes: Bytes, at: u64, wanted: &Range<u64>) -> Bytes {
     bytes.slice(start as usize..end as usize)
 }
 
-/// Reads blocks in one request. `range` must start at a block boundary and is extended to end at one.
-pub(crate) async fn read_blocks(
-    store: &Store,
+/// Fetches unverified blocks. `range` must start at a block boundary and is extended to end at one.
+pub(crate) async fn get_blocks(store: &Store, key: ObjectKey, range: Range<u64>) -> Result<Bytes, ReadError> {
+    get(store, key, Some(BODY_OFFSET + range.start..BODY_OFFSET + range.end.next_multiple_of(BLOCK_SIZE)))
+        .await
+}
+
+/// Verifies the result of [`get_blocks`].
+pub(crate) fn verify_blocks(
     key: ObjectKey,
     index: &Index,
     range: Range<u64>,
+    bytes: Bytes,
 ) -> Result<Bytes, ReadError> {
-    let end = (range.end.div_ceil(BLOCK_SIZE) * BLOCK_SIZE).min(index.data);
+    let end = range.end.next_multiple_of(BLOCK_SIZE).min(index.data);
     if end <= range.start {
         return Err(damaged(key, "shorter than the length in the metadata".into()));
     }
-    let bytes = get(store, key, Some(BODY_OFFSET + range.start..BODY_OFFSET + end)).await?;
-    if bytes.len() as u64 != end - range.start {
+    if (bytes.len() as u64) < end - range.start {
         return Err(damaged(key, "shorter than the length in its index".into()));
     }
     index.verify(range.start, bytes).map_err(|reason| damaged(key, reason))
@@ -154,19 +167,28 @@ async fn read_whole(
     if len == 0 {
         return Ok(Bytes::new());
     }
-    let attempt = || async move {
-        let bytes = get(store, key, Some(offset..offset + len)).await?;
-        if bytes.len() as u64 != len || crc32c::crc32c(&bytes) != crc {
-            return Err(diagnose(store, key, "checksum mismatch in a run or checkpoint".into()).await);
-        }
-        Ok(bytes)
-    };
+    let attempt = || read_checked(store, key, offset, len, crc);
     let read = store.confirm_loss(attempt, |read| read.as_ref().is_err_and(ReadError::is_loss)).await;
     read.unwrap_or_else(|error| Err(unavailable(key, error.to_string())))
 }
 
+/// Reads a range whose checksum is in the metadata.
+pub(crate) async fn read_checked(
+    store: &Store,
+    key: ObjectKey,
+    offset: u64,
+    len: u64,
+    crc: u32,
+) -> Result<Bytes, ReadError> {
+    let bytes = get(store, key, Some(offset..offset + len)).await?;
+    if bytes.len() as u64 != len || crc32c(&bytes) != crc {
+        return Err(diagnose(store, key, "checksum mismatch in a run or checkpoint".into()).await);
+    }
+    Ok(bytes)
+}
+
 /// Reads the header of an object that failed verification, to tell another format version from damage.
-async fn diagnose(store: &Store, key: ObjectKey, reason: String) -> ReadError {
+pub(crate) async fn diagnose(store: &Store, key: ObjectKey, reason: String) -> ReadError {
     match get(store, key, Some(0..BODY_OFFSET)).await.map(|bytes| header::check_version(&bytes)) {
         Ok(Ok(())) => damaged(key, reason),
         Ok(Err(error)) => unsupported(key, error),
@@ -185,17 +207,24 @@ pub(crate) fn damaged(key: ObjectKey, reason: String) -> ReadError {
     ReadError::Damaged { object, reason }
 }
 
-async fn get(store: &Store, key: ObjectKey, range: Option<Range<u64>>) -> Result<Bytes, ReadError> {
+pub(crate) async fn get(store: &Store, key: ObjectKey, range: Option<Range<u64>>) -> Result<Bytes, ReadError> {
     let path = layout::data(key);
-    retry(store, key, || store.get_once(&path, range.clone())).await
+    let start = range.as_ref().map_or(0, |range| range.start).max(BODY_OFFSET);
+    retry(store, key, start, || store.get_once(&path, range.clone())).await
 }
 
 async fn get_suffix(store: &Store, key: ObjectKey, len: u64) -> Result<Bytes, ReadError> {
     let path = layout::data(key);
-    retry(store, key, || store.get_suffix(&path, len)).await
+    retry(store, key, BODY_OFFSET, || store.get_suffix(&path, len)).await
 }
 
-async fn retry<F>(store: &Store, key: ObjectKey, request: impl Fn() -> F) -> Result<Bytes, ReadError>
+/// `start` is an offset that precedes the trailer in an intact object.
+async fn retry<F>(
+    store: &Store,
+    key: ObjectKey,
+    start: u64,
+    request: impl Fn() -> F,
+) -> Result<Bytes, ReadError>
 where
     F: Future<Output = Result<Bytes, Failure>>,
 {
@@ -210,12 +239,9 @@ where
         if backoff.attempts() + 1 >= MAX_ATTEMPTS {
             // A persistent I/O error on an otherwise working disk is a bad sector, which will not recover.
             let lost = is_unreadable(&reason) && store.probe().await.is_ok();
-            // A range request on an empty object fails as an invalid request, so check for truncation.
-            let path = layout::data(key);
-            return Err(match store.get_once(&path, None).await {
-                Ok(bytes) if bytes.len() < header_and_trailer() => {
-                    damaged(key, format!("truncated to {} bytes", bytes.len()))
-                }
+            // A range that starts past the end fails as an invalid request, so check for truncation.
+            return Err(match truncated_size(store, key, start + format::TRAILER as u64).boxed().await {
+                Some(size) => damaged(key, format!("truncated to {size} bytes")),
                 _ if lost => damaged(key, reason),
                 _ => unavailable(key, reason),
             });
@@ -224,10 +250,19 @@ where
     }
 }
 
-fn header_and_trailer() -> usize {
-    BODY_OFFSET as usize + format::TRAILER
+/// Returns the size of an object that is shorter than `min_size`. An intact object is not downloaded.
+async fn truncated_size(store: &Store, key: ObjectKey, min_size: u64) -> Option<u64> {
+    let path = layout::data(key);
+    store.wait_for_throttle().await;
+    count(&store.counters().gets);
+    if store.env().timeout(HEAD_TIMEOUT, store.objects().head(&path)).await?.ok()?.size >= min_size {
+        return None;
+    }
+    // A header alone is not proof of loss, because a proxy may have changed it.
+    let size = store.get_once(&path, None).await.ok()?.len() as u64;
+    (size < min_size).then_some(size)
 }
 
-fn unavailable(key: ObjectKey, reason: String) -> ReadError {
+pub(crate) fn unavailable(key: ObjectKey, reason: String) -> ReadError {
     ReadError::Unavailable { object: format::name(key), reason }
 }

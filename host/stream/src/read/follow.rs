@@ -5,7 +5,8 @@
 
 use crate::Inner;
 use crate::api::{Read, ReadFrom, StreamError};
-use crate::open::{Ended, Phase};
+use crate::lifecycle::expiry::is_renewed_by_reads;
+use crate::open::{Ended, OpenStream, Phase};
 use crate::read::{AttemptError, MAX_RETRIES, retries_exhausted};
 use crate::usage::LiveReader;
 use headwater_env::count;
@@ -36,14 +37,14 @@ impl Inner {
                 opened => opened?,
             };
             let stream = in_use.stream().clone();
-            stream.usage.touch(self.latest_ms());
+            self.renew_ttl(&stream);
             let live = LiveReader::new(stream.clone());
             let mut watch = stream.watch();
             let ready = watch.wait_for(|p| {
                 p.durable != from || p.eof || !matches!(p.phase, Phase::Serving | Phase::Flushing)
             });
             drop(self.env.timeout(self.remaining(end), ready).await);
-            stream.usage.touch(self.latest_ms());
+            self.renew_ttl(&stream);
             drop(live);
             // The long-poll wait does not count against the request deadline.
             let deadline = self.deadline();
@@ -68,6 +69,13 @@ impl Inner {
                 Some(Err(AttemptError::Retry)) => return Err(retries_exhausted()),
                 None => return Err(StreamError::unavailable("store request timed out")),
             }
+        }
+    }
+
+    /// Skips the clock reads, which every reader would make for every append, if there is no TTL.
+    fn renew_ttl(&self, stream: &OpenStream) {
+        if is_renewed_by_reads(stream.expiry) {
+            stream.usage.touch(self.latest_ms());
         }
     }
 

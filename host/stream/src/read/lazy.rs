@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// Reads longer than this are streamed in chunks of this size.
 pub(crate) const CHUNK_SIZE: u64 = 64 << 10;
+/// The chunk size while the node has spare read memory.
+const LARGE_CHUNK_SIZE: u64 = 256 << 10;
 
 impl Inner {
     /// The bytes from `from` to `to`, which are durable and were in memory.
@@ -28,12 +30,10 @@ impl Inner {
         let begin = Some((self.clone(), stream.clone(), from));
         let pieces = stream::unfold(begin, move |state| async move {
             let (inner, stream, at) = state.filter(|(.., at)| *at < to)?;
-            let end = Position(to.0.min(at.0 + CHUNK_SIZE));
-            match stream.bytes.read(at, end) {
-                Some(pieces) => {
-                    // Copy, because a slice would pin a possibly much larger record.
-                    let piece = stream::iter([Ok(Bytes::from(pieces.concat()))]).boxed();
-                    Some((Ok(piece), Some((inner, stream, end))))
+            match inner.next_chunk(&stream, at, to) {
+                Some(chunk) => {
+                    let end = Position(at.0 + chunk.len() as u64);
+                    Some((Ok(stream::iter([Ok(chunk)]).boxed()), Some((inner, stream, end))))
                 }
                 None => match inner.read_evicted(stream.id, at, to).await {
                     Ok((end, pieces)) => Some((Ok(pieces), Some((inner, stream, end)))),
@@ -42,6 +42,22 @@ impl Inner {
             }
         });
         pieces.try_flatten().boxed()
+    }
+
+    /// Returns `None` if `at` was evicted.
+    fn next_chunk(&self, stream: &OpenStream, at: Position, to: Position) -> Option<Bytes> {
+        let (memory, len) = (self.cache.memory(), LARGE_CHUNK_SIZE.min(to.0 - at.0));
+        let (record, offset) = stream.bytes.record_at(at)?;
+        // A slice pins its whole record.
+        if record.len() as u64 >= CHUNK_SIZE
+            && let Some(reservation) = memory.try_reserve(record.len() as u64, 0)
+        {
+            return Some(reservation.attach(record.slice(offset..record.len().min(offset + len as usize))));
+        }
+        match memory.try_reserve(len, 0) {
+            Some(reservation) => Some(reservation.attach(stream.bytes.copy(at, Position(at.0 + len))?)),
+            None => stream.bytes.copy(at, Position(at.0 + len.min(CHUNK_SIZE))),
+        }
     }
 
     /// Reads evicted bytes from data objects and returns them with their end position.
@@ -57,7 +73,7 @@ impl Inner {
         let stream = view.stream(id).ok_or_else(broken)?;
         let pieces = chain::pieces(&view, stream, at, to, u64::MAX).ok_or_else(broken)?;
         let end = pieces.last().map_or(at, |piece| piece.to);
-        match self.env.timeout(self.options.wait, self.bytes_in(id, pieces)).await {
+        match self.env.timeout(self.options.wait, self.resume_bytes_in(id, pieces)).await {
             Some(Ok(body)) => Ok((end, body)),
             Some(Err(AttemptError::Failed(error))) => Err(error),
             Some(Err(AttemptError::Retry)) => Err(broken()),

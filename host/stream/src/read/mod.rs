@@ -216,7 +216,7 @@ impl Inner {
         let view = self.log.view();
         let committed =
             view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?;
-        let (next, body) = self.object_bytes(&view, committed, position, limit).await?;
+        let (next, body) = Box::pin(self.object_bytes(&view, committed, position, limit)).await?;
         let left = limit.saturating_sub(next.0 - position.0);
         if next != committed.end || next >= seen.durable || left == 0 {
             return Ok((next, body));
@@ -307,10 +307,10 @@ impl From<StreamError> for AttemptError {
     }
 }
 
-/// Keeps the stream in use until its bytes have been read.
-fn hold(body: Body, in_use: InUse) -> Body {
+/// Keeps `guard` until the body is dropped.
+fn hold(body: Body, guard: impl Send + 'static) -> Body {
     body.map(move |piece| {
-        let _ = &in_use;
+        let _ = &guard;
         piece
     })
     .boxed()

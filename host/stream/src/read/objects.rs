@@ -1,10 +1,10 @@
-//! Streams committed bytes from data objects, a few blocks at a time.
+//! Streams committed bytes from data objects.
 //!
 //! A long response can outlive the objects that it started with, because compaction replaces them. The rest of
 //! the range is then looked up again.
 
-use super::AttemptError;
 use super::chain::{self, Piece};
+use super::{AttemptError, hold};
 use crate::api::{Body, StreamError};
 use crate::lifecycle::acquire::store_error;
 use crate::{Inner, Log};
@@ -16,6 +16,10 @@ use headwater_store::cache::BlockCache;
 use headwater_store::object::ReadError;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a read waits for memory.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Blocks = BoxStream<'static, Result<Bytes, ReadError>>;
 
@@ -33,7 +37,7 @@ impl RangeReader {
         if matches!(block, Err(ReadError::Gone { .. }))
             && let Some(pieces) = self.current_pieces()
         {
-            self.blocks = blocks(self.cache.clone(), pieces);
+            self.blocks = blocks(&self.cache, pieces);
             block = self.blocks.next().await?;
         }
         Some(block.inspect(|bytes| self.remaining.start.0 += bytes.len() as u64))
@@ -47,17 +51,30 @@ impl RangeReader {
     }
 }
 
-fn blocks(cache: BlockCache, pieces: Vec<Piece>) -> Blocks {
-    stream::iter(pieces).flat_map(move |piece| cache.read(&piece.run, piece.from, piece.to)).boxed()
+fn blocks(cache: &BlockCache, pieces: Vec<Piece>) -> Blocks {
+    cache.read_runs(pieces.into_iter().map(|piece| (piece.run, piece.from..piece.to)))
 }
 
 impl Inner {
     /// Streams `pieces` of a stream, which must not be empty.
     pub(crate) async fn bytes_in(&self, id: StreamId, pieces: Vec<Piece>) -> Result<Body, AttemptError> {
+        let len = pieces.iter().map(|piece| piece.to.0 - piece.from.0).sum();
+        let admission = self.env.timeout(ADMISSION_TIMEOUT, self.cache.memory().admit(len)).await;
+        let admission =
+            admission.ok_or(StreamError::unavailable("read memory limit reached; retry later"))?;
+        Ok(hold(self.resume_bytes_in(id, pieces).await?, admission))
+    }
+
+    /// Like [`Inner::bytes_in`], for a response that has started and so can no longer be rejected.
+    pub(super) async fn resume_bytes_in(
+        &self,
+        id: StreamId,
+        pieces: Vec<Piece>,
+    ) -> Result<Body, AttemptError> {
         count(&self.counters.object_reads);
         let empty = || StreamError::Store("unexpected empty run".into());
         let (from, to) = (pieces.first().ok_or_else(empty)?.from, pieces.last().ok_or_else(empty)?.to);
-        let mut blocks = blocks(self.cache.clone(), pieces);
+        let mut blocks = blocks(&self.cache, pieces);
         let first = match blocks.next().await.ok_or_else(empty)? {
             Err(ReadError::Gone { .. }) => return Err(AttemptError::Retry),
             first => first.map_err(store_error)?,

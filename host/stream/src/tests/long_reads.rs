@@ -3,7 +3,9 @@
 use super::super::*;
 use super::fake::*;
 use super::{pause, until};
+use futures_util::TryStreamExt;
 use headwater_metadata::*;
+use headwater_store::cache::Reservation;
 use headwater_store::layout;
 use std::sync::atomic::Ordering;
 
@@ -20,6 +22,12 @@ async fn commit_letters(cluster: &Cluster, p: &Process, id: StreamId, letters: &
     cluster.view().stream(id).unwrap().runs.from(Position(0)).map(|run| run.object).collect()
 }
 
+/// Disables read-ahead and large chunks.
+fn take_spare_memory(p: &Process) -> Vec<Reservation> {
+    let memory = p.streams.inner.cache.memory();
+    (0..30).rev().flat_map(|bits| std::iter::from_fn(move || memory.try_reserve(1 << bits, 0))).collect()
+}
+
 async fn start() -> (Arc<Cluster>, Process, StreamId) {
     let cluster = Cluster::new();
     let options = Options { tail_bytes: 0, compact_every: Duration::from_secs(30), ..options() };
@@ -32,6 +40,7 @@ async fn start() -> (Arc<Cluster>, Process, StreamId) {
 async fn read_continues_after_its_objects_are_compacted_and_deleted() {
     let (cluster, p, id) = start().await;
     let letters = "abcdefghijklmnop";
+    let _memory = take_spare_memory(&p);
     let objects = commit_letters(&cluster, &p, id, letters).await;
     let read = p.streams.read(id, ReadFrom::Start, READ).await.unwrap();
     commit_letters(&cluster, &p, id, "q").await;
@@ -48,6 +57,7 @@ async fn read_continues_after_its_objects_are_compacted_and_deleted() {
 #[tokio::test(start_paused = true)]
 async fn read_fails_after_its_bytes_are_trimmed_and_deleted() {
     let (cluster, p, id) = start().await;
+    let _memory = take_spare_memory(&p);
     let objects = commit_letters(&cluster, &p, id, "abc").await;
     let read = p.streams.read(id, ReadFrom::Start, READ).await.unwrap();
     assert!(matches!(p.log.now(Command::Trim { stream: id, start: Position(2) }), Outcome::Applied(_)));
@@ -70,4 +80,32 @@ async fn read_reaches_a_tail_that_is_evicted_during_its_first_fetch() {
     assert!(read.up_to_date);
     assert_eq!(bytes_of(read).await.unwrap(), "ab");
     assert_eq!(p.streams.counters().reads_overtaken, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_stream_with_many_runs_is_read_in_one_round_trip() {
+    let (cluster, p, id) = start().await;
+    let letters = "abcdefghijklmno";
+    assert_eq!(commit_letters(&cluster, &p, id, letters).await.len(), letters.len());
+    p.crash.slow.store(100, Ordering::SeqCst);
+    // One more round trip confirms ownership, because this node has no lease.
+    assert_eq!(cluster.env().timeout(Duration::from_millis(250), p.all(id)).await.unwrap(), letters);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tail_is_read_in_smaller_chunks_without_spare_memory() {
+    let (_cluster, p, id) = start().await;
+    let records = ["a".repeat(10), "b".repeat(600_000), "c".repeat(10)];
+    for record in &records {
+        p.put(id, record).await;
+    }
+    let largest_chunk = async || {
+        let body = p.streams.read(id, ReadFrom::Start, READ).await.unwrap().body;
+        let chunks: Vec<_> = body.try_collect().await.unwrap();
+        assert!(chunks.concat() == records.concat().as_bytes());
+        chunks.iter().map(|chunk| chunk.len()).max()
+    };
+    assert_eq!(largest_chunk().await, Some(256 << 10));
+    let _memory = take_spare_memory(&p);
+    assert_eq!(largest_chunk().await, Some(64 << 10));
 }
