@@ -28,7 +28,7 @@ impl Command {
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,
-            Pin(_) | PruneSessions { .. } | Advertise { .. } => false,
+            Pin(_) | PruneSessions { .. } | Advertise { .. } | Merge { .. } => false,
             _ => true,
         }
     }

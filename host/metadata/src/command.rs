@@ -358,6 +358,11 @@ pub enum Command {
     },
     /// Configures automatic rebalancing.
     SetAutoRebalance(AutoRebalance),
+    /// `Replace` for many streams at once, so that their new runs can share an object.
+    Merge {
+        /// The new runs. Those that do not cover two or more current runs exactly are skipped.
+        runs: Vec<(StreamId, StreamEpoch, Run)>,
+    },
 }
 
 /// What a new stream is.

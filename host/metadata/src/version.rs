@@ -88,7 +88,7 @@ impl Command {
             | ResetPlacement
             | Leave => V14,
             SetAutoRebalance(_) => V15,
-            Advertise { .. } => V15,
+            Advertise { .. } | Merge { .. } => V15,
             ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,

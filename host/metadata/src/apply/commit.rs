@@ -1,4 +1,4 @@
-//! Data object commands: `Commit`, `Replace`, `Relocate`, `Forget`.
+//! Data object commands: `Commit`, `Replace`, `Merge`, `Relocate`, `Forget`.
 //!
 //! Recovery seals and replays from the trim point, so it may pass a record only when the record is committed
 //! or its stream is deleted.
@@ -6,18 +6,19 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Moved, Piece, Rejection, StreamRun};
 use crate::model::*;
+use std::collections::BTreeMap;
 
 impl Apply<'_> {
     pub(super) fn commit(&mut self, runs: &[StreamRun], trim: WalSeq) -> CommandResult {
-        let mut rejected = Vec::new();
+        let (mut rejected, mut reasons) = (Vec::new(), BTreeMap::new());
         for run in runs {
             // After a rejected run, the stream's later runs would be at the wrong position.
-            let earlier: Option<&(StreamId, Rejection)> = rejected.iter().find(|(id, _)| *id == run.stream);
-            let result = match earlier {
-                Some((_, why)) => Err(why.clone()),
+            let result = match reasons.get(&run.stream).cloned() {
+                Some(why) => Err(why),
                 None => self.commit_run(run),
             };
             if let Err(why) = result {
+                reasons.insert(run.stream, why.clone());
                 rejected.push((run.stream, why));
             }
         }
@@ -94,6 +95,19 @@ impl Apply<'_> {
         }
         self.state.replace_runs(id, first..last + 1, *run);
         Ok(Done::Applied(Answer::Done))
+    }
+
+    /// A merged run never replaces a single one. Otherwise a late retry could undo a relocation and
+    /// reference a deleted object.
+    pub(super) fn merge(&mut self, runs: &[(StreamId, StreamEpoch, Run)]) -> CommandResult {
+        let mut applied = false;
+        for (id, epoch, run) in runs {
+            let first = self.state.stream(*id).and_then(|stream| stream.runs.from(run.start).next());
+            if first.is_some_and(|first| first.end < run.end) {
+                applied |= self.replace(*id, *epoch, run).is_ok();
+            }
+        }
+        Ok(if applied { Done::Applied(Answer::Done) } else { Done::Redundant(Answer::Done) })
     }
 
     /// The same bytes, elsewhere.

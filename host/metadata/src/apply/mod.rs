@@ -234,6 +234,7 @@ impl Apply<'_> {
             CancelTransfer { stream, epoch } => self.cancel_transfer(*stream, *epoch),
             RecoverSession { session, streams, last } => self.recover_session(*session, streams, *last),
             Replace { stream, epoch, run } => self.replace(*stream, *epoch, run),
+            Merge { runs } => self.merge(runs),
             Relocate { moved } => self.relocate(moved),
             Trim { stream, start } => self.trim(*stream, *start),
             SetRetention { stream, retention } => self.set_retention(*stream, *retention),

@@ -59,7 +59,7 @@ fn variant_names_and_positions_are_pinned() {
          ActivatePolicy LimitFaults RollBackPolicy ShadowPolicy RemovePolicy Report RefusePolicy \
          ResetPlacement Leave Subscribe GiveUp KeepLog PruneArchive Pin RemoveNode ReadmitNode \
          PruneSessions ActivateConfigured ShadowConfigured PlaceDecided OpenChecked TransferChecked \
-         Advertise SetAutoRebalance",
+         Advertise SetAutoRebalance Merge",
     );
     check_variants::<Piece>("Run Checkpoint");
     check_variants::<Outcome>("Applied Redundant Rejected");

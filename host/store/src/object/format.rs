@@ -3,6 +3,7 @@
 //! An object holds a header, the runs, the checkpoints, an index, and a short trailer that locates the index.
 //! The index has a checksum per block, so any range read can tell zeroed blocks from data.
 
+use crate::checksum::{crc32c, crc32c_append};
 use crate::header::{self, u32_at};
 use crate::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -49,7 +50,7 @@ impl Index {
         let index = postcard::to_stdvec(self).unwrap_or_default();
         let mut out = BytesMut::from(&index[..]);
         out.put_u32_le(index.len() as u32);
-        out.put_u32_le(crc32c::crc32c(&index));
+        out.put_u32_le(crc32c(&index));
         out.put_slice(MAGIC);
         out.freeze()
     }
@@ -84,7 +85,7 @@ impl Index {
         let end = suffix.len() - TRAILER;
         let start = end.checked_sub(len).ok_or("index is truncated")?;
         let (index, trailer) = (&suffix[start..end], &suffix[end..]);
-        if crc32c::crc32c(index) != u32_at(trailer, 4) {
+        if crc32c(index) != u32_at(trailer, 4) {
             return Err("index checksum mismatch".into());
         }
         let index: Index =
@@ -107,7 +108,7 @@ impl Index {
             let number = first + n;
             let end = (number as u64 + 1) * BLOCK_SIZE;
             let whole = block.len() as u64 == BLOCK_SIZE.min(self.data - (end - BLOCK_SIZE));
-            if !whole || self.blocks.get(number) != Some(&crc32c::crc32c(block)) {
+            if !whole || self.blocks.get(number) != Some(&crc32c(block)) {
                 let zeros = if block.iter().all(|byte| *byte == 0) { " (zeros)" } else { "" };
                 return Err(format!("checksum mismatch in the block at offset {}{zeros}", end - BLOCK_SIZE));
             }
@@ -123,7 +124,7 @@ pub(crate) fn checksums(parts: &[Bytes]) -> Vec<u32> {
         let mut rest = &part[..];
         while !rest.is_empty() {
             let (piece, next) = rest.split_at(rest.len().min(left));
-            crc = crc32c::crc32c_append(crc, piece);
+            crc = crc32c_append(crc, piece);
             left -= piece.len();
             if left == 0 {
                 blocks.push(std::mem::take(&mut crc));
@@ -214,7 +215,7 @@ mod tests {
             let mut bytes = bytes;
             if marked {
                 bytes.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-                let crc = crc32c::crc32c(&bytes[..bytes.len() - 4]);
+                let crc = crc32c(&bytes[..bytes.len() - 4]);
                 bytes.extend_from_slice(&crc.to_le_bytes());
                 bytes.extend_from_slice(MAGIC);
             }

@@ -1,6 +1,7 @@
 //! Reads a whole data object and checks the parts of it that the metadata references.
 
 use super::format::{BLOCK_SIZE, BODY_OFFSET, Index};
+use crate::checksum::crc32c;
 use crate::header::check_version;
 use crate::request::is_unreadable;
 use crate::{Store, StoreError, layout};
@@ -51,7 +52,7 @@ impl Inspection {
             }
         };
         match self.bytes.get(offset as usize..(offset + piece.bytes()) as usize) {
-            Some(bytes) if crc32c::crc32c(bytes) == crc => Ok(()),
+            Some(bytes) if crc32c(bytes) == crc => Ok(()),
             Some(_) => Err(format!("checksum mismatch in the run or checkpoint at offset {offset}")),
             None => Err(format!("truncated to {} bytes", self.bytes.len())),
         }

@@ -2,6 +2,7 @@
 
 use super::format::{self, BODY_OFFSET, Entry, Index};
 use crate::Store;
+use crate::checksum::{crc32c, crc32c_append};
 use crate::header::{self, Header, Kind};
 use crate::layout;
 use crate::request::Created;
@@ -125,7 +126,7 @@ impl Writer {
         let mut runs = Vec::with_capacity(self.pieces.len());
         for piece in &self.pieces {
             let len = total(&piece.bytes);
-            let crc = piece.bytes.iter().fold(0, |crc, bytes| crc32c::crc32c_append(crc, bytes));
+            let crc = piece.bytes.iter().fold(0, |crc, bytes| crc32c_append(crc, bytes));
             let end = Position(piece.start.0 + len);
             let run = Run { start: piece.start, end, object: key, offset, crc, written: piece.written };
             runs.push(StreamRun {
@@ -142,7 +143,7 @@ impl Writer {
             let Some(bytes) = &piece.checkpoint else { continue };
             // The caller's checkpoints are far below 4 GiB.
             let len = bytes.len() as u32;
-            run.checkpoint = Some(Checkpoint { object: key, offset, len, crc: crc32c::crc32c(bytes) });
+            run.checkpoint = Some(Checkpoint { object: key, offset, len, crc: crc32c(bytes) });
             parts.push(bytes.clone());
             offset += bytes.len() as u64;
         }

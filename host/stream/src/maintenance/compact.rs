@@ -1,32 +1,37 @@
 //! Merges small adjacent runs of open streams, so that metadata size and read cost do not grow with the
 //! number of commits.
 //!
-//! Compaction is size-tiered, so each byte is rewritten only a few times. One command swaps in the new
-//! object, and garbage collection deletes the old ones.
+//! Batches and data objects are both ordered by stream id, so a batch reads one range of each source object
+//! however many streams it has. One command swaps in the new object, and garbage collection deletes the old ones.
 
+use super::rewrite::BatchCapacity;
+use super::tiers::{MIN_RUNS, merge_sets};
 use crate::Inner;
 use crate::age::MergeWindows;
-use crate::api::StreamError;
 use crate::open::{OpenStream, Phase};
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count};
-use headwater_metadata::{Command, Position, Run};
-use headwater_store::compact;
-use headwater_store::object;
-use std::ops::Range;
+use headwater_metadata::version::V15;
+use headwater_metadata::{Command, Piece, Position, Run};
+use headwater_store::object::{Object, ReadError, Writer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Streams compacted concurrently, so that runs do not pile up on a slow store.
+/// Concurrent uploads at cluster version 14, where each merge needs its own object.
 const CONCURRENCY: usize = 8;
-/// Minimum number of runs to merge.
-const MIN_RUNS: usize = 16;
-/// Minimum for small runs in a window that has ended and so gets no more.
-const MIN_FINAL_RUNS: usize = 4;
-/// Upper bound of the smallest size class.
-const SMALLEST_CLASS: u64 = 4 << 10;
-/// Ratio between consecutive size classes.
-const CLASS_RATIO: u64 = 8;
+
+/// Two or more adjacent runs that become one.
+struct Merge {
+    stream: Arc<OpenStream>,
+    runs: Vec<Run>,
+}
+
+/// A new object, and the number of runs that each of its runs replaces.
+struct Output {
+    object: Object,
+    replaced: Vec<usize>,
+}
 
 impl Inner {
     pub(crate) async fn compact_loop(self: Arc<Self>) {
@@ -39,151 +44,105 @@ impl Inner {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 () = self.env.clock.sleep(self.options.compact_every) => {}
             }
-            let all = stream::iter(self.registry.all());
-            all.for_each_concurrent(CONCURRENCY, |stream| self.clone().try_to_compact(stream)).await;
+            self.compact_all().await;
         }
     }
 
-    async fn try_to_compact(self: Arc<Self>, stream: Arc<OpenStream>) {
-        if *self.ended.borrow() || *self.stopping.borrow() {
-            return;
-        }
-        if let Err(error) = self.compact(&stream).await {
-            tracing::debug!(stream = %stream.id, %error, "compaction failed; will retry");
+    async fn compact_all(self: &Arc<Self>) {
+        let mut streams = self.registry.all().into_iter();
+        while self.check_session().is_ok() && !*self.stopping.borrow() {
+            let _lock = self.rewrite_lock.lock().await;
+            let inner = self.clone();
+            let (merges, rest) = self.env.blocking(move || (inner.plan_merges(&mut streams), streams)).await;
+            if merges.is_empty() {
+                return;
+            }
+            streams = rest;
+            let pieces: Vec<Piece> = merges.iter().flat_map(|it| &it.runs).copied().map(Piece::Run).collect();
+            let (inner, read) = (self.clone(), self.read_batch(&pieces).await);
+            let outputs = self.env.blocking(move || inner.concatenate(&merges, read)).await;
+            stream::iter(outputs).for_each_concurrent(CONCURRENCY, |output| self.replace(output)).await;
         }
     }
 
-    async fn compact(&self, stream: &OpenStream) -> Result<(), StreamError> {
+    /// Takes streams until a batch is full. Further merges of the last stream wait for the next pass.
+    fn plan_merges(&self, streams: &mut impl Iterator<Item = Arc<OpenStream>>) -> Vec<Merge> {
+        let Some(now_ms) = self.earliest_ms() else { return Vec::new() };
         let view = self.log.view();
-        let Some(committed) = view.stream(stream.id) else { return Ok(()) };
-        if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {
-            return Ok(());
-        }
-        let Some(now_ms) = self.earliest_ms() else { return Ok(()) };
-        // Skip trimmed runs retained for forks, which may have gaps.
-        let from = committed.start.max(Position(stream.lost_until.load(Relaxed)));
-        let runs: Vec<Run> = committed.runs.iter().filter(|run| run.end > from).copied().collect();
-        // Retry runs that failed to read separately, so that they do not block later runs.
-        let failed = Position(stream.failed_until.load(Relaxed));
-        let (failed, others) = runs.split_at(runs.partition_point(|run| run.end <= failed));
-        let windows = MergeWindows::of(&view, stream.id, now_ms);
-        // Merge only one set per pass, because the view is stale afterwards.
-        if !self.merge(stream, others, windows).await? {
-            self.merge(stream, failed, windows).await?;
-            stream.failed_until.store(0, Relaxed);
-        }
-        Ok(())
-    }
-
-    /// Merges some of `runs`. Returns false if none are worth merging.
-    async fn merge(
-        &self,
-        stream: &OpenStream,
-        runs: &[Run],
-        windows: MergeWindows,
-    ) -> Result<bool, StreamError> {
-        let chosen = windows
-            .split(runs)
-            .find_map(|(runs, is_final)| Some(&runs[choose(runs, self.options.run_bytes, is_final)?]));
-        let Some(merged) = chosen else { return Ok(false) };
-        let read = compact::concatenate(
-            &self.store,
-            &self.rewrite_permits,
-            &self.keys,
-            stream.id,
-            stream.epoch,
-            merged,
-        )
-        .await;
-        if let (Err(error), Some(last)) = (&read, merged.last()) {
-            let mark = if error.is_loss() { &stream.lost_until } else { &stream.failed_until };
-            mark.store(last.end.0, Relaxed);
-        }
-        let object = read.map_err(crate::lifecycle::acquire::store_error)?;
-        let _guard = self.guard_objects([object.key]);
-        let put = object::put(&self.store, &object).await;
-        put.map_err(|error| StreamError::Store(error.to_string().into()))?;
-        let Some(run) = object.runs.first().and_then(|run| run.run) else { return Ok(true) };
-        let outcome = self.settle(Command::Replace { stream: stream.id, epoch: stream.epoch, run }).await?;
-        if self.log.view().refers_to(object.key) {
-            count(&self.counters.compactions);
-            add(&self.counters.compacted_runs, merged.len() as u64);
-        } else {
-            tracing::debug!(stream = %stream.id, ?outcome, "compaction was not applied");
-        }
-        Ok(true)
-    }
-}
-
-/// Picks adjacent runs up to one size class, totalling at most `largest` bytes. Prefers the smallest class.
-fn choose(runs: &[Run], largest: u64, is_final: bool) -> Option<Range<usize>> {
-    let mut class = SMALLEST_CLASS;
-    while class <= largest {
-        let is_small = class <= SMALLEST_CLASS * CLASS_RATIO;
-        let min_runs = if is_final && is_small { MIN_FINAL_RUNS } else { MIN_RUNS };
-        let (mut from, mut bytes) = (0, 0);
-        for (i, run) in runs.iter().enumerate() {
-            if run.bytes() >= class || bytes + run.bytes() > largest {
-                if should_merge(&runs[from..i], bytes, min_runs) {
-                    return Some(from..i);
+        let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.store.memory()));
+        for stream in streams {
+            let Some(committed) = view.stream(stream.id) else { continue };
+            if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {
+                continue;
+            }
+            // Skip trimmed runs retained for forks, which may have gaps.
+            let from = committed.start.max(Position(stream.lost_until.load(Relaxed)));
+            let runs: Vec<Run> = committed.runs.iter().filter(|run| run.end > from).copied().collect();
+            // Retry runs that failed to read separately, so that they do not block later runs.
+            let failed = Position(stream.failed_until.swap(0, Relaxed));
+            let (failed, others) = runs.split_at(runs.partition_point(|run| run.end <= failed));
+            let windows = MergeWindows::of(&view, stream.id, now_ms);
+            let groups = windows.split(others).chain(windows.split(failed));
+            for runs in groups.flat_map(|(runs, is_final)| merge_sets(runs, self.options.run_bytes, is_final))
+            {
+                merges.push(Merge { stream: stream.clone(), runs: runs.to_vec() });
+                capacity.add(runs.len(), runs.iter().map(Run::bytes).sum());
+                if capacity.is_full() {
+                    return merges;
                 }
-                (from, bytes) = (i, 0);
-            }
-            if run.bytes() >= class {
-                from = i + 1;
-            } else {
-                bytes += run.bytes();
             }
         }
-        if should_merge(&runs[from..], bytes, min_runs) {
-            return Some(from..runs.len());
-        }
-        class = class.saturating_mul(CLASS_RATIO);
+        merges
     }
-    None
-}
 
-/// Requires enough runs, and avoids rewriting a large run to absorb small ones.
-fn should_merge(runs: &[Run], bytes: u64, min_runs: usize) -> bool {
-    let largest = runs.iter().map(Run::bytes).max().unwrap_or(0);
-    runs.len() >= min_runs && (largest < SMALLEST_CLASS || bytes >= 4 * largest)
-}
+    /// Builds the new objects. `read` has one result for each run of `merges`, in order.
+    fn concatenate(&self, merges: &[Merge], read: Vec<Result<Bytes, ReadError>>) -> Vec<Output> {
+        let per_object = if self.log.view().version() >= V15 { usize::MAX } else { 1 };
+        let mut read = read.into_iter();
+        let outputs = merges.chunks(per_object).filter_map(|merges| {
+            let (mut writer, mut replaced) = (Writer::new(0), Vec::new());
+            for merge @ Merge { stream, runs } in merges {
+                let Some(bytes) = merge.join(read.by_ref().take(runs.len()).collect()) else { continue };
+                writer.set_written(runs.iter().map(|run| run.written).max().unwrap_or_default());
+                writer.add(stream.id, stream.epoch, runs[0].start, [bytes], None, false);
+                replaced.push(runs.len());
+            }
+            (!writer.is_empty()).then(|| Output { object: writer.finish(&self.keys), replaced })
+        });
+        outputs.collect()
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use headwater_metadata::{Epoch, NodeId, ObjectKey, Position, Session};
-
-    fn runs(lens: &[u64]) -> Vec<Run> {
-        let session = Session { node: NodeId(1), epoch: Epoch(1) };
-        let mut end = 0;
-        let run = |(number, len): (usize, &u64)| {
-            let start = end;
-            end += len;
-            let object = ObjectKey { session, number: number as u64 };
-            Run { start: Position(start), end: Position(end), object, offset: 0, crc: 0, written: 0 }
+    async fn replace(&self, Output { object, replaced }: Output) {
+        let runs: Vec<_> = object.runs.iter().filter_map(|it| Some((it.stream, it.epoch, it.run?))).collect();
+        let command = match runs[..] {
+            [(stream, epoch, run)] => Command::Replace { stream, epoch, run },
+            _ => Command::Merge { runs: runs.clone() },
         };
-        lens.iter().enumerate().map(run).collect()
+        if let Err(error) = self.install(object, command).await {
+            tracing::debug!(%error, "compaction failed; will retry");
+        }
+        let view = self.log.view();
+        for ((id, _, run), replaced) in runs.iter().zip(replaced) {
+            if view.stream(*id).is_some_and(|stream| stream.runs.from(run.start).next() == Some(run)) {
+                count(&self.counters.compactions);
+                add(&self.counters.compacted_runs, replaced as u64);
+            }
+        }
     }
+}
 
-    #[test]
-    fn enough_runs_of_a_size_are_joined() {
-        let mb = 1 << 20;
-        let chosen = |lens: &[u64]| choose(&runs(lens), 4 * mb, false);
-        assert_eq!(chosen(&[1; 15]), None);
-        assert_eq!(chosen(&[1; 16]), Some(0..16));
-        assert_eq!(chosen(&[&[mb][..], &[1; 20]].concat()), Some(1..21));
-        assert_eq!(chosen(&[&[1; 8][..], &[mb], &[1; 8]].concat()), None, "not worth a megabyte");
-        assert_eq!(
-            chosen(&[&[5000; 3][..], &[1; 20], &[5000; 3]].concat()),
-            Some(3..23),
-            "the smallest first"
-        );
-        assert_eq!(chosen(&[5000; 16]), Some(0..16));
-        assert_eq!(chosen(&[mb; 100]), None, "only what fits together");
-        assert_eq!(chosen(&[mb / 8; 100]), Some(0..32), "as much as fits together");
-        assert_eq!(chosen(&[]), None);
-        assert_eq!(choose(&runs(&[1; 4]), 4 * mb, true), Some(0..4));
-        assert_eq!(choose(&runs(&[mb; 4]), 4 * mb, true), None);
+impl Merge {
+    /// Joins the contents of the runs, or records a failed read for the next pass.
+    fn join(&self, read: Vec<Result<Bytes, ReadError>>) -> Option<Bytes> {
+        let stream = &self.stream;
+        match read.into_iter().collect::<Result<Vec<_>, _>>() {
+            Ok(parts) => Some(parts.concat().into()),
+            Err(error) => {
+                tracing::debug!(stream = %stream.id, %error, "failed to read runs for compaction");
+                let mark = if error.is_loss() { &stream.lost_until } else { &stream.failed_until };
+                mark.fetch_max(self.runs.last()?.end.0, Relaxed);
+                None
+            }
+        }
     }
 }

@@ -3,5 +3,7 @@
 mod compact;
 pub(crate) mod orphans;
 pub mod relocate;
+mod rewrite;
 mod sweep;
+mod tiers;
 mod trim;

@@ -4,17 +4,14 @@
 //! Relocation does not change contents, so any node may run it regardless of ownership; the leader does. It
 //! copies only a fraction of what it frees, so it terminates.
 
+use super::rewrite::{BatchCapacity, MAX_INPUTS};
 use crate::api::StreamError;
-use crate::write::commit::OBJECT_BYTES;
 use crate::{Inner, Streams};
-use bytes::Bytes;
-use futures_util::stream::{self, StreamExt};
 use headwater_env::add;
 use headwater_metadata::{
-    Command, Moved, ObjectKey, Outcome, Piece, Position, Run, StreamEpoch, StreamId, StreamRun, View,
+    Command, Moved, ObjectKey, Piece, Position, Run, StreamEpoch, StreamId, StreamRun, View,
 };
-use headwater_store::compact::AT_ONCE;
-use headwater_store::object::{self, ReadError, Writer};
+use headwater_store::object::Writer;
 use std::collections::BTreeSet;
 
 /// Alias of [`LostObjects`].
@@ -24,8 +21,6 @@ pub use self::LostObjects as Lost;
 const SPARSE_RATIO: u64 = 4;
 /// Minimum reclaimable bytes for a round.
 const MIN_RECLAIM_BYTES: u64 = 1 << 20;
-/// Maximum runs and checkpoints per round.
-const MAX_PIECES: usize = 2_000;
 
 /// Objects with lost data. Relocation skips them, and they stay until they are unreferenced.
 #[derive(Default)]
@@ -72,9 +67,42 @@ impl Inner {
         if dead.iter().sum::<u64>() < MIN_RECLAIM_BYTES {
             return Ok(false);
         }
-        let live = self.env.blocking(move || live_pieces(&view, &objects)).await;
-        let reads: Vec<_> = live.iter().map(|it| self.read_piece(it.piece)).collect();
-        let read: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
+        let mut live = self.env.blocking(move || live_pieces(&view, &objects)).await;
+        let mut progressed = false;
+        while !live.is_empty() {
+            let _lock = self.rewrite_lock.lock().await;
+            let batch = self.next_relocation(&mut live);
+            progressed |= self.relocate_batch(&batch, lost, skipped).await?;
+        }
+        Ok(progressed)
+    }
+
+    /// Takes a batch from the end of `live`, and orders it by stream for compaction.
+    fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
+        let view = self.log.view();
+        let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.store.memory()));
+        while !capacity.is_full()
+            && let Some(it) = live.pop()
+        {
+            if view.refers_to(it.piece.object()) {
+                capacity.add(1, it.piece.bytes());
+                batch.push(it);
+            }
+        }
+        batch.reverse();
+        batch.sort_by_key(|it| it.stream);
+        batch
+    }
+
+    /// Copies `live` into one new object. Returns true if anything moved.
+    async fn relocate_batch(
+        &self,
+        live: &[LivePiece],
+        lost: &mut BTreeSet<ObjectKey>,
+        skipped: &mut BTreeSet<ObjectKey>,
+    ) -> Result<bool, StreamError> {
+        let pieces: Vec<Piece> = live.iter().map(|it| it.piece).collect();
+        let read = self.read_batch(&pieces).await;
         // The command carries each run's original timestamp.
         let mut writer = Writer::new(0);
         let mut copied = Vec::new();
@@ -97,42 +125,28 @@ impl Inner {
             return Ok(false);
         }
         let object = writer.finish(&self.keys);
-        let _guard = self.guard_objects([object.key]);
-        let put = object::put(&self.store, &object).await;
-        put.map_err(|error| StreamError::Store(error.to_string().into()))?;
         let moved: Vec<Moved> =
             copied.iter().zip(&object.runs).filter_map(|(it, to)| moved(it, to)).collect();
-        let count = moved.len() as u64;
-        let outcome = self.settle(Command::Relocate { moved }).await?;
-        let applied = matches!(outcome, Outcome::Applied(_)) && self.log.view().refers_to(object.key);
+        let (key, count) = (object.key, moved.len() as u64);
+        self.install(object, Command::Relocate { moved }).await?;
+        let applied = self.log.view().refers_to(key);
         if applied {
             add(&self.counters.relocated, count);
         }
         Ok(applied)
     }
-
-    async fn read_piece(&self, piece: Piece) -> Result<Bytes, ReadError> {
-        // The semaphore is never closed.
-        let _permit = self.rewrite_permits.acquire().await;
-        match &piece {
-            Piece::Run(run) => object::read_run(&self.store, run).await,
-            Piece::Checkpoint(checkpoint) => object::read_checkpoint(&self.store, checkpoint).await,
-        }
-    }
 }
 
-/// Returns the live pieces of `objects`, as many as fit into one new object.
+/// Returns live pieces of `objects`, grouped by object so that each is read once. The scan visits every
+/// stream, so it collects enough for several batches.
 fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
-    let mut bytes = 0;
-    let pieces = view.pieces_in(|object| objects.contains(&object)).take_while(|(_, piece)| {
-        let fits = bytes < OBJECT_BYTES;
-        bytes += piece.bytes();
-        fits
-    });
-    pieces
-        .take(MAX_PIECES)
+    let mut live: Vec<_> = view
+        .pieces_in(|object| objects.contains(&object))
+        .take(MAX_INPUTS)
         .map(|(stream, piece)| LivePiece { stream: stream.id, epoch: stream.epoch, end: stream.end, piece })
-        .collect()
+        .collect();
+    live.sort_by_key(|it| it.piece.object());
+    live
 }
 
 /// Describes a piece's new location, preserving its timestamp.

@@ -7,119 +7,66 @@
 
 use crate::api::StreamError;
 use crate::log::note_reached;
-use crate::open::{Ended, OpenStream};
-use crate::{Inner, seconds};
+use crate::open::{Ended, OpenStream, UncommittedRun};
+use crate::{Inner, Now, seconds};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use headwater_env::{add, count, fail_point};
-use headwater_metadata::{Answer, Command, Outcome, Ownership, Position, StreamId, StreamRun, WalSeq};
+use headwater_metadata::{
+    Answer, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
+};
+use headwater_store::Kind;
 use headwater_store::object::{self, Object, Writer};
-use headwater_store::wal::Extent;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::Notify;
 
-/// Durable uncommitted bytes that trigger a commit.
-const TRIGGER_BYTES: u64 = 16 << 20;
 /// Target size of a data object.
 pub(crate) const OBJECT_BYTES: u64 = 32 << 20;
 /// Maximum runs per `Commit`, to keep its log entry small.
 pub(crate) const MAX_RUNS: usize = 2_000;
-/// Maximum bytes per round.
-const ROUND_BYTES: u64 = 64 << 20;
-
-/// Wakes the commit task.
-#[derive(Default)]
-pub struct CommitSignal {
-    wake: Notify,
-    requested: AtomicBool,
-    bytes: AtomicU64,
-}
-
-impl CommitSignal {
-    /// Requests an immediate commit.
-    pub fn request(&self) {
-        self.requested.store(true, Ordering::Release);
-        self.wake.notify_one();
-    }
-
-    /// Records newly durable bytes.
-    pub fn durable(&self, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        if self.requested.load(Ordering::Acquire) {
-            self.wake.notify_one();
-        }
-    }
-}
+/// Lower bound on the target size of a round.
+const MIN_ROUND_BYTES: u64 = 2 << 20;
+/// Rounds are cheap on a disk, and small ones reuse their buffers.
+const FILE_ROUND_BYTES: u64 = 8 << 20;
 
 /// The end position and EOF flag that a round commits for each stream.
 type Covered = BTreeMap<StreamId, (Arc<OpenStream>, Position, bool)>;
 
+/// One stream's part of a round.
+struct Part {
+    stream: Arc<OpenStream>,
+    runs: Vec<UncommittedRun>,
+    checkpoint: Option<Bytes>,
+}
+
 impl Inner {
-    pub(crate) async fn commit_loop(self: Arc<Self>) {
-        let tick = (self.options.commit_age / 4).clamp(Duration::from_millis(5), Duration::from_millis(500));
-        let mut last = self.env.clock.monotonic();
-        let mut ended = self.ended.subscribe();
-        loop {
-            tokio::select! {
-                biased;
-                _ = ended.wait_for(|ended| *ended) => return,
-                () = self.signal.wake.notified() => {}
-                () = self.env.clock.sleep(tick) => {}
-            }
-            while self.is_due(last) {
-                last = self.env.clock.monotonic();
-                self.signal.requested.store(false, Ordering::Release);
-                self.signal.bytes.store(0, Ordering::Relaxed);
-                match self.commit_all().await {
-                    Ok(true) => {}
-                    Ok(false) => break,
-                    Err(StreamError::Fenced) => return,
-                    Err(error) => {
-                        tracing::warn!(%error, "commit failed; retrying");
-                        self.env.clock.sleep(Duration::from_millis(500)).await;
-                    }
-                }
-            }
-        }
-    }
-
-    /// `last`: when the last commit began.
-    fn is_due(&self, last: Duration) -> bool {
-        if *self.ended.borrow() {
-            return false;
-        }
-        // Objects without records (proofs) are trimmed too.
-        let (objects, _) = self.wal.backlog();
-        if objects >= self.options.commit_objects {
-            return true;
-        }
-        let requested = self.signal.requested.load(Ordering::Acquire)
-            || self.signal.bytes.load(Ordering::Relaxed) >= TRIGGER_BYTES;
-        if requested && self.registry.is_dirty() {
-            return true;
-        }
-        // A WAL with only committed records or records of deleted streams still needs trimming.
-        let since = self.registry.oldest_dirty().or((objects > 0).then_some(last));
-        since.is_some_and(|since| self.env.clock.monotonic().saturating_sub(since) >= self.options.commit_age)
-    }
-
     /// Commits all dirty streams in as many rounds as needed. Returns false if there was nothing to do.
-    async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
+    pub(super) async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
+        let trim = self.applied_trim();
         let mut dirty = VecDeque::from(self.registry.take_dirty());
-        loop {
+        let result = loop {
             let result = self.commit_round(&mut dirty).await;
             if dirty.is_empty() {
-                return result;
+                break result;
             }
             // Sorting many dirty streams is expensive. Re-sort only to prioritize a newly requested commit.
-            if result.is_err() || self.signal.requested.load(Ordering::Acquire) {
+            if result.is_err() || self.signal.is_requested() {
                 self.registry.put_back(dirty.into());
-                self.signal.requested.store(true, Ordering::Release);
-                return result;
+                self.signal.request();
+                break result;
             }
+        };
+        if let Err(error) = &result
+            && *error != StreamError::Fenced
+        {
+            tracing::warn!(%error, "commit failed; retrying");
         }
+        if self.applied_trim() > trim {
+            // Slow deletes must not delay commits.
+            tokio::spawn(self.trim_wal());
+        }
+        result
     }
 
     /// Commits streams from the front of `dirty`. Returns false if there was nothing to do.
@@ -127,7 +74,11 @@ impl Inner {
         self: &Arc<Self>,
         dirty: &mut VecDeque<Arc<OpenStream>>,
     ) -> Result<bool, StreamError> {
-        let (objects, covered) = self.collect(dirty, self.commit_time_ms().await);
+        let started = Now { wall_ms: self.commit_time_ms().await, monotonic: self.env.clock.monotonic() };
+        let (inner, mut queue) = (self.clone(), std::mem::take(dirty));
+        let build = move || (inner.build_objects(inner.collect(&mut queue), started), queue);
+        let ((objects, covered), rest) = self.env.blocking(build).await;
+        *dirty = rest;
         let _guard = self.guard_objects(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
         for (stream, ..) in covered.values() {
@@ -138,23 +89,24 @@ impl Inner {
         result
     }
 
-    /// Builds one round's data objects from the front of `dirty`.
-    fn collect(&self, dirty: &mut VecDeque<Arc<OpenStream>>, now_ms: u64) -> (Vec<Object>, Covered) {
-        let (view, now, now_s) = (self.log.view(), self.env.clock.monotonic(), seconds(now_ms));
-        let mut covered = Covered::new();
-        let mut objects = Vec::new();
-        let mut writer = Writer::new(now_s);
-        let (mut runs, mut bytes) = (0, 0);
+    /// Takes one round from the front of `dirty`, ordered by stream id for compaction.
+    fn collect(&self, dirty: &mut VecDeque<Arc<OpenStream>>) -> Vec<Part> {
+        let view = self.log.view();
+        // Small records are copied, so a round takes memory of its own.
+        let limit = (self.options.uncommitted_bytes as u64 / 8).clamp(MIN_ROUND_BYTES, OBJECT_BYTES);
+        let target = if self.store.kind() == Kind::File { limit.min(FILE_ROUND_BYTES) } else { limit };
+        let (mut parts, mut runs, mut bytes) = (Vec::new(), 0, 0);
         while runs < MAX_RUNS
-            && bytes < ROUND_BYTES
+            && bytes < target
             && let Some(stream) = dirty.pop_front()
         {
             stream.clear_dirty();
             let by_time = view.retention(stream.id).age.is_some();
-            let Some(part) = stream.uncommitted(self.options.run_bytes, ROUND_BYTES - bytes, by_time) else {
+            // A stream may overshoot the target, because a remainder would hold back the trim point.
+            let Some(part) = stream.uncommitted(self.options.run_bytes, 2 * limit - bytes, by_time) else {
                 continue;
             };
-            let last = part.runs.len() - 1;
+            #[allow(unused_mut, reason = "only the fail point changes it")]
             let mut checkpoint = part.writers.as_ref().map(|writers| Bytes::from(writers.encode()));
             // Planted bug: see tests/simulation/planted.rs.
             headwater_env::fail_point_blocking!("bug.drop_producers", {
@@ -163,17 +115,30 @@ impl Inner {
                 }
             });
             bytes += checkpoint.as_ref().map_or(0, Bytes::len) as u64;
-            for (i, run) in part.runs.into_iter().enumerate() {
+            bytes += part.runs.iter().map(|run| run.end.0 - run.start.0).sum::<u64>();
+            runs += part.runs.len();
+            parts.push(Part { stream, runs: part.runs, checkpoint });
+        }
+        parts.sort_by_key(|part| part.stream.id);
+        parts
+    }
+
+    fn build_objects(&self, parts: Vec<Part>, started: Now) -> (Vec<Object>, Covered) {
+        // The timestamp must not precede records that arrived after the round started.
+        let now = self.env.clock.monotonic();
+        let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
+        let (mut objects, mut covered, mut writer) = (Vec::new(), Covered::new(), Writer::new(0));
+        for Part { stream, runs, mut checkpoint } in parts {
+            let last = runs.len() - 1;
+            for (i, run) in runs.into_iter().enumerate() {
                 let checkpoint = if i == last { checkpoint.take() } else { None };
-                runs += 1;
-                bytes += run.end.0 - run.start.0;
                 covered.insert(stream.id, (stream.clone(), run.end, run.eof));
                 // A late commit, as after a quorum loss, must not make the records younger.
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
                 writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
                 writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
                 if writer.len() >= OBJECT_BYTES {
-                    let full = std::mem::replace(&mut writer, Writer::new(now_s));
+                    let full = std::mem::replace(&mut writer, Writer::new(0));
                     objects.push(full.finish(&self.keys));
                 }
             }
@@ -189,11 +154,10 @@ impl Inner {
         objects: &[Object],
         covered: &Covered,
     ) -> Result<bool, StreamError> {
-        for object in objects {
-            self.put(object).await?;
-        }
+        let puts: Vec<_> = objects.iter().map(|object| self.put(object)).collect();
+        try_join_all(puts).await?;
         fail_point!("commit.object_put");
-        let trim = self.wal.trim_point(|extent| self.covers(covered, extent));
+        let trim = self.trim_point(covered);
         // An ending session unloads its streams, which makes their WAL records look obsolete. It is marked
         // ended first, so this check prevents proposing a trim point that is too high.
         self.check_session()?;
@@ -217,8 +181,6 @@ impl Inner {
         add(&self.counters.commit_objects, objects);
         let stuck =
             covered.values().filter(|(stream, end, eof)| !self.apply_commit(stream, *end, *eof)).count();
-        // Slow deletes must not delay commits.
-        tokio::spawn(self.trim_wal());
         if stuck > 0 {
             return Err(StreamError::unavailable("the metadata log rejected a commit"));
         }
@@ -244,18 +206,26 @@ impl Inner {
         }
     }
 
-    /// Whether a WAL extent is committed, about to be committed, or obsolete.
-    fn covers(&self, covered: &Covered, extent: &Extent) -> bool {
-        let Some(stream) = self.registry.get(extent.stream) else { return true };
-        if stream.epoch != extent.epoch {
-            return stream.epoch > extent.epoch;
-        }
+    /// The first WAL group with a record that is not committed, about to be committed, or obsolete.
+    fn trim_point(&self, covered: &Covered) -> WalSeq {
+        // The scan delays acknowledgements, so look up each stream once. A stale entry only stops it earlier.
+        let mut ends: HashMap<StreamId, Option<(StreamEpoch, Position, bool)>> = HashMap::new();
+        self.wal.trim_point(|extent| {
+            let known = ends.entry(extent.stream).or_default();
+            *known = known.or_else(|| self.covered_end(covered, extent.stream));
+            known.is_none_or(|(epoch, end, eof)| {
+                epoch > extent.epoch || (epoch == extent.epoch && end >= extent.end && (eof || !extent.eof))
+            })
+        })
+    }
+
+    /// The epoch, committed end and EOF flag of an open stream after this round.
+    fn covered_end(&self, covered: &Covered, id: StreamId) -> Option<(StreamEpoch, Position, bool)> {
+        let stream = self.registry.get(id)?;
         let published = stream.published();
-        let about_to = covered.get(&extent.stream).filter(|(current, ..)| Arc::ptr_eq(current, &stream));
-        let (end, eof) = about_to.map_or((published.committed, published.committed_eof), |(_, end, eof)| {
-            ((*end).max(published.committed), *eof || published.committed_eof)
-        });
-        end >= extent.end && (eof || !extent.eof)
+        let about_to = covered.get(&id).filter(|(current, ..)| Arc::ptr_eq(current, &stream));
+        let (end, eof) = about_to.map_or((Position(0), false), |(_, end, eof)| (*end, *eof));
+        Some((stream.epoch, end.max(published.committed), eof || published.committed_eof))
     }
 
     /// Forgets the WAL below the applied trim point and returns a future that deletes it.

@@ -3,5 +3,6 @@
 pub(crate) mod append;
 pub mod checkpoint;
 pub(crate) mod commit;
+pub(crate) mod schedule;
 pub mod tail;
 pub(crate) mod uncommitted;

@@ -1,0 +1,58 @@
+//! The batch limits and I/O that compaction and relocation share.
+
+use crate::Inner;
+use crate::api::StreamError;
+use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
+use bytes::Bytes;
+use headwater_metadata::{Command, Piece};
+use headwater_store::MemoryBudget;
+use headwater_store::object::{self, Object, ReadError};
+
+/// Maximum pieces that a batch reads, which bounds the time to apply its command.
+pub const MAX_INPUTS: usize = 40_000;
+
+/// The remaining capacity of a batch. The last addition may exceed it.
+pub struct BatchCapacity {
+    bytes: u64,
+    inputs: usize,
+    outputs: usize,
+}
+
+impl BatchCapacity {
+    /// Takes half of the budget. The rest is for responses in flight and the last addition.
+    pub fn new(memory: MemoryBudget) -> BatchCapacity {
+        BatchCapacity {
+            bytes: OBJECT_BYTES.min(memory.rewrites() / 2),
+            inputs: MAX_INPUTS,
+            outputs: MAX_RUNS,
+        }
+    }
+
+    /// Accounts for one new piece that is made from `inputs` old ones.
+    pub fn add(&mut self, inputs: usize, bytes: u64) {
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.inputs = self.inputs.saturating_sub(inputs);
+        self.outputs = self.outputs.saturating_sub(1);
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes == 0 || self.inputs == 0 || self.outputs == 0
+    }
+}
+
+impl Inner {
+    /// Reads a batch. The caller holds `rewrite_lock` until it has dropped the bytes.
+    pub(super) async fn read_batch(&self, pieces: &[Piece]) -> Vec<Result<Bytes, ReadError>> {
+        object::read_pieces(&self.store, pieces, self.store.memory().rewrites() / 4).await
+    }
+
+    /// Uploads an object and proposes the only command that may reference it. Between two commands, the
+    /// object could be unlinked and deleted.
+    pub(super) async fn install(&self, object: Object, command: Command) -> Result<(), StreamError> {
+        let _guard = self.guard_objects([object.key]);
+        let put = object::put(&self.store, &object).await;
+        put.map_err(|error| StreamError::Store(error.to_string().into()))?;
+        drop(object);
+        self.settle(command).await.map(drop)
+    }
+}
