@@ -11,14 +11,21 @@ mod disk;
 #[cfg(feature = "faults")]
 #[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
+mod page_cache;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
 mod real;
+#[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "real threads spin in real time")]
+pub mod serial;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on tokio's paused clock")]
 pub mod sim;
 #[doc(hidden)]
 pub mod stderr;
 #[doc(hidden)]
 pub mod task;
+mod timeout;
+#[doc(hidden)]
+pub mod wake;
 
 pub use backoff::Backoff;
 pub use counters::{add, count, raise};
@@ -36,6 +43,13 @@ use tokio::task::JoinHandle;
 
 /// A boxed future, for object-safe async methods.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Boxes a large or rarely awaited future, so that it enlarges neither its caller's future nor its stack frame.
+#[doc(hidden)]
+#[inline(never)]
+pub fn boxed<'a, F: Future + Send + 'a>(create: impl FnOnce() -> F) -> BoxFuture<'a, F::Output> {
+    Box::pin(create())
+}
 
 /// A node's environment. Cheap to clone.
 #[derive(Clone)]
@@ -105,14 +119,14 @@ impl Env {
     }
 
     /// Runs `future` for at most `limit`. Returns `None` on timeout.
-    pub async fn timeout<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
-        // A busy future exhausts the task's cooperative budget, which would starve the timer.
-        let expired = tokio::task::coop::unconstrained(self.clock.sleep(limit));
-        tokio::select! {
-            biased;
-            output = future => Some(output),
-            () = expired => None,
-        }
+    pub fn timeout<F: Future>(&self, limit: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+        timeout::Timeout::new(&*self.clock, limit, future)
+    }
+
+    /// Runs `future` with one timer for all its calls of [`Env::timeout`].
+    #[doc(hidden)]
+    pub fn with_shared_timer<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+        timeout::SharedTimer::new(&*self.clock, future)
     }
 }
 

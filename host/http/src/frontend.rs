@@ -1,9 +1,11 @@
 //! The entry point of every request.
 
 use crate::body::{Body, Upload};
+use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{live, subscriptions};
+use crate::memory::Pressure;
 use crate::request::{Sender, check_target, is_event_source, parse_head};
 use crate::response;
 use crate::route::{PolicyInput, Router};
@@ -11,11 +13,11 @@ use crate::settings::{ExtraOptions, Options};
 use crate::shared::Shared;
 use crate::spelling;
 use arc_swap::ArcSwapOption;
-use headwater_env::{Env, count};
+use headwater_env::{BoxFuture, Env, boxed, count};
 use headwater_metadata::{NodeId, canonical_name};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
 use headwater_node_protocol::headers::{self, names};
-use headwater_node_protocol::limits::{MAX_NAME, MAX_UPLOADS, REQUEST_TIMEOUT};
+use headwater_node_protocol::limits::{MAX_NAME, REQUEST_TIMEOUT};
 use headwater_node_protocol::name::{self, BadName};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
@@ -25,6 +27,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
@@ -67,8 +70,9 @@ impl Frontend {
     #[doc(hidden)]
     pub fn with_options(parts: Parts, extra: ExtraOptions) -> Frontend {
         let Parts { node, log, peers, policies, horizon, subscriptions, env, options } = parts;
-        let uploads = Arc::new(Semaphore::new(MAX_UPLOADS));
-        let id_prefix = env.entropy.u64();
+        let uploads = Arc::new(Semaphore::new(extra.memory.uploads));
+        let compression = Compression::new(env.clone(), extra.memory.compression);
+        let last_id = env.entropy.u64().into();
         let shared = Shared {
             node,
             log,
@@ -81,10 +85,13 @@ impl Frontend {
             extra,
             streams: ArcSwapOption::empty(),
             uploads,
+            pressure: (Pressure::Normal as u8).into(),
+            compression,
             counters: Arc::default(),
             forwarded: TaskTracker::new(),
+            events: Default::default(),
             stop: watch::Sender::new(false),
-            id_prefix,
+            last_id,
         };
         Frontend { shared: Arc::new(shared), remote: None }
     }
@@ -99,6 +106,12 @@ impl Frontend {
         self.shared.streams.store(streams.map(Arc::new));
     }
 
+    /// Sets how close the node is to its memory limit.
+    #[doc(hidden)]
+    pub fn set_memory_pressure(&self, pressure: Pressure) {
+        self.shared.pressure.store(pressure as u8, Relaxed);
+    }
+
     /// Ends live reads and [`listen`](crate::listen). Requests in flight finish.
     pub fn stop(&self) {
         self.shared.stop.send_replace(true);
@@ -110,16 +123,20 @@ impl Frontend {
     }
 
     /// Handles a client request.
-    pub async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
+    pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
         count(&self.shared.counters.requests);
-        self.respond(Sender::Client, request).await
+        self.clone().respond(Sender::Client, request)
     }
 
     /// Handles a request that another node forwarded.
-    pub async fn serve_forward(&self, request: Request<Incoming>) -> Response<ForwardBody> {
+    pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
+        Box::pin(self.respond_to_peer(request))
+    }
+
+    async fn respond_to_peer(&self, request: Request<Incoming>) -> Response<ForwardBody> {
         count(&self.shared.counters.relayed_here);
         let in_flight = self.shared.forwarded.token();
-        let response = self.respond(Sender::Peer, request).await;
+        let response = self.clone().respond(Sender::Peer, request).await;
         // The request ends with the body of its response.
         let ends = move |error| {
             let _ = &in_flight;
@@ -134,10 +151,9 @@ impl Frontend {
         self.shared.forwarded.wait().await;
     }
 
-    async fn respond(&self, sender: Sender, request: Request<Incoming>) -> Response<Body> {
+    async fn respond(self, sender: Sender, request: Request<Incoming>) -> Response<Body> {
         let (head, incoming) = request.into_parts();
-        let id =
-            response::request_id(&head.headers, || self.shared.id_prefix ^ self.shared.env.entropy.u64());
+        let id = response::request_id(&head.headers, || self.shared.next_id());
         let deadline = self.shared.env.clock.monotonic() + self.timeout(sender, &head.headers);
         let mut upload = Upload::new(&head, incoming, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
@@ -196,9 +212,12 @@ impl Frontend {
             return Ok(response::preflight(&head.headers));
         }
         check_target(head)?;
-        let name = spelling::effective_name(&self.shared.log.view(), head.uri.path())?;
         // A stream created at version 14 may have another spelling, which must not evade a rule.
-        let path = &*canonical_name(&name);
+        let path = &*canonical_name(head.uri.path());
+        let name = match path == head.uri.path() {
+            true => path.into(),
+            false => spelling::effective_name(&self.shared.log.view(), head.uri.path())?,
+        };
         let input = PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path };
         if let Some(canonical) = subscriptions::path::split(&name) {
             // An exact root or link wins, so keep the client's spelling where it means the same.
@@ -209,9 +228,9 @@ impl Frontend {
             if root.len() > MAX_NAME {
                 return Err(BadName::TooLong.into());
             }
-            input.admit_reserved(upload.deadline()).await?;
+            boxed(|| input.admit_reserved(upload.deadline())).await?;
             let reserved = subscriptions::Reserved { shared: &self.shared, head, root };
-            return reserved.handle(rest, upload).await;
+            return boxed(|| reserved.handle(rest, upload)).await;
         }
         let request = parse_head(head)?;
         name::check(&name)?;
@@ -239,4 +258,19 @@ pub fn starting(method: &Method) -> Response<ForwardBody> {
     Problem::unavailable("this node is starting", RETRY_AFTER)
         .into_response(method)
         .map(BodyExt::boxed_unsync)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The future is allocated and copied for every request. Use `boxed` for large branches.
+    #[test]
+    fn the_request_future_is_small() {
+        fn output_size<F>(_: fn(&Frontend, Request<Incoming>) -> F) -> usize {
+            size_of::<F>()
+        }
+        let size = output_size(Frontend::handle);
+        assert!(size <= 3 << 10, "{size} bytes");
+    }
 }

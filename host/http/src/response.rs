@@ -4,6 +4,7 @@
 
 use crate::body::Body;
 use headwater_node_protocol::headers::names;
+use headwater_node_protocol::hex;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 
@@ -19,7 +20,7 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
     "stream-next-offset, stream-up-to-date, stream-closed, stream-cursor, stream-ttl, stream-expires-at, \
      stream-sse-data-encoding, producer-epoch, producer-seq, producer-expected-seq, producer-received-seq, \
      location, retry-after, etag, content-type, content-encoding, vary, x-request-id, headwater-owner, \
-     headwater-policy, headwater-earliest-offset",
+     headwater-policy, headwater-earliest-offset, headwater-no-quorum",
 );
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const A_DAY: HeaderValue = HeaderValue::from_static("86400");
@@ -56,7 +57,7 @@ pub fn preflight(requested: &HeaderMap) -> Response<Body> {
 pub fn request_id(requested: &HeaderMap, new: impl FnOnce() -> u64) -> HeaderValue {
     let usable = |id: &&HeaderValue| id.len() <= 128 && !id.is_empty() && id.to_str().is_ok();
     requested.get(names::REQUEST_ID).filter(usable).cloned().unwrap_or_else(|| {
-        HeaderValue::try_from(format!("{:x}", new())).expect("hex digits are a header value")
+        HeaderValue::from_bytes(&hex::digits::<16>(new())).expect("hex digits are a header value")
     })
 }
 
@@ -81,8 +82,8 @@ pub fn restrict_caching(requested: &HeaderMap, response: &mut Response<Body>) {
 pub fn add_browser_headers(headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
     headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, HeaderValue::from_static("cross-origin"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+    headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, const { HeaderValue::from_static("cross-origin") });
 }
 
 const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");

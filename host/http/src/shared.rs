@@ -1,7 +1,9 @@
 //! State shared by all requests of a frontend.
 
+use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
+use crate::handlers::events::EventCache;
 use crate::settings::{ExtraOptions, Options};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
@@ -11,6 +13,7 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_policy::Policies;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
@@ -32,15 +35,24 @@ pub struct Shared {
     pub streams: ArcSwapOption<Streams>,
     /// Memory budget of request bodies, in bytes.
     pub uploads: Arc<Semaphore>,
+    /// The current [`Pressure`](crate::Pressure).
+    pub pressure: AtomicU8,
+    pub compression: Compression,
     pub counters: Arc<Counters>,
     /// Requests in flight that other nodes forwarded.
     pub forwarded: TaskTracker,
+    pub events: EventCache,
     pub stop: watch::Sender<bool>,
-    /// Mixed into generated request ids.
-    pub id_prefix: u64,
+    /// The last generated request id. Starts at a random value.
+    pub last_id: AtomicU64,
 }
 
 impl Shared {
+    /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
+    pub fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
+    }
+
     /// Waits until the local view includes every acknowledged metadata change.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<(), Problem> {
         self.with_deadline(deadline, self.log.barrier()).await?.map_err(|error| {

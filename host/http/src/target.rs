@@ -1,6 +1,6 @@
 //! Resolves a stream name in a metadata view.
 
-use headwater_metadata::{StreamId, View};
+use headwater_metadata::{Stream, StreamId, View};
 use headwater_node_protocol::offset::Lineage;
 use std::sync::Arc;
 
@@ -15,14 +15,20 @@ pub struct Target {
     pub lineage: Lineage,
     /// Its content type.
     pub content_type: Arc<str>,
+    /// The index of the view in which it was found.
+    pub index: u64,
 }
 
 impl Target {
     /// Finds a stream by name.
     pub fn find(view: &View, name: &str) -> Option<Target> {
-        let stream = view.stream_by_name(name)?;
+        view.stream_by_name(name).map(|stream| Target::of(view, stream))
+    }
+
+    /// Describes a stream of `view`.
+    pub fn of(view: &View, stream: &Stream) -> Target {
         let lineage = Lineage::of(view, stream);
         let (name, content_type) = (stream.name.clone(), stream.content_type.clone());
-        Some(Target { id: stream.id, name, lineage, content_type })
+        Target { id: stream.id, name, lineage, content_type, index: view.index() }
     }
 }

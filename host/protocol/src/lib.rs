@@ -2,6 +2,7 @@
 
 pub mod fields;
 pub mod headers;
+pub mod hex;
 pub mod json;
 pub mod limits;
 pub mod media;

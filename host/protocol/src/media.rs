@@ -7,12 +7,12 @@ pub fn essence(content_type: &str) -> &str {
 
 /// Whether two content types name the same media type.
 pub fn same_type(a: &str, b: &str) -> bool {
-    essence(a).eq_ignore_ascii_case(essence(b))
+    a == b || essence(a).eq_ignore_ascii_case(essence(b))
 }
 
 /// Whether a stream of this content type holds JSON messages, each stored with a comma behind it.
 pub fn is_json(content_type: &str) -> bool {
-    same_type(content_type, "application/json")
+    essence(content_type).eq_ignore_ascii_case("application/json")
 }
 
 /// Whether server-sent events carry this content type as text.

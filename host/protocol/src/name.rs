@@ -38,11 +38,11 @@ pub fn check(path: &str) -> Result<(), BadName> {
     if path.len() == 1 {
         return Err(BadName::Empty);
     }
-    if path.len() > MAX_NAME || path.matches('/').count() > MAX_SEGMENTS {
+    if path.len() > MAX_NAME || path.bytes().filter(|byte| *byte == b'/').count() > MAX_SEGMENTS {
         return Err(BadName::TooLong);
     }
     check_escapes(path.as_bytes())?;
-    if path.split('/').any(|segment| segment == RESERVED_SEGMENT) {
+    if path.as_bytes().split(|byte| *byte == b'/').any(|segment| segment == RESERVED_SEGMENT.as_bytes()) {
         return Err(BadName::Reserved);
     }
     Ok(())

@@ -6,10 +6,10 @@
 //!
 //! The shape is the version: another format must differ in length or separator, so that it is never misread.
 
+use crate::hex;
 use headwater_metadata::{Position, Stream, StreamId, View};
 use http::HeaderValue;
 use std::fmt;
-use std::sync::Arc;
 
 /// Where a read begins, as the client asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,27 +115,34 @@ impl Token {
         let back = |(at, _): &(Position, _)| BadOffset::Lost { next: lineage.token(*at) };
         Err(lost.map_or(BadOffset::Alien, back))
     }
+
+    fn to_ascii(self) -> [u8; TOKEN_LEN] {
+        let mut text = [self.separator.as_char() as u8; TOKEN_LEN];
+        text[..16].copy_from_slice(&hex::digits::<16>(self.position.0));
+        text[17..].copy_from_slice(&hex::digits::<8>(self.check.into()));
+        text
+    }
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{}{:08x}", self.position.0, self.separator.as_char(), self.check)
+        f.write_str(str::from_utf8(&self.to_ascii()).map_err(|_| fmt::Error)?)
     }
 }
 
 impl From<Token> for HeaderValue {
     fn from(token: Token) -> HeaderValue {
-        HeaderValue::try_from(token.to_string()).expect("hex digits are a header value")
+        HeaderValue::from_bytes(&token.to_ascii()).expect("hex digits are a header value")
     }
 }
 
 /// The offset lineage of a stream. A fork shares the offsets of inherited data with its source. After data
 /// loss, a stream likewise shares offsets with its earlier self up to the gap.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
     stream: StreamId,
     /// Ancestors and the positions up to which they apply, nearest first.
-    sources: Arc<[(Position, StreamId)]>,
+    sources: Vec<(Position, StreamId)>,
     /// How many leading sources are this stream before a data loss.
     losses: usize,
     separator: Separator,
@@ -156,7 +163,7 @@ impl Lineage {
             part = source;
         }
         let separator = if view.predates_v15(part.id) { Separator::Underscore } else { Separator::Hyphen };
-        Lineage { stream: stream.offsets, sources: sources.into(), losses: stream.losses.len(), separator }
+        Lineage { stream: stream.offsets, sources, losses: stream.losses.len(), separator }
     }
 
     /// Identifies the lineage. Changes after each data loss.

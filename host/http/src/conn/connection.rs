@@ -3,8 +3,10 @@
 //! hyper only times out HTTP/1 headers, and not before it has detected the version. This module also closes
 //! idle connections and those whose client stops reading. Request body timeouts are in `body.rs`.
 
+use crate::body::BoxError;
 use crate::conn::rejection;
 use bytes::{Buf, Bytes};
+use headwater_env::wake::Relay;
 use headwater_env::{Clock, Connection, Env};
 use http::{Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
@@ -23,6 +25,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 
 #[doc(hidden)]
 pub use self::{Executor as Answerers, Handlers as Answers, Timeouts as Patience};
@@ -141,35 +144,44 @@ where
         async move { Ok::<_, Infallible>(track(response.await, in_flight)) }
     });
     let mut serving = pin!(builder.serve_connection(TokioIo::new(socket), service));
-    let (mut stopping, mut told) = (false, false);
-    loop {
-        tokio::select! {
-            served = serving.as_mut() => return match served {
-                _ if told => Ended::Quiet,
-                Ok(()) => Ended::Closed,
-                Err(error) => {
-                    tracing::debug!(%error, "connection ended");
-                    let unreadable = error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse);
-                    if unreadable { Ended::Unreadable } else { Ended::Closed }
+    // Polling a watch channel takes a lock that other connections share.
+    let mut stop = pin!(Relay::new(unconstrained(async move { drop(stop.wait_for(|stop| *stop).await) })));
+    let (mut stopping, mut closing) = (false, false);
+    let supervised = async {
+        loop {
+            let left = if closing { CLOSE_TIMEOUT } else { activity.left(timeouts) };
+            let served = tokio::select! {
+                biased;
+                served = env.timeout(left, serving.as_mut()) => served,
+                () = stop.as_mut(), if !stopping => {
+                    stopping = true;
+                    serving.as_mut().graceful_shutdown();
+                    continue;
                 }
-            },
-            () = env.clock.sleep(if told { CLOSE_TIMEOUT } else { activity.left(timeouts) }) => {}
-            _ = stop.wait_for(|stop| *stop), if !stopping => {
-                stopping = true;
-                serving.as_mut().graceful_shutdown();
-                continue;
+            };
+            if let Some(served) = served {
+                return if closing { Ended::Quiet } else { ended(served) };
+            }
+            match activity.ends(timeouts) {
+                None => {}
+                Some(Ended::Quiet) if !closing => {
+                    // An HTTP/2 request may be in flight. It is served after GOAWAY.
+                    closing = true;
+                    serving.as_mut().graceful_shutdown();
+                }
+                Some(why) => return why,
             }
         }
-        match activity.ends(timeouts) {
-            None => {}
-            Some(Ended::Quiet) if !told => {
-                // An HTTP/2 request may be in flight. It is served after GOAWAY.
-                told = true;
-                serving.as_mut().graceful_shutdown();
-            }
-            Some(why) => return why,
-        }
-    }
+    };
+    // hyper wakes this task from within whenever a handler reads a request body.
+    Relay::new(env.with_shared_timer(supervised)).await
+}
+
+fn ended(served: Result<(), BoxError>) -> Ended {
+    let Err(error) = served else { return Ended::Closed };
+    tracing::debug!(%error, "connection ended");
+    let unreadable = error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse);
+    if unreadable { Ended::Unreadable } else { Ended::Closed }
 }
 
 /// Tracks which timeout applies to a connection.
@@ -289,9 +301,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         let activity = &self.in_flight.activity;
         // The next frame is polled once the client has accepted this one.
-        let handed = matches!(polled, Poll::Ready(Some(Ok(_)))).then(|| activity.clock.monotonic());
+        let handed = matches!(polled, Poll::Ready(Some(Ok(_))));
         // Over HTTP/1 there is no such task: the socket says as much.
-        let _ = FRAME_SENT_AT.try_with(|since| since.set(handed));
+        let _ = FRAME_SENT_AT.try_with(|since| since.set(handed.then(|| activity.clock.monotonic())));
         activity.state.lock().sent &= polled.is_pending();
         polled
     }
@@ -424,7 +436,7 @@ pub async fn part(mut io: Box<dyn Connection>, env: &Env) {
 mod tests {
     use super::*;
     use headwater_env::sim::World;
-    use http_body_util::Full;
+    use http_body_util::{BodyExt, Full};
 
     const TIMEOUTS: Timeouts = Timeouts {
         first: Duration::from_secs(30),
@@ -458,6 +470,37 @@ mod tests {
         }
         assert_eq!(serving.await.unwrap(), Ended::Quiet);
         assert!(env.clock.monotonic() - begun >= Duration::from_secs(61 + 90));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_with_a_body_schedules_the_task_once() {
+        let env = World::new(1).env("n");
+        let (mut client, server) = tokio::io::duplex(1 << 16);
+        let (_stop, stopped) = watch::channel(false);
+        let builder = Builder::new(Executor::new(&env, TIMEOUTS));
+        let clock = env.clock.clone();
+        let client = tokio::spawn(async move {
+            for _ in 0..10 {
+                client.write_all(b"POST / HTTP/1.1\r\ncontent-length: 4\r\n\r\necho").await.unwrap();
+                let mut response = [0; 1000];
+                let read = client.read(&mut response).await.unwrap();
+                assert!(response[..read].ends_with(b"echo"));
+                clock.sleep(Duration::from_secs(1)).await;
+            }
+        });
+        let requests = |request: Request<Incoming>| async {
+            Response::new(Full::new(request.into_body().collect().await.unwrap().to_bytes()))
+        };
+        let handlers = Handlers { requests, refusals: |_| Response::new(Bytes::new()) };
+        let mut serving = pin!(serve(Box::new(server), &builder, &env, TIMEOUTS, stopped, (), handlers));
+        let mut polls = 0;
+        let counted = std::future::poll_fn(|context| {
+            polls += 1;
+            serving.as_mut().poll(context)
+        });
+        assert_eq!(counted.await, Ended::Closed);
+        client.await.unwrap();
+        assert_eq!(polls, 12, "one per request, one to start and one to close");
     }
 
     /// hyper has the end of a response, or a refusal, and the client takes a little of it now and then.

@@ -77,18 +77,14 @@ impl AsyncWrite for Guarded {
 
 /// A byte that no header may have, in its name or its value.
 const INVALID_BYTE: u8 = 0;
-/// The longer of the two names; longer ones are other headers.
-const LONGEST: usize = "transfer-encoding".len();
+const CONTENT_LENGTH: &[u8] = b"content-length:";
+const TRANSFER_ENCODING: &[u8] = b"transfer-encoding:";
 
 /// The parser state of an HTTP/1 connection. HTTP/2 passes through unchanged.
 #[derive(Debug, Default)]
 struct Framing {
     at: At,
     head: Head,
-    /// The name of the header line, in small letters, as far as it came.
-    name: Vec<u8>,
-    /// The value of a `Content-Length`, as far as it came; `None` when it is no number.
-    length: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -102,10 +98,18 @@ enum At {
     /// Before the first byte of a request line: empty lines are passed over.
     #[default]
     Between,
-    /// In the request line, after so many bytes that are those of an HTTP/2 preface.
-    RequestLine(usize),
-    Name,
-    Value,
+    /// After this many bytes of the HTTP/2 preface.
+    Preface(usize),
+    /// At the start of a header line.
+    Line,
+    /// In a line that does not affect framing.
+    Ignored,
+    /// After this many bytes of [`CONTENT_LENGTH`].
+    LengthName(usize),
+    /// After this many bytes of [`TRANSFER_ENCODING`].
+    EncodingName(usize),
+    /// In the value of `Content-Length`.
+    Length(u64),
     /// So many bytes of the body are to come.
     Body(u64),
     /// In the line with a chunk's size.
@@ -150,6 +154,10 @@ impl Framing {
             if self.at == At::Lost {
                 return invalidated;
             }
+            if self.at == At::Ignored {
+                let Some(length) = memchr::memchr(b'\n', &bytes[next..]) else { break };
+                next += length;
+            }
             if self.step(bytes[next]) {
                 bytes[next] = INVALID_BYTE;
                 invalidated = true;
@@ -170,39 +178,49 @@ impl Framing {
 
     /// Scans one byte outside a body. Returns true if it must be invalidated.
     fn step(&mut self, byte: u8) -> bool {
-        self.at = match (self.at, byte) {
+        self.at = match (self.at, byte.to_ascii_lowercase()) {
             (At::Between, b'\r' | b'\n') => At::Between,
             (At::Between, _) => {
                 self.head = Head::default();
-                At::RequestLine(usize::from(byte == PREFACE[0]))
+                if byte == PREFACE[0] { At::Preface(1) } else { At::Ignored }
             }
-            (At::RequestLine(_), b'\n') => self.line(),
-            (At::RequestLine(same), _) if PREFACE.get(same) == Some(&byte) && same > 0 => {
-                if same + 1 == PREFACE.len() { At::Lost } else { At::RequestLine(same + 1) }
-            }
-            (At::RequestLine(_), _) => At::RequestLine(0),
-            (At::Name, b':') => return self.named(),
-            (At::Name, b'\n') if self.name.iter().all(|b| *b == b'\r') => self.body(),
-            (At::Name, b'\n') => At::Lost,
-            (At::Name, _) => {
-                // Longer names keep one byte too many, and so are none of the two.
-                if self.name.len() <= LONGEST {
-                    self.name.push(byte.to_ascii_lowercase());
+            (At::Preface(seen), _) if byte == PREFACE[seen] => {
+                if seen + 1 == PREFACE.len() {
+                    At::Lost
+                } else {
+                    At::Preface(seen + 1)
                 }
-                At::Name
             }
-            (At::Value, b'\n') => {
-                if self.name == b"content-length" {
-                    self.head.length = self.length;
+            (At::Line, b'\r') => At::Line,
+            (At::Line, b'\n') => self.body(),
+            (At::Line, b'c') => At::LengthName(1),
+            (At::Line, b't') => At::EncodingName(1),
+            (At::LengthName(seen), lower) if lower == CONTENT_LENGTH[seen] => {
+                if lower == b':' {
+                    self.at = At::Length(0);
+                    return self.head.chunked;
                 }
-                self.line()
+                At::LengthName(seen + 1)
             }
-            (At::Value, b'0'..=b'9') => {
-                let digit = u64::from(byte - b'0');
-                self.length = self.length.and_then(|n| n.checked_mul(10)?.checked_add(digit));
-                At::Value
+            (At::EncodingName(seen), lower) if lower == TRANSFER_ENCODING[seen] => {
+                if lower == b':' {
+                    (self.at, self.head.chunked) = (At::Ignored, true);
+                    return self.head.length.is_some();
+                }
+                At::EncodingName(seen + 1)
             }
-            (At::Value, _) => At::Value,
+            (At::Preface(_) | At::Line | At::LengthName(_) | At::EncodingName(_) | At::Ignored, _) => {
+                if byte == b'\n' { At::Line } else { At::Ignored }
+            }
+            (At::Length(length), b'\n') => {
+                self.head.length = Some(length);
+                At::Line
+            }
+            (At::Length(length), b'0'..=b'9') => {
+                At::Length(length.saturating_mul(10).saturating_add(u64::from(byte - b'0')))
+            }
+            // hyper rejects an invalid length.
+            (At::Length(length), _) => At::Length(length),
             (At::Size(size), _) if byte.is_ascii_hexdigit() => {
                 let digit = u64::from(char::from(byte).to_digit(16).unwrap_or_default());
                 match size.checked_mul(16) {
@@ -228,31 +246,6 @@ impl Framing {
             (at @ (At::Body(_) | At::Chunk(_) | At::Lost), _) => at,
         };
         false
-    }
-
-    /// Another line of the head begins.
-    fn line(&mut self) -> At {
-        self.name.clear();
-        self.length = Some(0);
-        At::Name
-    }
-
-    /// A header's name is complete; true when the head has both by now.
-    fn named(&mut self) -> bool {
-        self.at = At::Value;
-        match self.name.as_slice() {
-            b"transfer-encoding" => {
-                self.head.chunked = true;
-                self.head.length.is_some()
-            }
-            b"content-length" => {
-                let invalidated = self.head.chunked;
-                // hyper rejects an invalid length, but the header still counts as present.
-                self.head.length = self.head.length.or(Some(0));
-                invalidated
-            }
-            _ => false,
-        }
     }
 
     /// The head is complete.
@@ -288,6 +281,8 @@ mod tests {
         "POST / HTTP/1.1\r\nX-Transfer-Encoding: chunked\r\nContent-Length: 2\r\n\r\nhe",
         "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n5;x=\"1\"\r\nhello\r\n0\r\nTrail: 1\r\n\r\n",
         "\r\nPOST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n",
+        "PUT / HTTP/1.1\r\nContent-Length-Hint: 9\r\nTE: trailers\r\nTransfer-Encoding: chunked\r\n\r\nA\r\n0123456789\r\n0\r\n\r\n",
+        "PUT / HTTP/1.1\nContent-Type: transfer-encoding:\nContent-Length:  10 \n\n0123456789",
         // A body that looks like a head.
         "POST / HTTP/1.1\r\nContent-Length: 69\r\n\r\nGET / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n1234",
     ];

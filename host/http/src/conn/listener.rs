@@ -6,9 +6,11 @@
 use crate::Frontend;
 use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
 use crate::conn::framing::Guarded;
+use crate::conn::read_limit::ReadLimit;
 use crate::counters::Gauge;
 use crate::error::Problem;
-use headwater_env::{Connection, Env, Listener, count};
+use crate::memory::LOW_MEMORY;
+use headwater_env::{BoxFuture, Connection, Env, Listener, count};
 use headwater_node_protocol::limits::{self, CLIENT_TIMEOUT, MAX_HEAD};
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto::Builder;
@@ -29,10 +31,16 @@ const MAX_REJECTING: usize = 64;
 const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves until the frontend is stopped, then waits for requests in flight.
-pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
+pub fn listen(listener: Arc<dyn Listener>, frontend: Frontend) -> BoxFuture<'static, ()> {
+    Box::pin(accept(listener, frontend))
+}
+
+async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
     let shared = frontend.shared.clone();
-    let builder =
-        Arc::new(builder(&shared.env, Timeouts::of(shared.options.client_timeout), shared.options.max_live));
+    let mut builder =
+        builder(&shared.env, Timeouts::of(shared.options.client_timeout), shared.options.max_live);
+    builder.http2().initial_connection_window_size(shared.extra.memory.http2_window());
+    let builder = Arc::new(builder);
     let places = Arc::new(Semaphore::new(shared.options.max_connections.min(Semaphore::MAX_PERMITS)));
     let outside = Arc::new(Semaphore::new(MAX_REJECTING));
     let open = TaskTracker::new();
@@ -55,18 +63,22 @@ pub async fn listen(listener: Arc<dyn Listener>, frontend: Frontend) {
             }
         };
         count(&shared.counters.accepted);
-        match places.clone().try_acquire_owned() {
-            Ok(place) => {
+        let has_memory = shared.has_memory_for(&shared.counters.connections);
+        match places.clone().try_acquire_owned().ok().filter(|_| has_memory) {
+            Some(place) => {
                 open.spawn(serve(connection, builder.clone(), frontend.for_connection(remote), place))
             }
-            Err(_) => {
+            None => {
                 count(&shared.counters.turned_away);
                 let place = tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
                     Ok(place) = outside.clone().acquire_owned() => place,
                 };
-                let why = "connection limit reached; retry later or raise --max-connections";
+                let why = match has_memory {
+                    true => "connection limit reached; retry later or raise --max-connections",
+                    false => LOW_MEMORY,
+                };
                 open.spawn(reject(
                     connection,
                     builder.clone(),
@@ -111,14 +123,15 @@ async fn serve(
     let (options, counters) = (&frontend.shared.options, frontend.shared.counters.clone());
     let open = Gauge::new(&counters, |c| &c.connections);
     let timeouts = Timeouts::of(options.client_timeout);
+    let connection: Box<dyn Connection> = match frontend.shared.extra.memory.connections {
+        Some(share) => Box::new(ReadLimit { inner: connection, share, counters: counters.clone() }),
+        None => connection,
+    };
     let guarded = Guarded::new(connection, {
         let counters = counters.clone();
         move || count(&counters.ambiguous_heads)
     });
-    let requests = |request| {
-        let frontend = frontend.clone();
-        async move { frontend.handle(request).await }
-    };
+    let requests = |request| frontend.handle(request);
     let handlers = Handlers { requests, refusals: Problem::unreadable };
     let (env, stop) = (&frontend.shared.env, frontend.shared.stop.subscribe());
     match connection::serve(Box::new(guarded), &builder, env, timeouts, stop, (open, place), handlers).await {
@@ -145,7 +158,11 @@ async fn reject(
 }
 
 /// Responds 503 until cancelled. Used during startup, when an unaccepted connection would look like a hang.
-pub async fn not_yet(listener: Arc<dyn Listener>, env: Env) -> Infallible {
+pub fn not_yet(listener: Arc<dyn Listener>, env: Env) -> BoxFuture<'static, Infallible> {
+    Box::pin(reject_all(listener, env))
+}
+
+async fn reject_all(listener: Arc<dyn Listener>, env: Env) -> Infallible {
     let builder = Arc::new(builder(&env, Timeouts::of(CLIENT_TIMEOUT), 0));
     let (outside, stop) = (Arc::new(Semaphore::new(MAX_REJECTING)), Arc::new(watch::Sender::new(false)));
     loop {

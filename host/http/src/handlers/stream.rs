@@ -4,6 +4,7 @@
 
 use super::{data, live};
 use crate::body::{Body, Upload};
+use crate::compression;
 use crate::counters::Gauge;
 use crate::error::Problem;
 use crate::handlers::follow::{EVENTS, Follower};
@@ -102,6 +103,9 @@ impl Handler<'_> {
     /// The stream's current offset lineage.
     fn lineage(&self, target: &Target) -> Lineage {
         let view = self.shared.log.view();
+        if view.index() == target.index {
+            return target.lineage.clone();
+        }
         view.stream(target.id).map_or_else(|| target.lineage.clone(), |stream| Lineage::of(&view, stream))
     }
 
@@ -224,7 +228,7 @@ impl Handler<'_> {
         // A close without a body ignores the content type.
         let content_type = if body.is_empty() { None } else { headers::content_type(requested)? };
         let body = match content_type {
-            Some(kind) if is_json(kind) && is_json(&target.content_type) => {
+            Some(kind) if is_json(&target.content_type) && is_json(kind) => {
                 json::split(&body, EmptyArray::Rejected)
             }
             _ => Ok(body),
@@ -278,7 +282,9 @@ impl Handler<'_> {
         let read = self.streams.read(target.id, from, limit);
         let read = self.read_of(self.step(target, self.deadline, read).await?, target)?;
         let may_grow = read.up_to_date;
-        Ok(self.cacheable(read, from, may_grow, &target.lineage))
+        let is_compressible = compression::is_compressible(&read.content_type);
+        let response = self.cacheable(read, from, may_grow, &target.lineage);
+        Ok(if is_compressible { self.shared.compression.negotiate(self.head, response) } else { response })
     }
 
     /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.

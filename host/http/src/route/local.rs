@@ -5,7 +5,7 @@ use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
-use headwater_env::count;
+use headwater_env::{boxed, count};
 use headwater_metadata::View;
 use headwater_policy::Operation;
 use http::Response;
@@ -24,12 +24,13 @@ impl Router<'_> {
                 Problem::unavailable("this node is not serving: it has no session", RETRY_AFTER).into()
             );
         };
+        self.shared.check_memory(self.request.operation, known.is_some())?;
         count(&self.shared.counters.served);
         let (head, deadline) = (self.head, self.upload.deadline());
         let serve = Handler { shared: self.shared, streams: &streams, head, deadline };
         // Placed before the body is read, so that it is not sent twice.
         if let Some(target) = known.filter(|_| needs_placement)
-            && let Some((node, by)) = serve.place(target).await?
+            && let Some((node, by)) = boxed(|| serve.place(target)).await?
         {
             self.placed_by = Some(by);
             if node != self.shared.node {
@@ -42,20 +43,20 @@ impl Router<'_> {
                 let source = fork.map(|fork| &*fork.source).filter(|_| known.is_none());
                 match source.filter(|source| view.stream_by_name(source).is_none()) {
                     Some(source) => Err(self.missing(source, Problem::source_not_found(), deadline).await),
-                    None => serve.create(self.upload, known, fork).await,
+                    None => boxed(|| serve.create(self.upload, known, fork)).await,
                 }
             }
             (_, None) => Err(self.missing(head.uri.path(), Problem::not_found(), deadline).await),
             (Operation::Append, Some(target)) => serve.append(self.upload, target).await,
-            (Operation::Inspect, Some(target)) => serve.inspect(target).await,
-            (Operation::Delete, Some(target)) => serve.delete(target).await,
+            (Operation::Inspect, Some(target)) => boxed(|| serve.inspect(target)).await,
+            (Operation::Delete, Some(target)) => boxed(|| serve.delete(target)).await,
             (Operation::Tail, _)
                 if self.shared.counters.live_readers.load(Relaxed) >= self.shared.options.max_live =>
             {
                 Err(Problem::unavailable("too many live readers", RETRY_AFTER).into())
             }
             (Operation::Read | Operation::Tail, Some(target)) => {
-                serve.read(self.upload, self.request.query, target).await
+                boxed(|| serve.read(self.upload, self.request.query, target)).await
             }
         }?;
         if self.placed_by.is_some() {

@@ -20,8 +20,8 @@ use crate::handlers::stream::Failure;
 use crate::request::StreamRequest;
 use crate::shared::Shared;
 use crate::target::Target;
-use headwater_env::count;
-use headwater_metadata::{Digest, Effective, View};
+use headwater_env::{boxed, count};
+use headwater_metadata::{Digest, Effective, Stream, View};
 use headwater_node_stream::has_to_be_placed;
 use headwater_policy::Ownership;
 use http::{HeaderValue, Response, request};
@@ -47,44 +47,44 @@ impl Router<'_> {
         let (shared, mut attempts) = (self.shared, Attempts::default());
         loop {
             let view = self.input.view(self.upload.deadline()).await?;
-            let target = Target::find(&view, self.head.uri.path());
-            let (route, facts) = self.inspect(&view, target.as_ref())?;
+            let stream = view.stream_by_name(self.head.uri.path());
+            let target = stream.map(|stream| Target::of(&view, stream));
+            let (route, facts) = self.inspect(&view, stream)?;
             match attempts.next_step(facts) {
-                Step::CatchUp => self.catch_up().await?,
-                Step::Barrier => shared.read_barrier(self.upload.deadline()).await?,
-                Step::Send(node) => return self.send(&view, route, node).await,
-                Step::Serve => match self.serve(&view, facts.needs_placement, target.as_ref()).await {
-                    Ok(response) => return self.release(Ok(response), target.as_ref()).await,
-                    Err(Failure::Problem(problem)) => {
-                        return self.release(Err(problem), target.as_ref()).await;
-                    }
-                    Err(Failure::Moved(owner)) => {
-                        count(&shared.counters.moved);
-                        if shared.env.clock.monotonic() >= self.upload.deadline() {
-                            return Err(Problem::unavailable(
-                                "timed out waiting for stream transfer",
-                                RETRY_AFTER,
-                            ));
+                Step::CatchUp => boxed(|| self.catch_up()).await?,
+                Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
+                Step::Send(node) => return boxed(|| self.send(&view, route, node)).await,
+                Step::Serve => {
+                    let owner = match self.serve(&view, facts.needs_placement, target.as_ref()).await {
+                        Ok(response) => return self.release(Ok(response), target.as_ref()).await,
+                        Err(Failure::Problem(problem)) => {
+                            return self.release(Err(problem), target.as_ref()).await;
                         }
-                        match attempts.moved(shared.node, owner) {
-                            Retry::After(delay) => shared.env.clock.sleep(delay).await,
-                            Retry::Send(node) => {
-                                // The policy has not yet chosen how to reach this owner.
-                                let view = self.input.view(self.upload.deadline()).await?;
-                                let route =
-                                    self.input.route(&view, facts.operation, Ownership::Opened(node))?;
-                                return self.send(&view, route, node).await;
-                            }
+                        Err(Failure::Moved(owner)) => owner,
+                    };
+                    count(&shared.counters.moved);
+                    if shared.env.clock.monotonic() >= self.upload.deadline() {
+                        return Err(Problem::unavailable(
+                            "timed out waiting for stream transfer",
+                            RETRY_AFTER,
+                        ));
+                    }
+                    match attempts.moved(shared.node, owner) {
+                        Retry::After(delay) => shared.env.clock.sleep(delay).await,
+                        Retry::Send(node) => {
+                            // The policy has not yet chosen how to reach this owner.
+                            let view = self.input.view(self.upload.deadline()).await?;
+                            let route = self.input.route(&view, facts.operation, Ownership::Opened(node))?;
+                            return boxed(|| self.send(&view, route, node)).await;
                         }
                     }
-                },
+                }
             }
         }
     }
 
-    fn inspect(&self, view: &View, target: Option<&Target>) -> Result<(Route, Facts), Problem> {
+    fn inspect(&self, view: &View, stream: Option<&Arc<Stream>>) -> Result<(Route, Facts), Problem> {
         let operation = self.request.operation;
-        let stream = target.and_then(|target| view.stream(target.id));
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
         let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
@@ -98,7 +98,7 @@ impl Router<'_> {
             sender: self.input.sender,
             operation,
             decision: route.action.decision(),
-            exists: target.is_some(),
+            exists: stream.is_some(),
             has_owner: policy::owner(ownership).is_some(),
             needs_placement: has_to_be_placed(view, effective, self.shared.node)
                 && stream.is_some_and(|stream| policy::needs_owner(operation, stream.expiry)),

@@ -10,8 +10,8 @@ tokio::task_local! {
 }
 
 /// Runs a future as part of the request with this id.
-pub async fn as_request<F: Future>(id: HeaderValue, future: F) -> F::Output {
-    REQUEST.scope(id, future).await
+pub fn as_request<F: Future>(id: HeaderValue, future: F) -> impl Future<Output = F::Output> {
+    REQUEST.scope(id, future)
 }
 
 /// Takes the present request's id along into a task of its own.
