@@ -86,6 +86,20 @@ fn a_store_may_be_a_relative_path() {
 }
 
 #[test]
+fn the_memory_limit_is_dumped_in_bytes() {
+    run(async {
+        let dir = tempfile::tempdir()?;
+        for (limit, expected) in [("256Mi", Value::from(256 << 20)), ("none", Value::Null)] {
+            let serve =
+                format!("$HW serve --node-id 1 --data d --store ./s --dump-config --memory-limit {limit}");
+            let config: Value = serde_json::from_str(&shell(dir.path(), &serve).await?)?;
+            assert_eq!(config.get("memory_limit"), Some(&expected));
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn files_and_admin_requests_may_have_a_byte_order_mark() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().prepare().await?;

@@ -37,6 +37,7 @@ fn compiling_is_bounded_by_the_program_itself() {
     // As the program starts itself: with a second, and 512 MiB.
     let mut compiler = Command::new(BINARY)
         .args(["compile-policy", "1", "512", "5"])
+        .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())

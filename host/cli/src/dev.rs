@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
+use headwater_node_server::MemoryLimit;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use tokio::process::Child;
@@ -31,6 +32,10 @@ pub struct DevArgs {
     /// change them later with `headwater slots`.
     #[arg(long, env = "HEADWATER_DEV_SLOTS", value_name = "N,N", value_delimiter = ',', default_value = "1")]
     slots: Vec<u32>,
+    /// Memory for all nodes together, at least 128MiB for each. `auto` uses the cgroup's limit, if any; `none`
+    /// sets no limit.
+    #[arg(long, env = "HEADWATER_MEMORY_LIMIT", value_name = "SIZE", default_value = "auto")]
+    memory_limit: MemoryLimit,
     /// Extra `serve` flags for every node, for example `-- --evict-after 1s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
@@ -39,10 +44,11 @@ pub struct DevArgs {
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     headwater_env::stderr::start_queue();
-    let DevArgs { nodes, dir, port, slots, serve } = args;
+    let DevArgs { nodes, dir, port, slots, memory_limit, serve } = args;
+    let memory_limit = memory_limit.per_node(&env, nodes)?;
     let cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
     check_node_count(&env, &cluster.dir, nodes)?;
-    let mut cluster = cluster.slots(slots).serve_args(serve).start()?;
+    let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         result = supervise(&mut cluster) => Some(result),
         () = stop_signal() => None,

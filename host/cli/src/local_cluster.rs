@@ -42,6 +42,7 @@ pub struct LocalCluster {
     program: PathBuf,
     slots: Vec<u32>,
     serve_args: Vec<String>,
+    memory_limit: Option<String>,
     address_name: Option<&'static str>,
     env: Env,
 }
@@ -59,6 +60,7 @@ impl LocalCluster {
             program: std::env::current_exe().context("cannot locate the current executable")?,
             slots: Vec::new(),
             serve_args: Vec::new(),
+            memory_limit: None,
             address_name: None,
             env: env.clone(),
         })
@@ -72,6 +74,11 @@ impl LocalCluster {
     /// Runs another `headwater` executable instead of this one.
     pub fn program(self, program: PathBuf) -> LocalCluster {
         LocalCluster { program, ..self }
+    }
+
+    /// Sets each node's `--memory-limit`, unless the extra flags do.
+    pub fn memory_limit(self, limit: String) -> LocalCluster {
+        LocalCluster { memory_limit: Some(limit), ..self }
     }
 
     /// Sets extra flags for every node.
@@ -176,6 +183,9 @@ impl LocalCluster {
         }
         if let Some(name) = self.address_name {
             command.args(["--advertise-named", &format!("{name}=http://{}", node.client)]);
+        }
+        if let Some(limit) = &self.memory_limit {
+            command.env("HEADWATER_MEMORY_LIMIT", limit);
         }
         command.args(&self.serve_args);
         // Per-node settings must not be inherited by every node.

@@ -30,10 +30,11 @@ struct Settings<'a> {
 }
 
 /// Runs a node until it is signalled or loses its session.
-pub async fn run(ServeCommand { args, flags }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
+pub async fn run(ServeCommand { args, mut flags }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
     let (dump, with_stdin) = (args.dump_config, args.exit_with_stdin);
     let config = args.config()?;
     flags.check(&config)?;
+    flags.memory_limit = flags.memory_limit.resolve(&env);
     if dump {
         let settings = serde_json::to_value(Settings { config: &config, flags: &flags })?;
         out!("{settings:#}");
@@ -42,6 +43,7 @@ pub async fn run(ServeCommand { args, flags }: ServeCommand, env: Env) -> anyhow
     headwater_env::stderr::start_queue();
     headwater_env::task::exit_on_critical_panic();
     logging::init(config.log_format);
+    crate::memory::manage(&env, flags.memory_limit.budget().limit());
     let mut stop = pin!(async {
         tokio::select! {
             () = stop_signal() => {}

@@ -4,11 +4,12 @@
 //! wrong node. An unread body is drained up to a limit: closing immediately would reset the connection and
 //! could discard the response.
 
+use crate::memory::Pressure;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use headwater_env::{Env, add, count};
-use headwater_node_protocol::limits::{MAX_BODY, PACE};
+use headwater_node_protocol::limits::PACE;
 use http::{Version, header, request};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -211,7 +212,7 @@ async fn read_whole(
     shared: &Shared,
     deadline: Duration,
 ) -> Result<(Bytes, OwnedSemaphorePermit, Duration), UploadError> {
-    let limit = MAX_BODY;
+    let limit = shared.extra.memory.max_body();
     let hint = incoming.size_hint();
     let declared = usize::try_from(hint.lower()).unwrap_or(usize::MAX);
     if declared > limit {
@@ -229,6 +230,9 @@ async fn read_whole(
         let length = bytes.len() + data.len();
         if length > limit {
             return Err(UploadError::TooLarge { limit });
+        }
+        if length > SECOND_RESERVATION && shared.has_pressure(Pressure::Critical) {
+            return Err(busy(shared));
         }
         if length > claimed {
             let begins = claimed <= INITIAL_RESERVATION;
@@ -296,6 +300,8 @@ impl RateCheck {
 const INITIAL_RESERVATION: usize = 4 << 10;
 /// The second reservation. Each later one doubles the total.
 const SECOND_RESERVATION: usize = 64 << 10;
+/// How long a request waits for upload memory before it gets 503.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 async fn reserve(
     shared: &Shared,
@@ -308,7 +314,7 @@ async fn reserve(
     }
     let wait = Semaphore::acquire_many_owned(shared.uploads.clone(), permits);
     let left = deadline.saturating_sub(shared.env.clock.monotonic());
-    match shared.env.timeout(left, wait).await {
+    match shared.env.timeout(left.min(RESERVE_TIMEOUT), wait).await {
         Some(Ok(permit)) => Ok(permit),
         _ => Err(busy(shared)),
     }

@@ -7,6 +7,7 @@
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 
 mod body;
+mod compression;
 mod conn;
 mod counters;
 mod error;
@@ -14,6 +15,7 @@ mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
+mod memory;
 mod quorum;
 mod request;
 mod response;
@@ -29,4 +31,5 @@ pub use conn::rejection as refusal;
 pub use conn::{connection, rejection};
 pub use counters::{CounterSnapshot, Counters};
 pub use frontend::{Frontend, Parts, starting};
+pub use memory::{MemoryOptions, Pressure};
 pub use settings::{ExtraOptions, Options, Routing};

@@ -1,5 +1,6 @@
 //! Settings of the frontend.
 
+use crate::memory::MemoryOptions;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,11 +29,17 @@ pub struct ExtraOptions {
     pub max_catch_up: u64,
     /// Proxies whose `X-Forwarded-For` determines the client address.
     pub trusted_proxies: Vec<IpNet>,
+    /// Shares of the memory limit.
+    pub memory: MemoryOptions,
 }
 
 impl Default for ExtraOptions {
     fn default() -> ExtraOptions {
-        ExtraOptions { max_catch_up: 256 << 20, trusted_proxies: Vec::new() }
+        ExtraOptions {
+            max_catch_up: 256 << 20,
+            trusted_proxies: Vec::new(),
+            memory: MemoryOptions::default(),
+        }
     }
 }
 

@@ -39,6 +39,8 @@ mod trial;
 mod validation;
 
 pub use check::{CheckError, Description, Report, check};
+#[doc(hidden)]
+pub use code::limit_compiler_memory;
 pub use code::{CompilationCache, compiler};
 pub use counters::{Cause, Counts};
 pub use engine::{EngineError, Limits, MAX_COMPONENT_BYTES};

@@ -85,6 +85,7 @@ pub fn table() -> Vec<(String, &'static str)> {
         (format!("fork depth: {MAX_FORK_CHAIN} streams"), "409"),
         (format!("request bodies in flight per node: {}", size(MAX_UPLOADS)), "503"),
         (format!("uncommitted appends per node: {}", size(MAX_UNCOMMITTED)), "503"),
+        ("memory: --memory-limit, which can lower the limits on bodies and appends".to_owned(), "503"),
         ("connections: --max-connections".to_owned(), "503, then closed"),
         ("catch-up response: --max-catch-up".to_owned(), "200 without Stream-Up-To-Date"),
         (format!("long-poll response: {} MiB", READ >> 20), "200 without Stream-Up-To-Date"),

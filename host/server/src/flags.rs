@@ -3,12 +3,18 @@
 
 use crate::addresses;
 use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
+use crate::memory::{self, MemoryLimit};
 use crate::peer_rtt::raft_heartbeat;
 use clap::{Args, Command, FromArgMatches};
 use headwater_node_http::ExtraOptions;
+use headwater_store::Kind;
 use ipnet::IpNet;
 use serde::{Serialize, Serializer};
 use std::time::Duration;
+
+const S3_WAL_INTERVAL: Duration = Duration::from_millis(50);
+/// A read without a lease may wait for one interval and one write, and times out after two seconds.
+const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Additional flags of `headwater serve`. Field names are the keys of `--dump-config`.
 #[derive(Args, Clone, Debug, Serialize)]
@@ -18,6 +24,15 @@ pub struct ExtraFlags {
     #[arg(long, env = "HEADWATER_PEER_RTT", value_name = "TIME", value_parser = duration)]
     #[serde(serialize_with = "optional_duration")]
     pub(crate) peer_rtt: Option<Duration>,
+    /// Minimum time between WAL writes unless a batch is full, up to 1s. An idle node writes at once. A higher
+    /// value lowers the request cost and raises append latency [default: 50ms on s3://, otherwise 0s].
+    #[arg(long, env = "HEADWATER_WAL_INTERVAL", value_name = "TIME", value_parser = duration)]
+    #[serde(serialize_with = "optional_duration")]
+    wal_interval: Option<Duration>,
+    /// Memory that the node should stay within, at least 128MiB. Sizes its caches and queues; overload gets
+    /// 503. `auto` uses the cgroup's limit, if any; `none` sets no limit.
+    #[arg(long, env = "HEADWATER_MEMORY_LIMIT", value_name = "SIZE", default_value = "auto")]
+    pub memory_limit: MemoryLimit,
     /// Maximum size of a catch-up read response. Clients continue from its Stream-Next-Offset. Responses are
     /// streamed, so a higher value does not buffer more data.
     #[arg(long, env = "HEADWATER_MAX_CATCH_UP", value_name = "SIZE", default_value = "256MiB", value_parser = size)]
@@ -48,14 +63,28 @@ impl ExtraFlags {
     pub fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
         raft_heartbeat(config.evict_after, self.peer_rtt)?;
         addresses::by_name(&self.advertise_named)?;
+        if self.wal_interval > Some(MAX_WAL_INTERVAL) {
+            return Err(ConfigError(format!(
+                "--wal-interval must be at most {}",
+                show_duration(MAX_WAL_INTERVAL)
+            )));
+        }
         if self.max_catch_up == 0 {
             return Err(ConfigError("--max-catch-up must be greater than 0".to_owned()));
         }
         Ok(())
     }
 
+    pub(crate) fn wal_interval(&self, store: Kind) -> Duration {
+        self.wal_interval.unwrap_or(if store == Kind::S3 { S3_WAL_INTERVAL } else { Duration::ZERO })
+    }
+
     pub(crate) fn frontend(&self) -> ExtraOptions {
-        ExtraOptions { max_catch_up: self.max_catch_up, trusted_proxies: self.trusted_proxy.clone() }
+        ExtraOptions {
+            max_catch_up: self.max_catch_up,
+            trusted_proxies: self.trusted_proxy.clone(),
+            memory: memory::frontend_options(self.memory_limit.budget()),
+        }
     }
 }
 
@@ -90,7 +119,12 @@ mod tests {
     #[test]
     fn invalid_values_name_the_flag() {
         let config = ServeConfig::local(NodeId(1), "/data", "memory://");
-        for flag in [["--max-catch-up", "0"], ["--max-catch-up", "lots"], ["--peer-rtt", "1s"]] {
+        for flag in [
+            ["--max-catch-up", "0"],
+            ["--max-catch-up", "lots"],
+            ["--peer-rtt", "1s"],
+            ["--wal-interval", "2s"],
+        ] {
             let error = ExtraFlags::parse(&flag).and_then(|flags| flags.check(&config)).unwrap_err();
             assert!(error.0.contains(flag[0]), "{error}");
         }

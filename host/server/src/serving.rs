@@ -31,8 +31,7 @@ const LINGER: Duration = Duration::from_millis(700);
 /// Delay between store probes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Capacity of the read cache.
-const CACHE_BYTES: u64 = 128 << 20;
+/// Block size of the read cache.
 const CACHE_BLOCK: u64 = 256 << 10;
 
 /// Only warns, because the other node's record may be stale after a restart with new addresses.
@@ -86,12 +85,13 @@ pub async fn serve(
     parts: &Arc<Parts>,
     client: Arc<dyn Listener>,
     named_addresses: &BTreeMap<String, String>,
+    wal_interval: Duration,
     mut epoch: Epoch,
     bootstrapped: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<Exit, NodeError> {
     let mut stop = pin!(stop);
-    let cache = BlockCache::new(&parts.store, CACHE_BYTES, CACHE_BLOCK);
+    let cache = BlockCache::new(&parts.store, parts.store.memory().block_cache(), CACHE_BLOCK);
     let mut continues = None;
     // Accept now, so that requests before registration get 503 instead of hanging.
     let mut front = JoinSet::new();
@@ -104,7 +104,7 @@ pub async fn serve(
         if bootstrapped {
             parts.install_builtin_policy().await;
         }
-        let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
+        let (streams, mut tasks) = start_serving(parts, &cache, wal_interval, session, continues).await;
         tasks.spawn(advertise(parts.env.clone(), parts.metadata.under(session), named_addresses.clone()));
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
             let until = parts.env.clock.monotonic() + parts.config.drain_timeout;
@@ -138,6 +138,7 @@ pub async fn abandon_streams(parts: &Parts) {
 async fn start_serving(
     parts: &Arc<Parts>,
     cache: &BlockCache,
+    wal_interval: Duration,
     session: Session,
     continues: Option<Epoch>,
 ) -> (Streams, JoinSet<()>) {
@@ -150,8 +151,9 @@ async fn start_serving(
         nonce: parts.nonce,
         env: parts.env.clone(),
         lease: Some(Arc::new(SessionLease { lease: parts.metadata.lease(), session })),
-        options: Options { idle_close, max_open, ..Options::default() },
+        options: Options { idle_close, max_open, ..crate::memory::stream_options(parts.store.memory()) },
     });
+    streams.wal().set_interval(wal_interval);
     parts.streams.store(Some(Arc::new(streams.clone())));
     parts.frontend.set_streams(Some(streams.clone()));
     let controller = crate::controller(parts);

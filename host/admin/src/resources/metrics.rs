@@ -60,6 +60,8 @@ fn node(text: &mut Text, state: &AdminState) {
     text.gauge("headwater_ready", "1 while registered and serving.", &[("", u64::from(serving))]);
     let memory = headwater_node_control::memory(&state.env);
     text.gauge("process_resident_memory_bytes", "Resident memory in bytes.", &[("", memory)]);
+    let limit = state.store.memory().limit().unwrap_or(0);
+    text.gauge("headwater_memory_limit_bytes", "The memory limit, or 0 if there is none.", &[("", limit)]);
     text.gauge("headwater_cluster_version", "The cluster version.", &[("", view.version().into())]);
     let help = "The newest cluster version that this node supports.";
     text.gauge("headwater_latest_version", help, &[("", version::LATEST.into())]);

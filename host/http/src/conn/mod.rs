@@ -3,4 +3,5 @@
 pub mod connection;
 pub mod framing;
 pub mod listener;
+mod read_limit;
 pub mod rejection;

@@ -132,7 +132,8 @@ pub fn etag(read: &Read, lineage: &Lineage) -> HeaderValue {
 /// Whether an entity tag is among those that a client has.
 pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
     let Ok(requested) = requested.to_str() else { return false };
-    let same = |one: &str| one == "*" || one.strip_prefix("W/").unwrap_or(one).as_bytes() == etag.as_bytes();
+    let opaque = etag.as_bytes().strip_prefix(b"W/").unwrap_or(etag.as_bytes());
+    let same = |one: &str| one == "*" || one.strip_prefix("W/").unwrap_or(one).as_bytes() == opaque;
     requested.split(',').any(|one| same(one.trim()))
 }
 

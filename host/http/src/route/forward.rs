@@ -55,6 +55,10 @@ fn forwarded_headers(head: &request::Parts) -> HeaderMap {
     let mut headers = head.headers.clone();
     strip(&mut headers);
     headers.remove(header::EXPECT);
+    // The owner cannot see the client's HTTP version.
+    if !crate::compression::is_supported(head) {
+        headers.remove(header::ACCEPT_ENCODING);
+    }
     // HTTP/2 carries the host in the URI.
     let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
     if let Some(requested) = requested {

@@ -14,7 +14,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The argument that selects compiler mode.
 const SUBCOMMAND: &str = "compile-policy";
@@ -29,7 +29,7 @@ const MAX_CODE_BYTES: usize = 16 << 20;
 pub(crate) struct Budget {
     /// Seconds of processor time.
     pub seconds: u64,
-    /// Address space in MiB.
+    /// Writable memory in MiB.
     pub memory: u64,
     /// Niceness, 0 to 19.
     pub nice: i32,
@@ -42,6 +42,12 @@ impl Budget {
     pub(crate) const REPLICATED: Budget = Budget { seconds: 40, memory: 1024, nice: 5 };
     /// For a component that the node is blocked on.
     pub(crate) const URGENT: Budget = Budget { nice: 0, ..Budget::REPLICATED };
+
+    /// Lowers the memory to `limit` MiB. A push gets less, so that what it accepts compiles on similar nodes.
+    fn within(self, limit: u64) -> Budget {
+        let limit = if self == Budget::PUSHED { limit - limit / 8 } else { limit };
+        Budget { memory: self.memory.min(limit), ..self }
+    }
 }
 
 /// Why compilation failed.
@@ -56,6 +62,12 @@ pub(crate) enum CompileError {
 }
 
 static USE_SUBPROCESS: AtomicBool = AtomicBool::new(false);
+static MEMORY_LIMIT_MIB: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// Limits the memory of the compiler processes started from now on.
+pub fn limit_compiler_memory(bytes: u64) {
+    MEMORY_LIMIT_MIB.store(bytes >> 20, Relaxed);
+}
 
 /// To be called first in `main`. In a process that was started to compile it does that, and says how to
 /// exit; in any other, components are compiled in processes of their own from now on. A program that never
@@ -87,7 +99,7 @@ fn serve(budget: Budget) -> io::Result<ExitCode> {
     limit(Resource::Core, 0)?;
     limit(Resource::Cpu, budget.seconds)?;
     // Not every system can bound this one.
-    let _ = limit(Resource::As, budget.memory << 20);
+    let _ = limit(Resource::Data, budget.memory << 20);
     let _ = nice(budget.nice);
     let mut component = Vec::new();
     io::stdin().lock().read_to_end(&mut component)?;
@@ -106,7 +118,7 @@ pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, CompileE
     if !USE_SUBPROCESS.load(Relaxed) {
         return compile_shared(component);
     }
-    compile_in_subprocess(component, budget).unwrap_or_else(|error| {
+    compile_in_subprocess(component, budget.within(MEMORY_LIMIT_MIB.load(Relaxed))).unwrap_or_else(|error| {
         Err(CompileError::Host(format!("failed to run the compiler process: {error}")))
     })
 }
@@ -143,6 +155,8 @@ pub(crate) fn compile_in_process(component: &[u8]) -> Result<Code, CompileError>
 fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<Code, CompileError>> {
     let mut process = Command::new(program()?)
         .args([SUBCOMMAND, &budget.seconds.to_string(), &budget.memory.to_string(), &budget.nice.to_string()])
+        // By default the allocator maps 1 GiB before `main`, which a limit set afterwards would not cover.
+        .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -162,6 +176,12 @@ fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<
         _ => Err(CompileError::TooCostly(match done.status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::KILL | Signal::XCPU) => {
                 format!("compilation exceeded the CPU time limit of {} s", budget.seconds)
+            }
+            Some(Signal::ABORT) if budget.memory < Budget::PUSHED.memory => {
+                format!(
+                    "compilation exceeded the memory limit of {} MiB; raise --memory-limit",
+                    budget.memory
+                )
             }
             Some(Signal::ABORT) => {
                 format!("compilation exceeded the memory limit of {} MiB", budget.memory)
@@ -198,6 +218,12 @@ mod tests {
         compile_in_process(
             &wat::parse_str(format!("(component {})", module.repeat(modules))).expect("parses"),
         )
+    }
+
+    #[test]
+    fn a_memory_limit_only_lowers_budgets() {
+        let memory = |limit| [Budget::PUSHED, Budget::URGENT].map(|budget| budget.within(limit).memory);
+        assert_eq!((memory(128), memory(u64::MAX)), ([112, 128], [512, 1024]));
     }
 
     #[test]

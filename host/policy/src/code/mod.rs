@@ -23,8 +23,8 @@ mod cache;
 mod compile;
 
 pub use cache::CompilationCache;
-pub use compile::compiler;
 pub(crate) use compile::{Budget, CompileError, compile, compile_in_process, program};
+pub use compile::{compiler, limit_compiler_memory};
 
 use std::sync::Arc;
 use wasmtime::Engine;

@@ -66,8 +66,9 @@ pub struct ServeArgs {
     /// Write-ahead log format on a file:// store.
     #[arg(long, env = "HEADWATER_WAL_FORM", value_enum, default_value_t)]
     pub wal_form: WalForm,
-    /// Maximum number of open streams. Least recently used streams are released first.
-    #[arg(long, env = "HEADWATER_MAX_OPEN", value_name = "N", default_value_t = 100_000)]
+    /// Maximum number of open streams. Least recently used streams are released first. A --memory-limit below
+    /// 800MiB lowers the default.
+    #[arg(long, env = "HEADWATER_MAX_OPEN", value_name = "N", default_value_t = crate::memory::DEFAULT_MAX_OPEN)]
     pub max_open: usize,
     /// Maximum number of client connections. Defaults to 7/8 of the open file limit.
     #[arg(long, env = "HEADWATER_MAX_CONNECTIONS", value_name = "N")]

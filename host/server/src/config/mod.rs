@@ -114,7 +114,7 @@ impl ServeConfig {
             no_rejoin: false,
             idle_close: Duration::from_secs(600),
             wal_form: WalForm::Files,
-            max_open: 100_000,
+            max_open: crate::memory::DEFAULT_MAX_OPEN,
             max_connections: None,
             max_live: limits::MAX_LIVE,
             client_timeout: limits::CLIENT_TIMEOUT,

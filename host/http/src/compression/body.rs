@@ -1,0 +1,74 @@
+//! Compresses a response body as the client reads it.
+
+use super::encoder::Encoder;
+use crate::body::{Body, BoxError};
+use bytes::Bytes;
+use headwater_env::Env;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Input per call of the encoder.
+const BATCH_BYTES: usize = 128 << 10;
+
+/// An encoder with its share of memory and CPU.
+pub struct Compressor {
+    pub encoder: Encoder,
+    pub _memory: OwnedSemaphorePermit,
+    pub threads: Arc<Semaphore>,
+    pub env: Env,
+}
+
+impl Compressor {
+    /// An error in `body` aborts the result without a trailer, so it cannot pass for a complete response.
+    pub fn compress(self, body: Body) -> Body {
+        let source = Source { body, rest: Bytes::new() };
+        let frames = futures_util::stream::try_unfold(Some((self, source)), next_frame);
+        Body::Stream(StreamBody::new(frames).boxed_unsync())
+    }
+
+    async fn encode(mut self, input: Vec<u8>, is_last: bool) -> Result<(Vec<u8>, Compressor), BoxError> {
+        let (env, _thread) = (self.env.clone(), self.threads.clone().acquire_owned().await?);
+        env.blocking(move || Ok((self.encoder.encode(&input, is_last)?, self))).await
+    }
+}
+
+/// `None` after the last frame.
+type State = Option<(Compressor, Source)>;
+
+async fn next_frame(mut state: State) -> Result<Option<(Frame<Bytes>, State)>, BoxError> {
+    while let Some((compressor, mut source)) = state {
+        let input = source.next_batch().await?;
+        let is_last = input.len() < BATCH_BYTES;
+        // Spawned, so that a body that is no longer polled cannot hold a thread permit.
+        let (output, compressor) = tokio::spawn(compressor.encode(input, is_last)).await??;
+        state = (!is_last).then_some((compressor, source));
+        if !output.is_empty() {
+            return Ok(Some((Frame::data(output.into()), state)));
+        }
+    }
+    Ok(None)
+}
+
+/// The uncompressed body.
+struct Source {
+    body: Body,
+    /// The unread part of the last frame.
+    rest: Bytes,
+}
+
+impl Source {
+    /// Returns a full batch, or less at the end of the body.
+    async fn next_batch(&mut self) -> Result<Vec<u8>, BoxError> {
+        let mut batch = Vec::with_capacity(BATCH_BYTES);
+        while batch.len() < BATCH_BYTES {
+            if self.rest.is_empty() {
+                let Some(frame) = self.body.frame().await else { break };
+                self.rest = frame?.into_data().unwrap_or_default();
+            }
+            batch.extend_from_slice(&self.rest.split_to(self.rest.len().min(BATCH_BYTES - batch.len())));
+        }
+        Ok(batch)
+    }
+}

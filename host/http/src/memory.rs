@@ -1,0 +1,90 @@
+//! The frontend's shares of the memory limit, and what it rejects as the node approaches that limit.
+
+use crate::error::{Problem, RETRY_AFTER};
+use crate::shared::Shared;
+use headwater_node_protocol::limits::{HTTP2_CONNECTION_WINDOW, MAX_BODY, MAX_UPLOADS};
+use headwater_policy::Operation;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Approximate memory of a connection or a live reader.
+const CLIENT_BYTES: u64 = 32 << 10;
+
+/// The detail of a 503 that memory pressure caused.
+pub const LOW_MEMORY: &str = "the node is low on memory; retry later or raise --memory-limit";
+
+/// The frontend's shares of the memory limit, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryOptions {
+    /// Request bodies in flight.
+    pub uploads: usize,
+    /// Response compressors.
+    pub compression: usize,
+    /// Connections and live readers, which may exceed it while memory is free. `None` without a limit.
+    pub connections: Option<u64>,
+}
+
+impl Default for MemoryOptions {
+    fn default() -> MemoryOptions {
+        MemoryOptions { uploads: MAX_UPLOADS, compression: 32 << 20, connections: None }
+    }
+}
+
+impl MemoryOptions {
+    /// The largest request body. One that needed the whole share would fail whenever another is in flight.
+    pub(crate) fn max_body(self) -> usize {
+        MAX_BODY.min(self.uploads / 2)
+    }
+
+    /// The flow control window of an HTTP/2 connection.
+    pub(crate) fn http2_window(self) -> u32 {
+        let window = self.connections.and_then(|share| u32::try_from(share / 8).ok());
+        window.unwrap_or(u32::MAX).min(HTTP2_CONNECTION_WINDOW)
+    }
+}
+
+/// How close the node is to its memory limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pressure {
+    /// Nothing is rejected.
+    Normal,
+    /// Connections and live readers beyond their share are rejected.
+    High,
+    /// New streams and large bodies are also rejected.
+    Critical,
+}
+
+impl Pressure {
+    /// The pressure when `resident` of `limit` bytes are in use.
+    pub fn of(resident: u64, limit: u64) -> Pressure {
+        if resident > limit / 8 * 7 {
+            Pressure::Critical
+        } else if resident > limit / 4 * 3 {
+            Pressure::High
+        } else {
+            Pressure::Normal
+        }
+    }
+}
+
+impl Shared {
+    pub fn has_pressure(&self, at_least: Pressure) -> bool {
+        self.pressure.load(Relaxed) >= at_least as u8
+    }
+
+    /// Whether there is memory for another of the connections or live readers that `gauge` counts.
+    pub fn has_memory_for(&self, gauge: &AtomicU64) -> bool {
+        !self.has_pressure(Pressure::High)
+            || self.extra.memory.connections.is_none_or(|share| gauge.load(Relaxed) < share / CLIENT_BYTES)
+    }
+
+    /// Under pressure, rejects the operations whose memory no queue bounds.
+    pub fn check_memory(&self, operation: Operation, stream_exists: bool) -> Result<(), Problem> {
+        let is_admitted = match operation {
+            Operation::Create => stream_exists || !self.has_pressure(Pressure::Critical),
+            Operation::Tail => self.has_memory_for(&self.counters.live_readers),
+            _ => true,
+        };
+        if is_admitted { Ok(()) } else { Err(Problem::unavailable(LOW_MEMORY, RETRY_AFTER)) }
+    }
+}

@@ -1,0 +1,89 @@
+//! Applies `--memory-limit` to the components of a node.
+
+mod cgroup;
+mod limit;
+
+pub use limit::MemoryLimit;
+
+use headwater_env::Env;
+use headwater_node_http::{Frontend, MemoryOptions, Pressure};
+use headwater_node_stream::Options;
+use headwater_store::MemoryBudget;
+use std::time::Duration;
+
+/// Default of `--max-open`.
+pub const DEFAULT_MAX_OPEN: usize = 100_000;
+/// By default, one stream may be open per this many bytes of the limit.
+const LIMIT_PER_OPEN_STREAM: u64 = 8 << 10;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Lowers the default of `--max-open` to fit the budget. Any other value is kept.
+pub fn max_open(configured: usize, budget: MemoryBudget) -> usize {
+    match budget.limit() {
+        Some(limit) if configured == DEFAULT_MAX_OPEN => {
+            configured.min((limit / LIMIT_PER_OPEN_STREAM) as usize)
+        }
+        _ => configured,
+    }
+}
+
+/// The default stream options, sized for the budget.
+pub fn stream_options(budget: MemoryBudget) -> Options {
+    let uncommitted_bytes = budget.uncommitted() as usize;
+    let mut options = Options { uncommitted_bytes, tail_bytes: budget.tails(), ..Options::default() };
+    options.wal.object_bytes = options.wal.object_bytes.min(uncommitted_bytes / 16);
+    options
+}
+
+/// The frontend's shares of the budget.
+pub fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
+    MemoryOptions {
+        uploads: budget.uploads() as usize,
+        compression: budget.compression() as usize,
+        connections: budget.connections(),
+    }
+}
+
+/// Tells the frontend how close resident memory is to `limit`, until cancelled.
+pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
+    if limit < MemoryBudget::MIN_LIMIT {
+        let minimum = MemoryBudget::MIN_LIMIT;
+        tracing::warn!(
+            limit,
+            minimum,
+            "the cgroup's memory limit is too low; the node may be killed under load"
+        );
+    }
+    let limit = limit.max(MemoryBudget::MIN_LIMIT);
+    tracing::info!(limit, "sized caches and queues for the memory limit");
+    let mut next_warning = Duration::ZERO;
+    loop {
+        let resident = headwater_node_control::memory(&env);
+        let pressure = Pressure::of(resident, limit);
+        frontend.set_memory_pressure(pressure);
+        if pressure == Pressure::Critical && env.clock.monotonic() >= next_warning {
+            next_warning = env.clock.monotonic() + WARNING_INTERVAL;
+            tracing::warn!(
+                resident,
+                limit,
+                "low on memory: rejecting new streams and large bodies; raise --memory-limit"
+            );
+        }
+        env.clock.sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_of_max_open_is_lowered() {
+        let small = MemoryBudget::new(256 << 20);
+        assert_eq!(max_open(DEFAULT_MAX_OPEN, small), 32_768);
+        assert_eq!(max_open(50_000, small), 50_000);
+        assert_eq!(max_open(DEFAULT_MAX_OPEN, MemoryBudget::default()), DEFAULT_MAX_OPEN);
+    }
+}

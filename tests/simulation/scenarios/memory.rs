@@ -1,0 +1,117 @@
+//! Backpressure and admission under the lowest `--memory-limit`.
+
+use super::helpers::{sleep_ms, url};
+use super::scenario;
+use crate::harness::{CLIENT_PORT, Cluster};
+use anyhow::{Result, ensure};
+use headwater_harness::raw::request;
+use std::path::Path;
+use std::time::Duration;
+
+const MIB: usize = 1 << 20;
+const BINARY: (&str, &str) = ("content-type", "application/octet-stream");
+
+async fn start(cluster: &mut Cluster) -> Result<()> {
+    cluster.flags = vec!["--memory-limit", "128MiB"];
+    cluster.bootstrap(1).await;
+    cluster.client().create(url(1, "/a")).await?;
+    Ok(())
+}
+
+/// Sends a request on a new connection and returns its status. A 503 must have `Retry-After`.
+async fn status(cluster: &Cluster, method: &str, path: &str, length: usize) -> Result<u16> {
+    let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+    socket.send(request(method, path, &[BINARY], &vec![0; length])).await?;
+    let head = socket.head().await?;
+    ensure!((head.status == 503) == head.header("retry-after").is_some(), "{head:?}");
+    Ok(head.status)
+}
+
+async fn set_resident(cluster: &Cluster, mib: u64) -> Result<()> {
+    let (disk, dir) = (&cluster.parts(1).env.disk, Path::new("/proc/self"));
+    disk.create_dir_all(dir)?;
+    disk.write_atomic(&dir.join("status"), format!("VmRSS: {} kB\n", mib << 10).as_bytes())?;
+    sleep_ms(200).await;
+    Ok(())
+}
+
+#[test]
+fn appends_beyond_the_uncommitted_share_do_not_wait_for_the_commit_timer() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let clock = &cluster.parts(1).env.clock;
+        let started = clock.monotonic();
+        for length in [MIB, 5 * MIB, 5 * MIB, 5 * MIB] {
+            assert_eq!(status(cluster, "POST", "/a", length).await?, 204);
+        }
+        let elapsed = clock.monotonic() - started;
+        ensure!(elapsed < Duration::from_secs(5), "{elapsed:?}");
+        assert_eq!(status(cluster, "POST", "/a", 6 * MIB).await?, 413);
+        Ok(())
+    });
+}
+
+#[test]
+fn bodies_beyond_the_upload_share_get_503() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let mut stalled = Vec::new();
+        for _ in 0..2 {
+            let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+            socket.send(&request("POST", "/a", &[BINARY], &vec![0; 5 * MIB])[..5 * MIB]).await?;
+            stalled.push(socket);
+        }
+        sleep_ms(200).await;
+        assert_eq!(status(cluster, "POST", "/a", MIB).await?, 503);
+        drop(stalled);
+        sleep_ms(200).await;
+        assert_eq!(status(cluster, "POST", "/a", MIB).await?, 204);
+        Ok(())
+    });
+}
+
+#[test]
+fn critical_pressure_rejects_only_new_streams_and_large_bodies() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        set_resident(cluster, 120).await?;
+        for (method, path, length, expected) in [
+            ("PUT", "/b", 0, 503),
+            ("POST", "/a", 65 << 10, 503),
+            ("POST", "/a", 64 << 10, 204),
+            ("PUT", "/a", 0, 200),
+            ("GET", "/a", 0, 200),
+            ("GET", "/a?offset=now&live=sse", 0, 200),
+            ("DELETE", "/a", 0, 204),
+        ] {
+            assert_eq!(status(cluster, method, path, length).await?, expected, "{method} {path}");
+        }
+        set_resident(cluster, 100).await?;
+        assert_eq!(status(cluster, "PUT", "/b", 65 << 10).await?, 201);
+        Ok(())
+    });
+}
+
+#[test]
+fn clients_exceed_their_share_only_while_memory_is_free() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let follow = request("GET", "/a?offset=now&live=sse", &[], b"");
+        let mut readers = Vec::new();
+        for _ in 0..350 {
+            let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+            socket.send(&follow).await?;
+            assert_eq!(socket.head().await?.status, 200);
+            readers.push(socket);
+        }
+        let mut connected = cluster.socket(1, CLIENT_PORT).await?;
+        sleep_ms(200).await;
+        set_resident(cluster, 100).await?;
+        assert_eq!(status(cluster, "GET", "/a", 0).await?, 503);
+        connected.send(&follow).await?;
+        assert_eq!(connected.head().await?.status, 503);
+        set_resident(cluster, 90).await?;
+        assert_eq!(status(cluster, "GET", "/a", 0).await?, 200);
+        Ok(())
+    });
+}
