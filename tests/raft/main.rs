@@ -6,6 +6,7 @@ mod agreement;
 mod attacks;
 mod disks;
 mod faults;
+mod footprint;
 mod forming;
 mod harness;
 mod life;

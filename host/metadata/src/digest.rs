@@ -110,13 +110,7 @@ fn sha(tag: &'static str, value: &impl Serialize) -> [u8; 32] {
 
 /// A `Table` entry's contribution to the digests.
 pub(crate) trait EntryHash<K> {
-    /// Hashes the entry without its parts.
     fn hash_entry(&self, key: &K) -> Sums;
-
-    /// Hashes parts that are too numerous to rehash on each change. Changing them requires `Table::adjust`.
-    fn hash_parts(&self, _key: &K) -> Sums {
-        Sums::default()
-    }
 }
 
 /// A persistent map with the sums of its entries.
@@ -147,18 +141,16 @@ impl<K: Ord + Clone, V: Clone + EntryHash<K>> Table<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) {
         self.remove(&key);
         self.sums.add(value.hash_entry(&key));
-        self.sums.add(value.hash_parts(&key));
         self.map.insert(key, value);
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let value = self.map.remove(key)?;
         self.sums.sub(value.hash_entry(key));
-        self.sums.sub(value.hash_parts(key));
         Some(value)
     }
 
-    /// Changes an entry, parts excepted.
+    /// Changes an entry.
     pub(crate) fn modify<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
         let value = self.map.get_mut(key)?;
         self.sums.sub(value.hash_entry(key));
@@ -167,19 +159,12 @@ impl<K: Ord + Clone, V: Clone + EntryHash<K>> Table<K, V> {
         Some(result)
     }
 
-    /// Counts parts that were taken away and added in `modify`.
-    pub(crate) fn adjust(&mut self, less: Sums, more: Sums) {
-        self.sums.sub(less);
-        self.sums.add(more);
-    }
-
     /// The sums, computed from scratch.
     #[cfg(test)]
     pub(crate) fn recomputed(&self) -> Sums {
         let mut sums = Sums::default();
         for (key, value) in &self.map {
             sums.add(value.hash_entry(key));
-            sums.add(value.hash_parts(key));
         }
         sums
     }

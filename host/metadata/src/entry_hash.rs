@@ -13,7 +13,7 @@ use crate::subscription::*;
 use crate::version::V14;
 use std::sync::Arc;
 
-impl EntryHash<StreamId> for Arc<Stream> {
+impl EntryHash<StreamId> for Stream {
     fn hash_entry(&self, _: &StreamId) -> Sums {
         let Stream {
             id,
@@ -36,7 +36,7 @@ impl EntryHash<StreamId> for Arc<Stream> {
             fork,
             forks,
             deleted,
-        } = &**self;
+        } = self;
         let (kind, placement) = match *ownership {
             Ownership::Placed(node) => (Ownership::Placed(NodeId(0)), hash("placed", &(id, node))),
             Ownership::Refused(from) => (Ownership::Placed(NodeId(0)), hash("refused", &(id, from))),
@@ -47,12 +47,13 @@ impl EntryHash<StreamId> for Arc<Stream> {
         let content = (start, end, eof, checkpoint, (damaged, offsets, losses), forks, deleted);
         Sums { fencing: hash("stream", &(identity, owner, content)), placement }
     }
+}
 
-    fn hash_parts(&self, id: &StreamId) -> Sums {
-        let mut sums = Sums::default();
-        self.runs.iter().for_each(|run| sums.add(hash_run(*id, run)));
-        sums
-    }
+/// A stream's own entry and those of its runs.
+pub(crate) fn hash_with_runs(stream: &Stream) -> Sums {
+    let mut sums = stream.hash_entry(&stream.id);
+    stream.runs.iter().for_each(|run| sums.add(hash_run(stream.id, run)));
+    sums
 }
 
 /// A run is an entry of its own: a commit costs what it adds.

@@ -277,7 +277,9 @@ impl State {
 
     /// The committed end of a stream has moved, or its beginning, or the stream was deleted.
     pub(crate) fn notify_followers_of(&mut self, id: StreamId) {
-        if let Some(stream) = self.stream(id).filter(|_| !self.subscriptions.map().is_empty()).cloned() {
+        if !self.subscriptions.map().is_empty()
+            && let Some(stream) = self.stream(id).cloned()
+        {
             self.notify_followers(&stream, stream.deleted);
         }
     }

@@ -5,6 +5,7 @@
 //!
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
+//! - `packed/`: compact storage for streams and their names
 //! - `canonical.rs`, `names.rs`, `matching.rs`: equivalent spellings of names, prefixes and patterns
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
@@ -31,6 +32,7 @@ pub mod least_ratio;
 mod matching;
 pub mod model;
 mod names;
+mod packed;
 mod pin;
 pub mod placement;
 mod records;

@@ -6,25 +6,25 @@
 use crate::canonical::{canonical_name, canonical_prefix};
 use crate::digest::{EntryHash, Sums, hash};
 use crate::model::StreamId;
+use crate::packed::NameTree;
 use crate::state::State;
 use crate::version::V15;
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The index of stream names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Names {
-    stored: OrdMap<Arc<str>, StreamId>,
+    stored: NameTree,
     /// The canonical form of each stored name that differs from it.
     aliases: OrdSet<(Arc<str>, StreamId)>,
 }
 
 impl Names {
-    pub(crate) fn insert(&mut self, name: Arc<str>, id: StreamId) {
-        let canonical = canonical_name(&name);
+    pub(crate) fn insert(&mut self, name: &str, id: StreamId) {
+        let canonical = canonical_name(name);
         if *canonical != *name {
             self.aliases.insert((canonical.into(), id));
         }
@@ -44,7 +44,7 @@ impl Names {
     /// Streams with an equivalent name: the canonical one, then the others from oldest to newest.
     fn equivalent(&self, name: &str) -> impl Iterator<Item = StreamId> {
         let name: Arc<str> = canonical_name(name).into();
-        let canonical = self.stored.get(&name).copied();
+        let canonical = self.stored.get(&name);
         let aliases = self.aliases.range((name.clone(), StreamId(0))..=(name, StreamId(u64::MAX)));
         canonical.into_iter().chain(aliases.map(|(_, id)| *id))
     }
@@ -58,13 +58,11 @@ impl Names {
         &self,
         prefix: Arc<str>,
         after: Option<Arc<str>>,
-    ) -> impl Iterator<Item = (&Arc<str>, &StreamId)> {
-        let from = match after {
-            Some(after) if after >= prefix => Bound::Excluded(after),
-            _ => Bound::Included(prefix.clone()),
-        };
-        let names = self.stored.range::<_, Arc<str>>((from, Bound::Unbounded));
-        names.take_while(move |(name, _)| name.starts_with(&*prefix))
+    ) -> impl Iterator<Item = (&[u8], StreamId)> {
+        let names = self.stored.iter_from(after.as_deref().unwrap_or_default().max(&*prefix));
+        names
+            .skip_while(move |(name, _)| Some(*name) == after.as_deref().map(str::as_bytes))
+            .take_while(move |(name, _)| name.starts_with(prefix.as_bytes()))
     }
 }
 
@@ -87,9 +85,12 @@ impl State {
 
     /// The stream that a name addresses. An exact stored name wins.
     pub(crate) fn resolve(&self, name: &str) -> Option<StreamId> {
-        match self.derived.names.stored.get(name) {
-            None if self.normalizes_names() => self.derived.names.equivalent(name).next(),
-            exact => exact.copied(),
+        let names = &self.derived.names;
+        match names.stored.get(name) {
+            None if self.normalizes_names() && (names.has_aliases() || canonical_name(name) != name) => {
+                names.equivalent(name).next()
+            }
+            exact => exact,
         }
     }
 
@@ -119,9 +120,11 @@ impl State {
             let canonical: Arc<str> = canonical_prefix(&prefix).into();
             let exact = (canonical != prefix).then(|| names.with_prefix(prefix, after.clone()));
             let aliases = names.aliases_with_prefix(canonical.clone()).filter_map(|id| self.stream(id));
-            let all = aliases.map(|stream| (&stream.name, &stream.id)).chain(exact.into_iter().flatten());
+            let all =
+                aliases.map(|stream| (stream.name.as_bytes(), stream.id)).chain(exact.into_iter().flatten());
+            let after = after.as_deref().map(str::as_bytes);
             others.extend(
-                all.filter(|(name, _)| !name.starts_with(&*canonical) && Some(*name) > after.as_ref()),
+                all.filter(|(name, _)| !name.starts_with(canonical.as_bytes()) && Some(*name) > after),
             );
             prefix = canonical;
         }
@@ -129,7 +132,7 @@ impl State {
             (names.with_prefix(prefix, after).peekable(), others.into_iter().peekable());
         std::iter::from_fn(move || {
             let other = others.next_if(|other| range.peek().is_none_or(|next| other < next));
-            other.or_else(|| range.next()).map(|(_, id)| *id)
+            other.or_else(|| range.next()).map(|(_, id)| id)
         })
     }
 

@@ -6,6 +6,7 @@
 use crate::model::{Position, Run};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Runs in position order, contiguous.
 #[derive(Clone, Debug, Default)]
@@ -13,16 +14,16 @@ pub struct Runs(List);
 
 #[derive(Clone, Debug)]
 enum List {
-    Few(Box<[Run]>),
+    Few(Arc<[Run]>),
     Many(Box<imbl::Vector<Run>>),
 }
 
-/// Maximum runs stored in a slice.
-const FEW: usize = 16;
+/// Maximum runs stored in a slice. The persistent vector allocates and copies chunks of this size.
+const FEW: usize = 64;
 
 impl Default for List {
     fn default() -> Self {
-        List::Few(Box::default())
+        List::Few(Arc::default())
     }
 }
 
@@ -115,7 +116,7 @@ impl Runs {
             let before = self.iter().take(range.start).copied();
             let after = self.iter().skip(range.end).copied();
             let all: Vec<Run> = before.chain([run]).chain(after).collect();
-            self.0 = List::Few(all.into_boxed_slice());
+            self.0 = List::Few(all.into());
         } else if let List::Many(runs) = &mut self.0 {
             let mut after = runs.split_off(range.start);
             runs.push_back(run);
@@ -141,8 +142,10 @@ impl Eq for Runs {}
 impl FromIterator<Run> for Runs {
     fn from_iter<I: IntoIterator<Item = Run>>(runs: I) -> Self {
         let all: Vec<Run> = runs.into_iter().collect();
-        if all.len() <= FEW {
-            Runs(List::Few(all.into_boxed_slice()))
+        if all.is_empty() {
+            Runs::default()
+        } else if all.len() <= FEW {
+            Runs(List::Few(all.into()))
         } else {
             Runs(List::Many(Box::new(all.into_iter().collect())))
         }
@@ -176,7 +179,7 @@ mod tests {
     fn grows_and_finds_by_position() {
         let mut runs = Runs::default();
         assert_eq!(runs.index_of(Position(0)), 0);
-        for n in 0..40 {
+        for n in 0..80 {
             runs.push(run(n * 10, n * 10 + 10));
             assert_eq!(runs.len() as u64, n + 1);
             assert_eq!(runs.last(), Some(&run(n * 10, n * 10 + 10)));
@@ -186,12 +189,12 @@ mod tests {
             }
             assert_eq!(runs.index_of(Position(n * 10 + 10)), runs.len());
         }
-        assert_eq!(runs.from(Position(385)).count(), 2);
+        assert_eq!(runs.from(Position(785)).count(), 2);
     }
 
     #[test]
     fn dropping_matches_a_plain_vector() {
-        for len in [0u64, 1, 16, 17, 40] {
+        for len in [0u64, 1, 64, 65, 140] {
             for count in 0..=len {
                 for every in 1..4 {
                     let is_needed = |run: &Run| run.start.0 % every == 1;
@@ -209,7 +212,7 @@ mod tests {
 
     #[test]
     fn replacing_matches_a_plain_vector() {
-        for len in [1u64, 2, 15, 16, 17, 18, 40] {
+        for len in [1u64, 2, 63, 64, 65, 66, 90] {
             for from in 0..len {
                 for to in from + 1..=len {
                     let mut runs: Runs = (0..len).map(|n| run(n, n + 1)).collect();

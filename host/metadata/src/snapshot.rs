@@ -2,6 +2,8 @@
 //!
 //! Decoding never panics, and rejects a state whose digests differ from the recorded ones.
 
+mod streams;
+
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
@@ -15,10 +17,11 @@ use crate::records::*;
 use crate::removal::Removal;
 use crate::state::State;
 use crate::subscription::{SigningKey, Subscription};
-use crate::version::{self, V14};
+use crate::version::{self, V14, V15};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
+use streams::{RestoredStreams, Streams};
 
 const MAGIC: &[u8; 8] = b"hwstate\n";
 /// The newest snapshot format. A snapshot is written in the cluster version of its state.
@@ -53,7 +56,7 @@ pub fn encode(state: &State) -> Vec<u8> {
     let image = Image {
         next_stream: state.next_stream,
         active: state.active.clone(),
-        streams: state.streams.map().values().map(|stream| &**stream).collect(),
+        streams: Streams(state),
         nodes: state.nodes.map().values().collect(),
         live: state.live.map().iter().map(|(session, progress)| (*session, progress)).collect(),
         retired: state.retired.map().values().collect(),
@@ -98,8 +101,12 @@ pub fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
         return Err(DecodeError::Checksum);
     }
     let ((digests, index), rest) = summary(version, body)?;
-    let image = Encoding::of(version).decode(rest).map_err(|error| decode_error(version, error))?;
-    let state = restore(version, index, image);
+    let encoding = Encoding::of(version);
+    let state = match version {
+        V14 => encoding.decode(rest).map(|image| restore::<V14>(version, index, image)),
+        _ => encoding.decode(rest).map(|image| restore::<V15>(version, index, image)),
+    };
+    let state = state.map_err(|error| decode_error(version, error))?;
     if state.digests() == digests { Ok(state) } else { Err(DecodeError::Digests) }
 }
 
@@ -136,8 +143,8 @@ fn unsupported(found: u32) -> String {
     }
 }
 
-fn restore(version: u32, index: u64, image: OwnedImage) -> State {
-    let mut state = State::new();
+fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT>) -> State {
+    let RestoredStreams(mut state) = image.streams;
     state.version = version;
     state.index = index;
     state.next_stream = image.next_stream;
@@ -147,12 +154,6 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
     state.approvals = image.added.approvals.into_iter().collect();
     for (stream, events) in image.added.history {
         state.history.insert(stream, events);
-    }
-    for stream in image.streams {
-        // Twice the same id cannot come from a state; the digests will tell.
-        if state.streams.get(&stream.id).is_none() {
-            state.restore_stream(stream);
-        }
     }
     for node in image.nodes {
         state.put_node(node);
@@ -189,7 +190,7 @@ fn restore(version: u32, index: u64, image: OwnedImage) -> State {
 struct Image<'a> {
     next_stream: StreamId,
     active: Active,
-    streams: Vec<&'a Stream>,
+    streams: Streams<'a>,
     nodes: Vec<&'a Node>,
     live: Vec<(Session, &'a Progress)>,
     retired: Vec<&'a Retired>,
@@ -208,10 +209,10 @@ struct Image<'a> {
 }
 
 #[derive(Deserialize)]
-struct OwnedImage {
+struct OwnedImage<const FORMAT: u32> {
     next_stream: StreamId,
     active: Active,
-    streams: Vec<Stream>,
+    streams: RestoredStreams<FORMAT>,
     nodes: Vec<Node>,
     live: Vec<(Session, Progress)>,
     retired: Vec<Retired>,

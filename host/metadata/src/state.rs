@@ -13,6 +13,7 @@ use crate::entry_hash::{hash_run, hash_scalars};
 use crate::follow::Following;
 use crate::model::*;
 use crate::names::Names;
+use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
@@ -35,7 +36,7 @@ pub struct State {
     /// The node that may open each stream under the current constraints.
     pub(crate) approvals: Table<StreamId, NodeId>,
     pub(crate) history: History,
-    pub(crate) streams: Table<StreamId, Arc<Stream>>,
+    pub(crate) streams: StreamTable,
     pub(crate) ambiguous: Table<StreamId, ()>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) live: Table<Session, Progress>,
@@ -138,7 +139,7 @@ impl State {
             deployment: Deployment::default(),
             approvals: Table::new(),
             history: History::new(),
-            streams: Table::new(),
+            streams: StreamTable::default(),
             ambiguous: Table::new(),
             nodes: Table::new(),
             live: Table::new(),
@@ -225,7 +226,7 @@ impl State {
         let id = stream.id;
         let derived = &mut self.derived;
         stream.content_type = derived.content_type(&stream.content_type);
-        derived.names.insert(stream.name.clone(), id);
+        derived.names.insert(&stream.name, id);
         if let Some(fork) = stream.fork {
             derived.forks.insert((fork.source, id));
         }
@@ -236,15 +237,15 @@ impl State {
         derived.expiring(id, None, expires_at(&stream));
         stream.runs.iter().for_each(|run| derived.link(run.object, run.bytes()));
         stream.checkpoint.iter().for_each(|it| derived.link(it.object, it.len.into()));
-        self.streams.insert(id, Arc::new(stream));
+        self.streams.insert(stream);
     }
 
     /// Changes a stream, runs and checkpoint excepted, and what is derived from it.
     pub(crate) fn change_stream(&mut self, id: StreamId, change: impl FnOnce(&mut Stream)) {
-        let changed = self.streams.modify(&id, |stream| {
+        let changed = self.streams.modify(id, |stream| {
             let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, expires_at(it));
             let old = seen(stream);
-            change(Arc::make_mut(stream));
+            change(stream);
             (old, seen(stream))
         });
         let Some((old, new)) = changed else {
@@ -296,7 +297,7 @@ impl State {
 
     /// Removes a stream; objects that nothing refers to any more wait to be deleted.
     pub(crate) fn remove_stream(&mut self, id: StreamId) {
-        let Some(stream) = self.streams.remove(&id) else {
+        let Some(stream) = self.streams.remove(id) else {
             return;
         };
         if !stream.deleted {
@@ -321,34 +322,32 @@ impl State {
 
     /// Commits a validated run, with its checkpoint and end-of-file mark.
     pub(crate) fn add_run(&mut self, commit: &StreamRun) {
-        if let Some(run) = commit.run {
-            self.push_run(commit.stream, run);
+        let StreamRun { stream: id, run, checkpoint, eof, .. } = *commit;
+        if run.is_none() && checkpoint.is_none() && !eof {
+            return;
         }
-        if let Some(checkpoint) = commit.checkpoint {
-            self.set_checkpoint(commit.stream, Some(checkpoint));
-        }
-        if commit.eof {
-            self.change_stream(commit.stream, |stream| stream.eof = true);
-        }
-    }
-
-    /// Adds a run at the committed end.
-    pub(crate) fn push_run(&mut self, id: StreamId, run: Run) {
-        self.streams.modify(&id, |stream| {
-            let stream = Arc::make_mut(stream);
-            stream.runs.push(run);
-            stream.end = run.end;
+        // One change, because each hashes the stream twice.
+        let replaced = self.streams.modify(id, |stream| {
+            if let Some(run) = run {
+                stream.runs.push(run);
+                stream.end = run.end;
+            }
+            stream.eof |= eof;
+            checkpoint.and_then(|new| stream.checkpoint.replace(new))
         });
-        self.streams.adjust(Sums::default(), hash_run(id, &run));
-        self.derived.link(run.object, run.bytes());
-        self.notify_followers_of(id);
+        if let Some(run) = run {
+            self.streams.adjust(Sums::default(), hash_run(id, &run));
+            self.derived.link(run.object, run.bytes());
+            self.notify_followers_of(id);
+        }
+        self.relink_checkpoint(replaced.flatten(), checkpoint);
     }
 
     /// Puts one run in the place of those in `range`.
     pub(crate) fn replace_runs(&mut self, id: StreamId, range: Range<usize>, run: Run) {
-        let replaced = self.streams.modify(&id, |stream| {
+        let replaced = self.streams.modify(id, |stream| {
             let old: Vec<Run> = stream.runs.iter().take(range.end).skip(range.start).copied().collect();
-            Arc::make_mut(stream).runs.replace(range, run);
+            stream.runs.replace(range, run);
             old
         });
         let mut less = Sums::default();
@@ -362,9 +361,9 @@ impl State {
 
     /// Takes out the runs before the first kept position that are not needed otherwise.
     pub(crate) fn drop_runs(&mut self, id: StreamId, is_needed: impl Fn(&Run) -> bool) {
-        let dropped = self.streams.modify(&id, |stream| {
+        let dropped = self.streams.modify(id, |stream| {
             let before = stream.runs.iter().take_while(|run| run.end <= stream.start).count();
-            Arc::make_mut(stream).runs.drop_first(before, is_needed)
+            stream.runs.drop_first(before, is_needed)
         });
         let mut less = Sums::default();
         for run in dropped.unwrap_or_default() {
@@ -384,13 +383,15 @@ impl State {
 
     /// Sets the checkpoint of a stream.
     pub(crate) fn set_checkpoint(&mut self, id: StreamId, checkpoint: Option<Checkpoint>) {
-        let change =
-            |stream: &mut Arc<Stream>| std::mem::replace(&mut Arc::make_mut(stream).checkpoint, checkpoint);
-        let old = self.streams.modify(&id, change);
-        if let Some(new) = checkpoint {
+        let old = self.streams.modify(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
+        self.relink_checkpoint(old.flatten(), checkpoint);
+    }
+
+    fn relink_checkpoint(&mut self, old: Option<Checkpoint>, new: Option<Checkpoint>) {
+        if let Some(new) = new {
             self.derived.link(new.object, new.len.into());
         }
-        if let Some(Some(old)) = old {
+        if let Some(old) = old {
             self.unlink(old.object, old.len.into());
         }
     }

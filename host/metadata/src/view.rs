@@ -75,7 +75,7 @@ impl State {
 
     /// A stream, also one that is deleted and kept for its forks.
     pub fn stream(&self, id: StreamId) -> Option<&Arc<Stream>> {
-        self.streams.get(&id)
+        self.streams.get(id)
     }
 
     /// Whether a stream was ever open at this epoch, deleted ones included. What a log has of one that was
@@ -250,11 +250,13 @@ impl State {
         &self,
         wanted: impl Fn(ObjectKey) -> bool,
     ) -> impl Iterator<Item = (&Arc<Stream>, Piece)> {
-        self.streams.map().values().flat_map(move |stream| {
+        self.streams.scan().flat_map(move |stream| {
             let runs = stream.runs.iter().filter(|run| wanted(run.object)).map(|run| Piece::Run(*run));
             let checkpoint = stream.checkpoint.filter(|it| wanted(it.object)).map(Piece::Checkpoint);
             // Most have nothing there.
-            runs.chain(checkpoint).map(|piece| (stream, piece)).collect::<Vec<_>>()
+            runs.chain(checkpoint)
+                .filter_map(|piece| Some((self.stream(stream.id)?, piece)))
+                .collect::<Vec<_>>()
         })
     }
 

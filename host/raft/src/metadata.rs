@@ -26,13 +26,13 @@ use crate::propose::{InFlight, Proposer};
 use crate::purge;
 use crate::quorum;
 use crate::removal::{self, NODE_REMOVED, RemovalError};
-use crate::state_machine::StateMachine;
+use crate::state_machine::{StateMachine, cache};
 use crate::status::{Peer, Status};
 use crate::timing;
 use crate::types::{MemberInfo, Raft, Runtime, point};
 use crate::upgrade::{self, finalize::FinalizeError, status::UpgradeStatus};
 use headwater_env::task::spawn_critical;
-use headwater_env::{Env, Listener};
+use headwater_env::{BoxFuture, Env, Listener};
 use headwater_metadata::{Command, LogPoint, NodeId, Outcome, Placement, Register, RetiredBy, Session, View};
 use openraft::SnapshotPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -65,7 +65,18 @@ impl Metadata {
     /// Opens the log and starts the Raft member and peer listener. Bootstraps the cluster after
     /// [`DataDir::found`], and joins it if the directory is new. `epoch`, raised above the directory's
     /// previous one if needed, orders this member's processes and their advertised addresses.
-    pub async fn start(
+    pub fn start(
+        dir: DataDir,
+        options: Options,
+        epoch: u64,
+        env: Env,
+        placement: Arc<dyn Placement>,
+        hooks: Arc<dyn Hooks>,
+    ) -> BoxFuture<'static, Result<Metadata, StartError>> {
+        Box::pin(Self::start_member(dir, options, epoch, env, placement, hooks))
+    }
+
+    async fn start_member(
         mut dir: DataDir,
         options: Options,
         epoch: u64,
@@ -183,6 +194,7 @@ impl Metadata {
         spawn_critical("raft-heartbeat", timing::heartbeat_loop(core.clone()));
         spawn_critical("snapshot", keep_replays_short(core.clone()));
         spawn_critical("log-purge", purge::run(core.clone()));
+        spawn_critical("stream-cache", cache::trim_loop(core.clone()));
         spawn_critical("catch-up", catch_up(core.clone()));
         let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
         if bootstraps && pristine {
@@ -328,8 +340,8 @@ impl Metadata {
     }
 
     /// Replaces a diverged state with the cluster's, retrying indefinitely.
-    pub async fn repair(&self) {
-        consistency::repair(&self.core).await;
+    pub fn repair(&self) -> BoxFuture<'_, ()> {
+        Box::pin(consistency::repair(&self.core))
     }
 
     /// Resolves a divergence with no majority in favour of `node`. Returns each node's action, or `None` for
@@ -343,15 +355,15 @@ impl Metadata {
 
     /// Asks every member and live session which cluster versions it supports. Needs no quorum.
     #[doc(hidden)]
-    pub async fn upgrade_status(&self) -> UpgradeStatus {
-        upgrade::status::collect(&self.core).await
+    pub fn upgrade_status(&self) -> BoxFuture<'_, UpgradeStatus> {
+        Box::pin(upgrade::status::collect(&self.core))
     }
 
     /// Raises the cluster version to this build's newest, and returns it once the local view has it.
     /// Idempotent. Does not wait for the archive.
     #[doc(hidden)]
-    pub async fn finalize_upgrade(&self) -> Result<u32, FinalizeError> {
-        upgrade::finalize::run(&self.core).await
+    pub fn finalize_upgrade(&self) -> BoxFuture<'_, Result<u32, FinalizeError>> {
+        Box::pin(upgrade::finalize::run(&self.core))
     }
 
     /// The newest peer protocol of this process, to register with.
@@ -419,36 +431,40 @@ impl Metadata {
 
     /// Forwards a client request to a node, without retries. Its path, query and headers reach
     /// [`Hooks::serve_forward`] unchanged.
-    pub async fn forward(
+    pub fn forward(
         &self,
         node: NodeId,
         request: http::Request<Body>,
-    ) -> Result<http::Response<hyper::body::Incoming>, PeerError> {
-        self.core.pool.forward(node, request).await
+    ) -> BoxFuture<'_, Result<http::Response<hyper::body::Incoming>, PeerError>> {
+        Box::pin(self.core.pool.forward(node, request))
     }
 
     /// Checks that the members that respond now form a quorum without `node`.
     #[doc(hidden)]
-    pub async fn check_removal(&self, node: NodeId) -> Result<(), RemovalError> {
-        removal::check(&self.core, node).await
+    pub fn check_removal(&self, node: NodeId) -> BoxFuture<'_, Result<(), RemovalError>> {
+        Box::pin(removal::check(&self.core, node))
     }
 
     /// Waits until `node` is no longer a Raft member. For this node, waits until the leader confirms its
     /// removal.
     #[doc(hidden)]
-    pub async fn wait_removed(&self, node: NodeId) {
-        removal::wait(&self.core, node).await;
+    pub fn wait_removed(&self, node: NodeId) -> BoxFuture<'_, ()> {
+        Box::pin(removal::wait(&self.core, node))
     }
 
     /// Gives up the leadership, if this member leads and another voter has caught up. True when it does
     /// not lead (any more).
-    pub async fn hand_over(&self) -> bool {
-        membership::transfer_leadership(&self.core).await
+    pub fn hand_over(&self) -> BoxFuture<'_, bool> {
+        Box::pin(membership::transfer_leadership(&self.core))
     }
 
     /// Hands over, stops the member and its listener, and waits until the log is closed and the lock of the data
     /// directory is free. A disk that hangs is not waited for: the lock is free when the process ends.
-    pub async fn shutdown(&self) {
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.stop_member())
+    }
+
+    async fn stop_member(&self) {
         if self.core.fatal.get().is_none() {
             self.hand_over().await;
             let ended = self.session_end().borrow().is_some();

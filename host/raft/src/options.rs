@@ -28,7 +28,7 @@ pub struct Options {
     pub join_deadline: Duration,
     /// Number of log entries between snapshots.
     pub snapshot_every: u64,
-    /// Log growth in bytes that also triggers a snapshot.
+    /// Log growth in bytes that also triggers a snapshot. A small state is snapshotted sooner.
     pub snapshot_bytes: u64,
     /// Entries retained behind a snapshot for lagging members, up to a quarter of `snapshot_bytes`.
     pub keep_entries: u64,

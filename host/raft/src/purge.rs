@@ -18,10 +18,15 @@ const MAX_LAG_SNAPSHOTS: u64 = 10;
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metrics = core.raft.metrics();
     let mut stop = core.stop.subscribe();
-    let (mut deleted, mut requested) = (0, 0);
+    let (mut deleted, mut requested, mut snapshot_len) = (0, 0, 0);
     loop {
         let (covered, applied) = (index(metrics.borrow_watched().snapshot), core.published.applied());
-        if core.log.bytes_between(covered.max(requested), applied) > core.options.snapshot_bytes {
+        // The builder holds the lock during disk I/O, which this task must not wait for.
+        if let Some(current) = core.snapshots.try_lock() {
+            snapshot_len = current.as_ref().map_or(0, |file| file.len);
+        }
+        let replay_limit = replay_limit(snapshot_len).min(core.options.snapshot_bytes);
+        if core.log.bytes_between(covered.max(requested), applied) > replay_limit {
             requested = applied;
             if let Err(error) = core.raft.trigger().snapshot().await {
                 tracing::debug!(%error, "failed to trigger a snapshot for log compaction");
@@ -41,6 +46,12 @@ pub(crate) async fn run(core: Arc<Core>) {
             changed = metrics.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// The log growth that triggers a snapshot. Keeps replay shorter than loading a large snapshot, and snapshot
+/// writes proportional to log writes.
+fn replay_limit(snapshot_len: u64) -> u64 {
+    (snapshot_len / 4).max(8 << 20)
 }
 
 fn index(id: Option<LogId>) -> u64 {

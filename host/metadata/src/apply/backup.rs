@@ -51,7 +51,7 @@ impl State {
         let gap = MIN_ID_GAP + random % MIN_ID_GAP;
         self.next_stream.0 += gap;
         self.next_subscription.0 += gap;
-        let appendable = self.streams.map().values().filter(|stream| !stream.eof && !stream.deleted);
+        let appendable = self.streams.scan().filter(|stream| !stream.eof && !stream.deleted);
         for id in Vec::from_iter(appendable.map(|stream| stream.id)) {
             self.start_lineage(id);
         }

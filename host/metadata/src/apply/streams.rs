@@ -1,7 +1,7 @@
 //! Stream lifecycle: `CreateStream`, `DeleteStream`, `AcceptLoss`.
 
 use super::{Apply, CommandResult, Done};
-use crate::command::{Answer, CreateStream, ForkOf, Rejection};
+use crate::command::{Answer, CreateStream, ForkOf, Rejection, StreamRun};
 use crate::model::*;
 use crate::runs::Runs;
 
@@ -68,9 +68,14 @@ impl Apply<'_> {
             deleted: false,
         });
         self.state.put_retention(id, create.retention);
-        if let Some(run) = create.body {
-            self.state.push_run(id, run);
-        }
+        let run = create.body;
+        self.state.add_run(&StreamRun {
+            stream: id,
+            epoch: StreamEpoch(0),
+            run,
+            checkpoint: None,
+            eof: false,
+        });
         Ok(Done::Applied(Answer::Stream(id)))
     }
 

@@ -33,7 +33,7 @@ pub(crate) fn check(state: &State) {
     assert_eq!(again.derived, state.derived, "what is derived is kept as built from scratch");
     assert_eq!(again.index, state.index);
 
-    state.streams.map().values().for_each(|stream| check_stream(state, stream));
+    state.streams.scan().for_each(|stream| check_stream(state, &stream));
     for (session, _) in state.live.map() {
         assert_eq!(state.session_of(session.node), Some(*session), "progress is kept of registered sessions");
     }
@@ -47,7 +47,7 @@ pub(crate) fn check(state: &State) {
             assert!(state.live.get(&live.session).is_some());
             assert!(state.retired(live.session).is_none(), "an ended session is never registered");
         }
-        let counted = state.streams.map().values().filter(|stream| match stream.ownership {
+        let counted = state.streams.scan().filter(|stream| match stream.ownership {
             Ownership::Placed(on) => on == node.id && !stream.deleted,
             Ownership::Opened(session) => session.node == node.id,
             _ => false,
@@ -65,7 +65,7 @@ pub(crate) fn check(state: &State) {
 
 /// Streams lead to their followers and back, and whoever has something to read is known.
 fn check_followers(state: &State) {
-    let streams: Vec<_> = state.streams.map().values().filter(|stream| !stream.deleted).collect();
+    let streams: Vec<_> = state.streams.scan().filter(|stream| !stream.deleted).collect();
     let mut led: BTreeSet<(SubscriptionId, StreamId)> = BTreeSet::new();
     for stream in &streams {
         led.extend(state.followers(&stream.name).map(|follower| (follower.id, stream.id)));
@@ -86,7 +86,8 @@ fn check_followers(state: &State) {
             it.cursors.iter().all(|(id, _)| expected.contains(&(it.id, id))),
             "no cursor without a stream"
         );
-        let unread = |stream: &&&std::sync::Arc<Stream>| follows(stream) && stream.end > it.acked(stream);
+        let unread =
+            |stream: &&std::borrow::Cow<'_, Stream>| follows(stream) && stream.end > it.acked(stream);
         let unread: Vec<StreamId> = streams.iter().filter(unread).map(|stream| stream.id).collect();
         assert!(state.unread(it.id).map(|stream| stream.id).eq(unread.iter().copied()));
         let idle = it.wake.is_none() && it.retry.is_none() && !unread.is_empty();
@@ -152,8 +153,8 @@ fn check_inherited(state: &State, fork: &Stream) {
 /// What may change from one state to the next.
 pub(crate) fn check_step(before: &State, after: &State) {
     assert!(after.next_stream >= before.next_stream, "ids are never used twice");
-    for (id, old) in before.streams.map() {
-        let Some(new) = after.stream(*id) else {
+    for old in before.streams.scan() {
+        let Some(new) = after.stream(old.id) else {
             continue;
         };
         assert!(new.epoch >= old.epoch, "stream epochs only grow");

@@ -35,7 +35,7 @@ use writer::Write;
 
 /// Limits of the in-memory cache of recent entries, used for replication and apply.
 const RECENT_ENTRIES: usize = 1_024;
-const RECENT_BYTES: usize = 8 << 20;
+const RECENT_BYTES: usize = 3 << 20;
 /// Maximum number of queued writes.
 const QUEUE_CAPACITY: usize = 1_024;
 /// Bytes of entries that are read from the log at a time, to be sent or to be applied.
@@ -391,12 +391,12 @@ mod tests {
     fn memory_holds_few_bytes_of_what_is_on_disk_however_few_entries_that_are() {
         let mut memory = Memory::default();
         for index in 1..=20 {
-            memory.insert(Entry::new_blank(log_id::<Config>(1, 1, index)), 3 << 20);
+            memory.insert(Entry::new_blank(log_id::<Config>(1, 1, index)), 3 << 19);
         }
         assert_eq!(memory.entries.len(), 20, "nothing is on disk");
         memory.flushed(20);
         assert!(memory.bytes <= RECENT_BYTES && memory.entries.len() == 2);
-        assert_eq!(memory.sizes.between(10, 20), 30 << 20);
+        assert_eq!(memory.sizes.between(10, 20), 30 << 19);
     }
 
     #[tokio::test]

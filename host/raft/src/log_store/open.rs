@@ -18,6 +18,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
+/// Small, because `Memory` serves recent entries and older ones are read sequentially.
+const PAGE_CACHE_BYTES: usize = 1 << 20;
+
 /// Opens the log of a data directory, or makes it when the directory never had one.
 pub(super) fn open(
     dir: &mut DataDir,
@@ -58,7 +61,7 @@ pub(super) fn open(
 
 fn database(backend: Backend, path: &Path) -> Result<Database, DirError> {
     let mut builder = redb::Builder::new();
-    builder.set_cache_size(16 << 20).set_check_integrity_on_open(true).set_repair_callback(|_| {
+    builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true).set_repair_callback(|_| {
         tracing::debug!("verifying the raft log from its last complete flush");
     });
     builder.create_with_backend(backend).map_err(|error| match error {

@@ -3,6 +3,7 @@
 //! Apply is pure and in memory (`headwater_metadata`); a restart loads the snapshot and replays the log. Only
 //! entries that call a policy can block, and they run off the async workers.
 
+pub(crate) mod cache;
 #[cfg(feature = "faults")]
 mod planted;
 pub(crate) mod publish;
@@ -305,6 +306,7 @@ impl RaftStateMachine<Config> for StateMachine {
                 }
                 responses.extend(responder.map(|responder| (responder, applied)));
             }
+            self.state.trim_cache();
             // Publish before responding, so that callers can read their writes.
             self.publish(false);
             for (responder, applied) in responses {

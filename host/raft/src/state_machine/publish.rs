@@ -124,6 +124,8 @@ impl Published {
                 env.blocking(move || hooks.policy_arrived(digest, &component)).await;
             }
             seen = view.policies().map(put).collect();
+            // The wait is unbounded, and an old view keeps a whole state alive.
+            drop(view);
             tokio::select! {
                 biased;
                 () = self.policies.notified() => {}
