@@ -8,6 +8,7 @@
 )]
 
 mod backup;
+mod bench;
 mod client;
 mod commands;
 mod common;

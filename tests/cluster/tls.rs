@@ -72,6 +72,20 @@ fn redirect_from_https_to_http_is_rejected() {
 }
 
 #[test]
+fn bench_uses_https() {
+    run(async {
+        let dir = tempfile::tempdir()?;
+        let certificate = Certificate::make(dir.path())?;
+        let server = Receiver::start_secure(json!({}), &certificate).await?;
+        server.answer(401, None);
+        let result = headwater(&["bench", "--streams=1", "--url", &server.url()], &certificate.file()).await;
+        let error = result.err().context("ignored the status")?;
+        ensure!(error.to_string().contains("returned 401 Unauthorized"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
 fn plain_http_needs_no_ca_certificates() {
     run(async {
         let plain = Receiver::start(json!({})).await?;

@@ -15,6 +15,7 @@ mod cluster;
 mod dev;
 mod local_cluster;
 pub mod logging;
+mod memory;
 #[cfg(test)]
 mod mock;
 mod output;
@@ -30,6 +31,7 @@ mod upgrade;
 mod verify;
 
 use clap::{Parser, Subcommand};
+use futures_util::FutureExt;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use std::process::ExitCode;
@@ -63,8 +65,8 @@ enum Command {
     Verify(verify::VerifyArgs),
     /// Develop and manage placement and routing policies.
     Policy(policy::PolicyArgs),
-    /// Benchmark a running cluster against this machine's HTTP and fsync baselines.
-    Bench(bench::BenchArgs),
+    /// Benchmark a running cluster, or any other Durable Streams server.
+    Bench(Box<bench::BenchArgs>),
 }
 
 /// Runs the command line of this process.
@@ -96,19 +98,19 @@ pub fn main() -> ExitCode {
 
 async fn run(command: Command) -> Exit {
     let env = Env::real();
-    let result = match command {
-        Command::Dev(args) => dev::run(args, env).await,
-        Command::Serve(args) => serve::run(*args, env).await,
-        Command::Stream(command) => stream::run(command, env).await,
-        Command::Cluster(command) => cluster::run(command, env).await,
-        Command::Upgrade(args) => upgrade::run(args, env).await,
-        Command::Restore(args) => restore::run(args, env).await,
-        Command::Backup(args) => backup::run(args, env).await,
-        Command::Verify(args) => verify::run(args, env).await,
-        Command::Policy(args) => policy::run(args, env).await,
-        Command::Bench(args) => bench::run(args, env).await,
+    let running = match command {
+        Command::Dev(args) => dev::run(args, env).boxed_local(),
+        Command::Serve(args) => serve::run(*args, env).boxed_local(),
+        Command::Stream(command) => stream::run(command, env).boxed_local(),
+        Command::Cluster(command) => cluster::run(command, env).boxed_local(),
+        Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
+        Command::Restore(args) => restore::run(args, env).boxed_local(),
+        Command::Backup(args) => backup::run(args, env).boxed_local(),
+        Command::Verify(args) => verify::run(args, env).boxed_local(),
+        Command::Policy(args) => policy::run(args, env).boxed_local(),
+        Command::Bench(args) => bench::run(*args, env).boxed_local(),
     };
-    result.unwrap_or_else(|e| {
+    running.await.unwrap_or_else(|e| {
         // Errors can quote untrusted text, such as names in a component.
         let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
         note!("headwater: {}", format!("{e:#}").replace(is_unprintable, "\u{fffd}"));

@@ -3,8 +3,12 @@
 //! Three clusters run this executable and take short turns, so that background noise affects all equally. Two
 //! are unfinalized and therefore have no archive. The difference between those two is the measurement error.
 
+use super::driver::Driver;
 use super::measurement::{Measurement, cpu_time};
-use super::{require_empty, workload};
+use super::require_empty;
+use super::schedule::Schedule;
+use super::streams::Streams;
+use super::workload::Append;
 use crate::local_cluster::LocalCluster;
 use crate::output::{print_json, print_table};
 use anyhow::{Context, ensure};
@@ -104,21 +108,22 @@ async fn start(
 }
 
 async fn measure(args: &ArchiveArgs, env: &Env, clusters: &[LocalCluster]) -> anyhow::Result<Vec<Row>> {
-    let connections = usize::from(args.connections);
-    let base = |index: usize| format!("http://{}/bench", clusters[index].nodes[0].client);
+    let driver = &Driver::new(env, args.connections.into());
+    let base = |index: usize| format!("http://{}/bench/", clusters[index].nodes[0].client);
     let mut urls = Vec::new();
     for (index, (name, archived)) in CLUSTERS.into_iter().enumerate() {
-        urls.push(workload::open(env, &base(index), STREAMS).await?);
+        urls.push(Streams::default().open(driver, &base(index), STREAMS).await?);
         ensure!(
             env.disk.list(&clusters[index].dir.join("store/meta")).is_ok() == archived,
             "the {name} cluster has the wrong version; --bootstrap-with must create clusters of version 14"
         );
     }
-    let append =
-        |index: usize, _| workload::append(env, connections, &urls[index], RECORD_BYTES, APPEND_ROUND);
+    let append = |index: usize, _| {
+        driver.run(Schedule::ClosedLoop(APPEND_ROUND), Append::new(urls[index].clone(), RECORD_BYTES))
+    };
     let create = |index, turn| {
-        let prefix = format!("{}/created/{turn}", base(index));
-        async move { workload::create(env, connections, &prefix, CREATES_PER_ROUND).await }
+        let prefix = format!("{}created/{turn}/", base(index));
+        async move { Streams::default().create(driver, &prefix, CREATES_PER_ROUND).await }
     };
     let mut rows = compare("append of 1 KiB", args.turns, env, clusters, append).await?;
     rows.extend(compare("create", args.turns, env, clusters, create).await?);
@@ -126,7 +131,7 @@ async fn measure(args: &ArchiveArgs, env: &Env, clusters: &[LocalCluster]) -> an
 }
 
 /// Calls `round` with each cluster's index in each turn.
-async fn compare<F: Future<Output = anyhow::Result<Measurement>>>(
+async fn compare<F: Future<Output = Measurement>>(
     what: &'static str,
     turns: u16,
     env: &Env,
@@ -141,7 +146,7 @@ async fn compare<F: Future<Output = anyhow::Result<Measurement>>>(
     let mut rounds: [Vec<Measurement>; 3] = Default::default();
     for turn in 0..turns {
         for index in ORDERS[usize::from(turn) % ORDERS.len()] {
-            rounds[index].push(round(index, turn).await?.without_errors()?);
+            rounds[index].push(round(index, turn).await.without_errors()?);
         }
     }
     let after = cpu_times()?;

@@ -1,10 +1,14 @@
 //! Arguments of the benchmarks.
 
 use super::{archive, failover, readers, restore, routing};
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use headwater_node_api::values::duration;
+use http::{HeaderName, HeaderValue};
 use std::path::PathBuf;
 use std::time::Duration;
+
+const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// Arguments of `headwater bench`.
 #[derive(Args, Clone, Debug)]
@@ -12,7 +16,7 @@ use std::time::Duration;
 pub struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
-    /// URL of any node in the cluster (HTTP only).
+    /// URL under which to create streams, on any node or any other Durable Streams server.
     #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437", value_parser = crate::address::node_url)]
     pub url: String,
     /// Number of connections, each with one request in flight.
@@ -27,15 +31,59 @@ pub struct BenchArgs {
     /// Duration of each measurement.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub duration: Duration,
+    /// Send this many appends per second in total (open loop), and measure latency from the intended send
+    /// times. Implies --no-baseline.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Option<u32>,
     /// First measure the creation of this many empty streams.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub register: usize,
     /// Directory for the fsync baseline. Use the store's file system for a meaningful ratio.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
+    /// Skip this machine's HTTP and fsync baselines.
+    #[arg(long)]
+    pub no_baseline: bool,
+    /// Add a header to requests to the host and port of --url. Repeatable.
+    #[arg(long, value_name = "NAME:VALUE", value_parser = header)]
+    pub header: Vec<(HeaderName, HeaderValue)>,
+    /// Keep the benchmark's streams instead of deleting them.
+    #[arg(long)]
+    pub keep: bool,
     /// Print JSON.
     #[arg(long)]
     pub json: bool,
+}
+
+impl BenchArgs {
+    pub(super) fn has_baselines(&self) -> bool {
+        !self.no_baseline && self.rate.is_none()
+    }
+
+    /// Validates the flags of the default benchmark.
+    pub(super) fn check(&self, open_files: u64) -> anyhow::Result<()> {
+        ensure!(self.connections > 0 && self.streams > 0, "--connections and --streams must be at least 1");
+        ensure!((1..=MAX_RECORD_BYTES).contains(&self.size), "--size must be between 1 byte and 1 GiB");
+        ensure!(!self.duration.is_zero(), "--duration must be greater than zero");
+        // The HTTP baseline holds both ends of each connection.
+        let limit = if self.has_baselines() { open_files / 2 } else { open_files };
+        ensure!(
+            (self.connections as u64) < limit,
+            "--connections must be below {limit} with an open file limit of {open_files}; raise `ulimit -n`"
+        );
+        ensure!(
+            !crate::transport::parse_url(&self.url)?.authority().contains('@'),
+            "--url must not contain credentials; use --header 'Authorization: ...'"
+        );
+        Ok(())
+    }
+}
+
+fn header(text: &str) -> anyhow::Result<(HeaderName, HeaderValue)> {
+    let (name, value) = text.split_once(':').context("expected NAME:VALUE")?;
+    let name: HeaderName = name.parse()?;
+    ensure!(name != "content-length" && name != "transfer-encoding", "{name} is determined by the body");
+    Ok((name, value.trim().parse()?))
 }
 
 #[derive(Subcommand, Clone, Debug)]

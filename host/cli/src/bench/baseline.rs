@@ -2,12 +2,13 @@
 //! fsync.
 
 use super::args::BenchArgs;
-use super::client::Connection;
-use super::measurement::{Measurement, run_workers};
+use super::driver::Driver;
+use super::measurement::Measurement;
+use super::schedule::Schedule;
+use super::workload::Append;
 use anyhow::Context;
 use bytes::Bytes;
-use headwater_env::Env;
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -19,35 +20,18 @@ use std::sync::Arc;
 const BLOCK: [u8; 4096] = [b'p'; 4096];
 
 /// Measures a bare hyper server under the same load as the cluster.
-pub async fn http(args: &Arc<BenchArgs>, env: &Env) -> anyhow::Result<Measurement> {
-    let listener = env.net.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
-    let url = Arc::new(vec![format!("http://{}/", listener.local())]);
+pub async fn http(args: &BenchArgs, driver: &Driver) -> anyhow::Result<Measurement> {
+    let listener = driver.env.net.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
+    let urls = Arc::new([format!("http://{}/", listener.local())]);
     let server = tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let server = hyper::server::conn::http1::Builder::new();
             tokio::spawn(server.serve_connection(TokioIo::new(stream), service_fn(bare)));
         }
     });
-    let (duration, size) = (args.duration, args.size);
-    let row = run_workers(args.connections, env, move |_, env| {
-        let (url, body) = (url.clone(), Bytes::from(vec![b'x'; size]));
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            let end = env.clock.monotonic() + duration;
-            loop {
-                let start = env.clock.monotonic();
-                if start >= end {
-                    break row;
-                }
-                let response = connection.call(Method::POST, &url[0], body.clone()).await;
-                let time = env.clock.monotonic() - start;
-                row.record(response.and_then(|r| r.expect(&[204])), time, size);
-            }
-        }
-    })
-    .await;
+    let row = driver.run(Schedule::ClosedLoop(args.duration), Append::new(urls, args.size)).await;
     server.abort();
-    row
+    Ok(row)
 }
 
 async fn bare(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, Infallible> {
@@ -59,28 +43,29 @@ async fn bare(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, Infa
 }
 
 /// Measures 4 KiB writes with fsync: to a new file, and within a preallocated file.
-pub fn disk(args: &BenchArgs, env: &Env) -> anyhow::Result<[(&'static str, Measurement); 2]> {
-    let name = format!("headwater-bench-{:016x}", env.entropy.u64());
+pub fn disk(args: &BenchArgs, driver: &Driver) -> anyhow::Result<[(&'static str, Measurement); 2]> {
+    let name = format!("headwater-bench-{:016x}", driver.env.entropy.u64());
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let path = dir.join(name);
-    let measured = puts(args, env, &path).and_then(|puts| Ok((puts, overwrites(args, env, &path)?)));
-    env.disk.remove(&path)?;
+    note!("  flushed writes: measuring for {} s", args.duration.as_secs_f64());
+    let measured = puts(args, driver, &path).and_then(|puts| Ok((puts, overwrites(args, driver, &path)?)));
+    driver.env.disk.remove(&path)?;
     let (puts, overwrites) = measured.with_context(|| format!("cannot write to {}", dir.display()))?;
     Ok([("flushed put of 4 KiB", puts), ("flushed overwrite of 4 KiB", overwrites)])
 }
 
-fn puts(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Measurement> {
-    timed(args, env, |_| Ok(env.disk.write_atomic(path, &BLOCK)?))
+fn puts(args: &BenchArgs, driver: &Driver, path: &std::path::Path) -> anyhow::Result<Measurement> {
+    timed(args, driver, |_| Ok(driver.env.disk.write_atomic(path, &BLOCK)?))
 }
 
-fn overwrites(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Result<Measurement> {
+fn overwrites(args: &BenchArgs, driver: &Driver, path: &std::path::Path) -> anyhow::Result<Measurement> {
     const BLOCKS: u64 = 256;
-    let file = env.disk.open(path, true)?;
+    let file = driver.env.disk.open(path, true)?;
     for block in 0..BLOCKS {
         file.write_at(block * 4096, &BLOCK)?;
     }
     file.sync()?;
-    timed(args, env, |iteration| {
+    timed(args, driver, |iteration| {
         file.write_at(iteration % BLOCKS * 4096, &BLOCK)?;
         Ok(file.sync()?)
     })
@@ -88,18 +73,18 @@ fn overwrites(args: &BenchArgs, env: &Env, path: &std::path::Path) -> anyhow::Re
 
 fn timed(
     args: &BenchArgs,
-    env: &Env,
+    driver: &Driver,
     mut write: impl FnMut(u64) -> anyhow::Result<()>,
 ) -> anyhow::Result<Measurement> {
-    let (begin, mut row) = (env.clock.monotonic(), Measurement::default());
+    let (begin, mut row) = (driver.env.clock.monotonic(), Measurement::default());
     for iteration in 0.. {
-        let start = env.clock.monotonic();
-        if start - begin >= args.duration / 2 {
+        let start = driver.env.clock.monotonic();
+        if start - begin >= args.duration / 2 || driver.stop.is_cancelled() {
             break;
         }
         write(iteration)?;
-        row.record(Ok(()), env.clock.monotonic() - start, BLOCK.len());
+        row.record(Ok(BLOCK.len()), driver.env.clock.monotonic() - start);
     }
-    row.elapsed = env.clock.monotonic() - begin;
+    row.elapsed = driver.env.clock.monotonic() - begin;
     Ok(row)
 }

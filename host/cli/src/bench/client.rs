@@ -1,19 +1,22 @@
 //! The HTTP client of one benchmark worker. It keeps one connection per node, sends one request at a time and
 //! never retries.
 
-use anyhow::{Context, bail, ensure};
+use crate::transport::{Connector, check_redirect, parse_url};
+use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use headwater_env::Env;
-use http::{Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
+use tower::Service;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 5;
+/// How much of an error response is quoted.
+const MAX_ERROR_BYTES: usize = 300;
 
 /// A response whose body has been read and discarded.
 #[derive(Debug)]
@@ -28,13 +31,20 @@ pub struct Response {
     pub up_to_date: bool,
     /// Body length in bytes.
     pub length: usize,
+    method: Method,
+    /// The start of the body, unless the request succeeded.
+    error: Vec<u8>,
 }
 
 impl Response {
     /// Fails unless the status is one of `statuses`.
     pub fn expect(self, statuses: &[u16]) -> anyhow::Result<Response> {
-        ensure!(statuses.contains(&self.status.as_u16()), "{} returned {}", self.url, self.status);
-        Ok(self)
+        if statuses.contains(&self.status.as_u16()) {
+            return Ok(self);
+        }
+        let Response { method, url, status, error, .. } = self;
+        let separator = if error.is_empty() { "" } else { ": " };
+        bail!("{method} {url} returned {status}{separator}{}", String::from_utf8_lossy(&error).trim())
     }
 }
 
@@ -42,95 +52,138 @@ impl Response {
 pub struct Connection {
     /// Sent as `X-Forwarded-For`.
     pub forwarded_for: Option<Ipv4Addr>,
+    /// Extra headers, and the only server that receives them: they may be credentials.
+    pub headers: Option<Arc<(Uri, HeaderMap)>>,
     env: Env,
-    open: BTreeMap<String, SendRequest<Full<Bytes>>>,
+    open: Vec<(Uri, SendRequest<Full<Bytes>>)>,
 }
 
 impl Connection {
     /// Creates a client that connects on first use.
     pub fn new(env: &Env) -> Connection {
-        Connection { forwarded_for: None, env: env.clone(), open: BTreeMap::new() }
+        Connection { forwarded_for: None, headers: None, env: env.clone(), open: Vec::new() }
+    }
+
+    /// Connects to a server ahead of the first request.
+    pub async fn connect(&mut self, uri: &Uri) -> anyhow::Result<()> {
+        let env = self.env.clone();
+        with_timeout(&env, self.sender(uri)).await.map(drop).with_context(|| format!("cannot reach {uri}"))
     }
 
     /// Sends a request and follows redirects.
     pub async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let env = self.env.clone();
-        let result = env.timeout(REQUEST_TIMEOUT, self.follow(method, url, body)).await;
-        result.with_context(|| format!("{url}: timed out after {REQUEST_TIMEOUT:?}"))?
+        let result = with_timeout(&env, self.follow(&method, url, body)).await;
+        if result.is_err() {
+            // The next request starts on a fresh connection.
+            self.open.clear();
+        }
+        result.with_context(|| format!("{method} {url}"))
     }
 
     /// Sends a request and returns its status, without following redirects.
     pub async fn once(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<StatusCode> {
         let env = self.env.clone();
-        let sent = env.timeout(REQUEST_TIMEOUT, self.send(method, url, body)).await;
-        Ok(match sent.with_context(|| format!("{url}: timed out after {REQUEST_TIMEOUT:?}"))?? {
-            Reply::Response(response) => response.status,
-            Reply::Redirect(_) => StatusCode::TEMPORARY_REDIRECT,
+        let reply = with_timeout(&env, self.send(&method, url, body)).await;
+        Ok(match reply.with_context(|| format!("{method} {url}"))? {
+            Reply::Response(Response { status, .. }) | Reply::Redirect(status, _) => status,
         })
     }
 
-    async fn follow(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
+    async fn follow(&mut self, method: &Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let mut url = url.to_owned();
         for _ in 0..=MAX_REDIRECTS {
-            match self.send(method.clone(), &url, body.clone()).await {
-                Ok(Reply::Response(response)) => return Ok(response),
-                Ok(Reply::Redirect(next)) => url = next,
-                Err(error) => {
-                    // The next request starts on a fresh connection.
-                    self.open.clear();
-                    return Err(error);
+            match self.send(method, &url, body.clone()).await? {
+                Reply::Response(response) => return Ok(response),
+                Reply::Redirect(_, location) => {
+                    let next = parse_url(&url)?.join(&location).context("invalid Location header")?;
+                    check_redirect(&url, next.as_str())?;
+                    url = next.into();
                 }
             }
         }
-        bail!("{url}: more than {MAX_REDIRECTS} redirects")
+        bail!("more than {MAX_REDIRECTS} redirects")
     }
 
-    async fn send(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Reply> {
-        let uri: Uri = url.parse()?;
-        ensure!(uri.scheme_str() != Some("https"), "{url}: `headwater bench` does not support HTTPS");
-        let authority = uri.authority().context("URL has no host")?.to_string();
-        let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    fn request(&self, method: &Method, uri: &Uri, body: Bytes) -> anyhow::Result<Request<Full<Bytes>>> {
         let mut request = Request::builder()
             .method(method)
-            .uri(path)
-            .header(header::HOST, &authority)
-            .header(header::CONTENT_TYPE, "application/octet-stream")
-            .body(Full::new(body))?;
+            .uri(uri.path_and_query().context("URL has no path")?.clone())
+            .header(header::HOST, uri.authority().context("URL has no host")?.as_str())
+            .header(header::CONTENT_TYPE, "application/octet-stream");
+        // hyper omits a length of zero, which some servers reject with 411.
+        if method == Method::PUT {
+            request = request.header(header::CONTENT_LENGTH, body.len());
+        }
         if let Some(client) = self.forwarded_for {
-            request.headers_mut().insert("x-forwarded-for", client.to_string().try_into()?);
+            request = request.header("x-forwarded-for", client.to_string());
         }
-        let sender = self.sender(authority).await?;
-        sender.ready().await?;
-        let mut response = sender.send_request(request).await?;
-        let mut length = 0;
+        let mut request = request.body(Full::new(body))?;
+        if let Some((server, headers)) = self.headers.as_deref()
+            && same_origin(server, uri)
+        {
+            request.headers_mut().extend(headers.clone());
+        }
+        Ok(request)
+    }
+
+    async fn send(&mut self, method: &Method, url: &str, body: Bytes) -> anyhow::Result<Reply> {
+        let uri: Uri = url.parse()?;
+        let request = self.request(method, &uri, body)?;
+        let mut response = self.sender(&uri).await?.send_request(request).await?;
+        let (status, mut length, mut error) = (response.status(), 0, Vec::<u8>::new());
         while let Some(frame) = response.body_mut().frame().await {
-            length += frame?.data_ref().map_or(0, Bytes::len);
+            let data = frame?.into_data().unwrap_or_default();
+            length += data.len();
+            if !status.is_success() {
+                error.extend_from_slice(&data[..data.len().min(MAX_ERROR_BYTES - error.len())]);
+            }
         }
-        let text = |name: &str| response.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("");
-        if response.status() == StatusCode::TEMPORARY_REDIRECT {
-            return Ok(Reply::Redirect(text("location").to_owned()));
+        let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+        if matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
+            let location = text("location").context("redirect has no Location header")?;
+            return Ok(Reply::Redirect(status, location.to_owned()));
         }
         Ok(Reply::Response(Response {
-            status: response.status(),
+            status,
             url: url.split('?').next().unwrap_or(url).to_owned(),
-            next: text("stream-next-offset").to_owned(),
-            up_to_date: text("stream-up-to-date") == "true",
+            next: text("stream-next-offset").unwrap_or_default().to_owned(),
+            up_to_date: text("stream-up-to-date") == Some("true"),
             length,
+            method: method.clone(),
+            error,
         }))
     }
 
-    async fn sender(&mut self, authority: String) -> anyhow::Result<&mut SendRequest<Full<Bytes>>> {
-        if self.open.get(&authority).is_none_or(SendRequest::is_closed) {
-            let connection = self.env.net.connect(&authority).await?;
-            let (sender, driver) = handshake(TokioIo::new(connection)).await?;
-            tokio::spawn(driver);
-            self.open.insert(authority.clone(), sender);
+    /// Returns a connection that is ready for a request, replacing one that the server has closed.
+    async fn sender(&mut self, uri: &Uri) -> anyhow::Result<&mut SendRequest<Full<Bytes>>> {
+        if let Some(index) = self.open.iter().position(|(server, _)| same_origin(server, uri)) {
+            if self.open[index].1.ready().await.is_ok() {
+                return Ok(&mut self.open[index].1);
+            }
+            self.open.swap_remove(index);
         }
-        self.open.get_mut(&authority).context("connection missing from the pool")
+        let socket =
+            Connector::new(self.env.clone()).call(uri.clone()).await.map_err(|error| anyhow!(error))?;
+        let (mut sender, driver) = handshake(Box::new(socket)).await?;
+        tokio::spawn(driver);
+        sender.ready().await?;
+        Ok(&mut self.open.push_mut((uri.clone(), sender)).1)
     }
+}
+
+/// Whether two URLs have the same scheme, host and port.
+pub fn same_origin(a: &Uri, b: &Uri) -> bool {
+    a.scheme() == b.scheme() && a.authority() == b.authority()
+}
+
+async fn with_timeout<T>(env: &Env, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    env.timeout(REQUEST_TIMEOUT, step)
+        .await
+        .with_context(|| format!("timed out after {REQUEST_TIMEOUT:?}"))?
 }
 
 enum Reply {
     Response(Response),
-    Redirect(String),
+    Redirect(StatusCode, String),
 }

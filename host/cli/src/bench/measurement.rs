@@ -1,7 +1,8 @@
 //! Collects latencies and errors from concurrent workers, and CPU time from nodes.
 
 use super::histogram::Histogram;
-use anyhow::{Context, ensure};
+use crate::output::format::plural;
+use anyhow::{Context, bail};
 use headwater_env::Env;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,10 +16,14 @@ const TICK: Duration = Duration::from_millis(10);
 pub struct Measurement {
     /// Latencies of successful operations.
     pub latencies: Histogram,
+    /// In an open loop, the latencies from the actual rather than the intended send times.
+    pub service_times: Histogram,
     /// Payload bytes of successful operations.
     pub bytes: u64,
     /// Number of failed operations.
     pub errors: u64,
+    /// Number of scheduled operations that were never started.
+    pub unsent: u64,
     /// The first error.
     pub error: Option<String>,
     /// Time from the first request to the last response.
@@ -26,10 +31,10 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// Records one operation.
-    pub fn record<T>(&mut self, outcome: anyhow::Result<T>, time: Duration, bytes: usize) {
+    /// Records one operation, with its payload size if it succeeded.
+    pub fn record(&mut self, outcome: anyhow::Result<usize>, time: Duration) {
         match outcome {
-            Ok(_) => {
+            Ok(bytes) => {
                 self.latencies.record(time);
                 self.bytes += bytes as u64;
             }
@@ -43,6 +48,7 @@ impl Measurement {
     /// Merges the results of a concurrent worker.
     pub fn merge(&mut self, other: &Measurement) {
         self.latencies.merge(&other.latencies);
+        self.service_times.merge(&other.service_times);
         self.bytes += other.bytes;
         self.errors += other.errors;
         if self.error.is_none() {
@@ -52,12 +58,9 @@ impl Measurement {
 
     /// Fails if any operation did.
     pub fn without_errors(self) -> anyhow::Result<Measurement> {
-        ensure!(
-            self.errors == 0,
-            "{} requests failed, the first: {}",
-            self.errors,
-            self.error.unwrap_or_default()
-        );
+        if let Some(error) = &self.error {
+            bail!("{} failed, the first: {error}", plural(self.errors, "request"));
+        }
         Ok(self)
     }
 
@@ -68,26 +71,6 @@ impl Measurement {
     pub fn megabytes_per_second(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.elapsed.as_secs_f64().max(1e-9)
     }
-}
-
-/// Runs one worker per connection concurrently and merges their results.
-pub async fn run_workers<F>(
-    connections: usize,
-    env: &Env,
-    worker: impl Fn(usize, Env) -> F,
-) -> anyhow::Result<Measurement>
-where
-    F: Future<Output = Measurement> + Send + 'static,
-{
-    let start = env.clock.monotonic();
-    let workers: Vec<_> = (0..connections).map(|number| tokio::spawn(worker(number, env.clone()))).collect();
-    let mut sum = Measurement::default();
-    for worker in workers {
-        sum.merge(&worker.await?);
-    }
-    sum.elapsed = env.clock.monotonic() - start;
-    ensure!(sum.latencies.count() > 0, "no request succeeded: {}", sum.error.unwrap_or_default());
-    Ok(sum)
 }
 
 /// User plus system CPU time of a process.

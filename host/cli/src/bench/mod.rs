@@ -4,19 +4,26 @@ mod archive;
 mod args;
 mod baseline;
 mod client;
+mod driver;
 mod failover;
 mod histogram;
 mod measurement;
+mod progress;
 mod readers;
 mod report;
 mod restore;
 mod routing;
+mod schedule;
+mod streams;
 mod throughput;
+#[cfg(test)]
+mod throughput_test;
 mod workload;
 
 pub use args::BenchArgs;
 
 use args::BenchCommand;
+use futures_util::FutureExt;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 
@@ -29,12 +36,13 @@ fn require_empty(env: &Env, dir: &std::path::Path) -> anyhow::Result<()> {
 
 /// Runs the selected benchmark.
 pub async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
-    match args.command.take() {
-        Some(BenchCommand::Failover(args)) => failover::run(args, env).await,
-        Some(BenchCommand::Readers(args)) => readers::run(args, env).await,
-        Some(BenchCommand::Routing(args)) => routing::run(args, env).await,
-        Some(BenchCommand::Archive(args)) => archive::run(args, env).await,
-        Some(BenchCommand::Restore(args)) => restore::run(args, env).await,
-        None => throughput::run(args, env).await,
-    }
+    let running = match args.command.take() {
+        Some(BenchCommand::Failover(args)) => failover::run(args, env).boxed_local(),
+        Some(BenchCommand::Readers(args)) => readers::run(args, env).boxed_local(),
+        Some(BenchCommand::Routing(args)) => routing::run(args, env).boxed_local(),
+        Some(BenchCommand::Archive(args)) => archive::run(args, env).boxed_local(),
+        Some(BenchCommand::Restore(args)) => restore::run(args, env).boxed_local(),
+        None => throughput::run(args, env).boxed_local(),
+    };
+    running.await
 }

@@ -1,7 +1,9 @@
 //! Prints the throughput benchmark as a table or JSON. Scripts select rows and ratios by name.
 
 use super::measurement::Measurement;
+use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json, print_table};
+use anyhow::ensure;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -19,13 +21,29 @@ fn milliseconds(time: Duration) -> f64 {
 }
 
 impl Report {
-    /// Adds a measurement.
-    pub fn add(&mut self, name: &'static str, row: Measurement) {
+    /// Adds a measurement. Fails if none of its requests succeeded.
+    pub fn add(&mut self, name: &'static str, row: Measurement) -> anyhow::Result<()> {
+        ensure!(
+            row.latencies.count() > 0,
+            "{name}: no request succeeded: {}",
+            row.error.as_deref().unwrap_or("--duration is too short")
+        );
         note!("{name}: {:.0} per second", row.rate());
         if let Some(error) = &row.error {
-            note!("{name}: {} errors, the first: {error}", row.errors);
+            note!("{name}: {}, the first: {}", plural(row.errors, "error"), sanitize(error));
         }
-        self.rows.push((name, row));
+        if row.unsent > 0 {
+            note!(
+                "{name}: fell behind, with {} unsent; lower --rate or raise --connections",
+                plural(row.unsent, "request")
+            );
+        }
+        self.rows.push((name, row.clone()));
+        if row.service_times.count() > 0 {
+            self.rows
+                .push(("append service time", Measurement { latencies: row.service_times.clone(), ..row }));
+        }
+        Ok(())
     }
 
     /// Prints the measurements and ratios.
@@ -72,7 +90,7 @@ impl Report {
         ratios
     }
 
-    fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         let rows = self.rows.iter().map(|(name, row)| {
             json!({
                 "what": name,
@@ -85,6 +103,7 @@ impl Report {
                 "p999_ms": milliseconds(row.latencies.quantile(0.999)),
                 "max_ms": milliseconds(row.latencies.max()),
                 "errors": row.errors,
+                "unsent": row.unsent,
             })
         });
         let ratios: serde_json::Map<String, Value> =

@@ -3,7 +3,11 @@
 //! Every stream has a record and is open when the node dies, so every stream also needs recovery.
 
 use super::client::{Connection, Response};
-use super::{require_empty, workload};
+use super::driver::Driver;
+use super::require_empty;
+use super::schedule::Schedule;
+use super::streams::Streams;
+use super::workload::NumberedRequest;
 use crate::local_cluster::LocalCluster;
 use crate::output::{print_json, print_table};
 use anyhow::{Context, ensure};
@@ -61,12 +65,17 @@ async fn measure(
     streams: usize,
 ) -> anyhow::Result<[(&'static str, f64); 4]> {
     cluster.wait_ready().await?;
-    let prefix = format!("http://{}/bench", cluster.nodes[0].client);
+    let prefix = format!("http://{}/bench/", cluster.nodes[0].client);
     note!("writing {streams} streams");
-    workload::create(env, CONNECTIONS, &prefix, streams).await?.without_errors()?;
-    workload::each_stream(env, CONNECTIONS, &prefix, streams, (Method::POST, RECORD), |it| it.expect(&[204]))
-        .await?
-        .without_errors()?;
+    let driver = Driver::new(env, CONNECTIONS);
+    Streams::default().create(&driver.labelled("create"), &prefix, streams).await.without_errors()?;
+    let append = NumberedRequest {
+        prefix: prefix.clone(),
+        method: Method::POST,
+        body: RECORD,
+        check: |it| it.expect(&[204]),
+    };
+    driver.labelled("append").run(Schedule::Count(streams), append).await.without_errors()?;
     cluster.children[0].kill().await?;
     env.disk
         .rename(&cluster.data_dir(&cluster.nodes[0]), &cluster.dir.join("lost"))
@@ -81,13 +90,12 @@ async fn measure(
     cluster.restart(0).await?;
     cluster.wait_ready().await?;
     let ready = step("node ready");
-    env.timeout(RECOVERY_TIMEOUT, wait_for_recovery(env, &format!("{prefix}/{}", streams - 1)))
+    env.timeout(RECOVERY_TIMEOUT, wait_for_recovery(env, &format!("{prefix}{}", streams - 1)))
         .await
         .context("timed out waiting for the streams to be recovered")??;
     let serving = step("newest stream read");
-    workload::each_stream(env, CONNECTIONS, &prefix, streams, (Method::GET, b""), expect_record)
-        .await?
-        .without_errors()?;
+    let read = NumberedRequest { prefix, method: Method::GET, body: b"", check: expect_record };
+    driver.labelled("read").run(Schedule::Count(streams), read).await.without_errors()?;
     Ok([restored, ready, serving, step("all streams read")])
 }
 

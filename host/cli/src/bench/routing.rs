@@ -147,6 +147,7 @@ async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> an
     // Appends run last, because they leave background work.
     for index in [0, 2, 1] {
         let (workload, before) = (&mut workloads[index], cpu_times()?);
+        note!("measuring: {}", workload.name);
         let passes = 0..usize::from(args.turns) * SLICES_PER_TURN;
         for variant in passes.flat_map(|pass| ORDER.map(|first| (first + pass) % VARIANTS.len())) {
             let start = env.clock.monotonic();

@@ -1,77 +1,99 @@
-//! The default benchmark: appends and catch-up reads against a running cluster.
+//! The default benchmark: appends and catch-up reads against any Durable Streams server.
 //!
 //! The same run measures this machine's baselines, so that ratios can be compared between machines.
 
 use super::args::BenchArgs;
 use super::baseline;
 use super::client::Connection;
-use super::measurement::{Measurement, run_workers};
+use super::driver::Driver;
+use super::measurement::Measurement;
 use super::report::Report;
-use super::workload;
-use anyhow::{Context, ensure};
-use bytes::Bytes;
+use super::schedule::Schedule;
+use super::streams::Streams;
+use super::workload::{Append, CatchUp};
+use crate::output::format::{plural, sanitize};
+use crate::shutdown::stop_signal;
+use anyhow::{Context, anyhow, ensure};
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_node_protocol::limits::READ;
-use http::Method;
+use http::Uri;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// Runs the benchmark.
 pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
-    ensure!(args.connections > 0 && args.streams > 0, "--connections and --streams must be at least 1");
-    let args = Arc::new(args);
-    let mut report = Report::default();
-    let bare = baseline::http(&args, &env).await.context("cannot measure the HTTP baseline")?;
-    report.add("bare HTTP answer", bare);
-    for (name, row) in baseline::disk(&args, &env)? {
-        report.add(name, row);
+    args.check(headwater_env::open_files())?;
+    let stop = CancellationToken::new();
+    let trigger = stop.clone();
+    // A separate task, because the disk baseline blocks this one.
+    tokio::spawn(async move {
+        stop_signal().await;
+        note!("stopping; press Ctrl-C again to exit without cleaning up");
+        trigger.cancel();
+    });
+    // Print only after the cleanup, because a closed stdout exits the process.
+    match benchmark(&args, &env, &stop).await {
+        Err(_) if stop.is_cancelled() => headwater_env::stderr::exit_with(130, "interrupted"),
+        report => report?.print(args.json),
     }
-    let prefix = format!("/bench/{}", env.now_ms());
-    let base = format!("{}{prefix}", args.url.trim_end_matches('/'));
-    if args.register > 0 {
-        report.add(
-            "create",
-            workload::create(&env, args.connections, &format!("{base}/0"), args.register).await?,
-        );
-    }
-    let urls = workload::open(&env, &base, args.streams).await?;
-    report.add("append", workload::append(&env, args.connections, &urls, args.size, args.duration).await?);
-    report.add("catch-up read", read(&args, &env, &urls).await?);
-    report.print(args.json);
-    note!("to remove the benchmark's streams, run `headwater ls {prefix} | xargs -n1 headwater delete`");
     Ok(Exit::Done)
 }
 
-async fn read(args: &Arc<BenchArgs>, env: &Env, urls: &[String]) -> anyhow::Result<Measurement> {
-    let urls = Arc::new(urls.to_vec());
-    let (duration, connections) = (args.duration, args.connections);
-    run_workers(args.connections, env, move |worker, env| {
-        let urls = urls.clone();
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            let end = env.clock.monotonic() + duration;
-            let mut number = worker;
-            let mut offset = "-1".to_owned();
-            loop {
-                let start = env.clock.monotonic();
-                if start >= end {
-                    break row;
-                }
-                let url = format!("{}?max-bytes={READ}&offset={offset}", urls[number % urls.len()]);
-                let response = connection.call(Method::GET, &url, Bytes::new()).await;
-                let time = env.clock.monotonic() - start;
-                let response = response.and_then(|r| r.expect(&[200]));
-                offset = match &response {
-                    Ok(response) if !response.up_to_date => response.next.clone(),
-                    _ => "-1".to_owned(),
-                };
-                if offset == "-1" {
-                    number += connections;
-                }
-                let length = response.as_ref().map_or(0, |r| r.length);
-                row.record(response, time, length);
-            }
+/// Measures the server, then deletes the streams whatever the outcome.
+pub async fn benchmark(args: &BenchArgs, env: &Env, stop: &CancellationToken) -> anyhow::Result<Report> {
+    let server: Uri = args.url.parse().context("invalid --url: percent-encode its path")?;
+    let connected = stop.run_until_cancelled(Connection::new(env).connect(&server)).await;
+    connected.context("interrupted")?.map_err(|error| anyhow!("{error:#}; check --url"))?;
+    let headers = Some(Arc::new((server, args.header.iter().cloned().collect())));
+    let driver = Driver { headers, stop: stop.clone(), ..Driver::new(env, args.connections) };
+    // One path segment, because the protocol does not require servers to support more.
+    let prefix = format!("{}/bench-{:012x}-", args.url, env.entropy.u64() >> 16);
+    note!("streams: {}*", sanitize(&prefix));
+    let streams = Streams::default();
+    let report = measure(args, &driver, &streams, &prefix).await;
+    if !args.keep {
+        match streams.delete(&driver.labelled("delete")).await {
+            Ok(0) => {}
+            Ok(count) => note!("deleted {}", plural(count, "stream")),
+            Err(error) => note!("warning: {}", sanitize(&format!("{error:#}; delete {prefix}* manually"))),
         }
-    })
-    .await
+    }
+    report
+}
+
+async fn measure(
+    args: &BenchArgs,
+    driver: &Driver,
+    streams: &Streams,
+    prefix: &str,
+) -> anyhow::Result<Report> {
+    // First, so that a wrong URL fails at once.
+    let urls = streams.open(&driver.labelled("setup"), prefix, args.streams).await;
+    let urls = urls.with_context(|| format!("cannot set up streams under {}", args.url))?;
+    let mut report = Report::default();
+    let mut add = |name: &'static str, row: Measurement| {
+        ensure!(!driver.stop.is_cancelled(), "interrupted");
+        report.add(name, row)
+    };
+    if args.has_baselines() {
+        let name = "bare HTTP answer";
+        add(
+            name,
+            baseline::http(args, &driver.labelled(name)).await.context("cannot measure the HTTP baseline")?,
+        )?;
+        for (name, row) in baseline::disk(args, driver)? {
+            add(name, row)?;
+        }
+    }
+    if args.register > 0 {
+        let name = "create";
+        add(name, streams.create(&driver.labelled(name), &format!("{prefix}empty-"), args.register).await)?;
+    }
+    let closed_loop = Schedule::ClosedLoop(args.duration);
+    let schedule = args.rate.map_or(closed_loop, |rate| Schedule::OpenLoop { rate, duration: args.duration });
+    let name = "append";
+    add(name, driver.labelled(name).run(schedule, Append::new(urls.clone(), args.size)).await)?;
+    let name = "catch-up read";
+    add(name, driver.labelled(name).run(closed_loop, CatchUp::new(urls, args.connections)).await)?;
+    Ok(report)
 }

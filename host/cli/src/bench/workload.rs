@@ -1,86 +1,89 @@
-//! Create and append workloads, shared by several benchmarks.
+//! The operations that benchmarks run on existing streams.
 
-use super::client::{Connection, Response};
-use super::measurement::{Measurement, run_workers};
+use super::client::{Connection, Response, same_origin};
+use super::driver::Operation;
+use anyhow::ensure;
 use bytes::Bytes;
-use headwater_env::Env;
-use http::Method;
+use headwater_node_protocol::limits::READ;
+use http::{Method, Uri};
 use std::sync::Arc;
-use std::time::Duration;
+use url::form_urlencoded::byte_serialize;
 
-/// Creates streams under the URL `prefix`, appends once to place them, and returns their URLs on their owners.
-pub async fn open(env: &Env, prefix: &str, count: usize) -> anyhow::Result<Vec<String>> {
-    let mut connection = Connection::new(env);
-    let mut urls = Vec::new();
-    for number in 0..count {
-        let url = format!("{prefix}/{number}");
-        connection.call(Method::PUT, &url, Bytes::new()).await?.expect(&[201])?;
-        let first = connection.call(Method::POST, &url, Bytes::from_static(b"first")).await?;
-        urls.push(first.expect(&[200, 204])?.url);
+/// Appends a record to the streams in round-robin order.
+#[derive(Clone)]
+pub struct Append {
+    urls: Arc<[String]>,
+    record: Bytes,
+}
+
+impl Append {
+    pub fn new(urls: Arc<[String]>, size: usize) -> Append {
+        Append { urls, record: vec![b'x'; size].into() }
     }
-    Ok(urls)
 }
 
-/// Creates empty streams under the URL `prefix`.
-pub async fn create(
-    env: &Env,
-    connections: usize,
-    prefix: &str,
-    count: usize,
-) -> anyhow::Result<Measurement> {
-    each_stream(env, connections, prefix, count, (Method::PUT, b""), |response| response.expect(&[201])).await
-}
+impl Operation for Append {
+    async fn run(&mut self, connection: &mut Connection, number: usize) -> anyhow::Result<usize> {
+        let url = &self.urls[number % self.urls.len()];
+        connection.call(Method::POST, url, self.record.clone()).await?.expect(&[200, 204])?;
+        Ok(self.record.len())
+    }
 
-/// Sends one request to each of the streams under the URL `prefix`.
-pub async fn each_stream(
-    env: &Env,
-    connections: usize,
-    prefix: &str,
-    count: usize,
-    (method, body): (Method, &'static [u8]),
-    check: fn(Response) -> anyhow::Result<Response>,
-) -> anyhow::Result<Measurement> {
-    let urls: Arc<[String]> = (0..count).map(|number| format!("{prefix}/{number}")).collect();
-    run_workers(connections, env, move |worker, env| {
-        let (urls, method) = (urls.clone(), method.clone());
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            for url in urls.iter().skip(worker).step_by(connections) {
-                let start = env.clock.monotonic();
-                let response = connection.call(method.clone(), url, Bytes::from_static(body)).await;
-                row.record(response.and_then(check), env.clock.monotonic() - start, body.len());
+    fn servers(&self) -> Vec<Uri> {
+        let mut servers = Vec::new();
+        for uri in self.urls.iter().filter_map(|url| url.parse::<Uri>().ok()) {
+            if !servers.iter().any(|server| same_origin(server, &uri)) {
+                servers.push(uri);
             }
-            row
         }
-    })
-    .await
+        servers
+    }
 }
 
-/// Appends records of `size` bytes to the streams in round-robin order.
-pub async fn append(
-    env: &Env,
-    connections: usize,
-    urls: &[String],
-    size: usize,
-    duration: Duration,
-) -> anyhow::Result<Measurement> {
-    let (urls, body) = (Arc::new(urls.to_vec()), Bytes::from(vec![b'x'; size]));
-    run_workers(connections, env, move |worker, env| {
-        let (urls, body) = (urls.clone(), body.clone());
-        async move {
-            let (mut connection, mut row) = (Connection::new(&env), Measurement::default());
-            let end = env.clock.monotonic() + duration;
-            for number in (worker..).step_by(connections) {
-                let start = env.clock.monotonic();
-                if start >= end {
-                    break;
-                }
-                let response = connection.call(Method::POST, &urls[number % urls.len()], body.clone()).await;
-                let time = env.clock.monotonic() - start;
-                row.record(response.and_then(|r| r.expect(&[200, 204])), time, body.len());
-            }
-            row
-        }
-    })
-    .await
+/// Reads the next page of a stream. At its end, the worker starts on another stream.
+#[derive(Clone)]
+pub struct CatchUp {
+    urls: Arc<[String]>,
+    workers: usize,
+    stream: Option<usize>,
+    /// Percent-encoded.
+    offset: Option<String>,
+}
+
+impl CatchUp {
+    pub fn new(urls: Arc<[String]>, workers: usize) -> CatchUp {
+        CatchUp { urls, workers, stream: None, offset: None }
+    }
+}
+
+impl Operation for CatchUp {
+    async fn run(&mut self, connection: &mut Connection, number: usize) -> anyhow::Result<usize> {
+        let (stream, offset) = match (self.stream, self.offset.take()) {
+            (Some(stream), Some(offset)) => (stream, offset),
+            (previous, _) => (previous.map_or(number, |stream| stream + self.workers), "-1".to_owned()),
+        };
+        self.stream = Some(stream);
+        let url = format!("{}?max-bytes={READ}&offset={offset}", self.urls[stream % self.urls.len()]);
+        let response = connection.call(Method::GET, &url, Bytes::new()).await?.expect(&[200])?;
+        ensure!(!response.next.is_empty(), "GET {} returned no Stream-Next-Offset", response.url);
+        self.offset = (!response.up_to_date).then(|| byte_serialize(response.next.as_bytes()).collect());
+        Ok(response.length)
+    }
+}
+
+/// Sends one request to the stream whose URL is `prefix` followed by the operation's number.
+#[derive(Clone)]
+pub struct NumberedRequest {
+    pub prefix: String,
+    pub method: Method,
+    pub body: &'static [u8],
+    pub check: fn(Response) -> anyhow::Result<Response>,
+}
+
+impl Operation for NumberedRequest {
+    async fn run(&mut self, connection: &mut Connection, number: usize) -> anyhow::Result<usize> {
+        let url = format!("{}{number}", self.prefix);
+        let response = connection.call(self.method.clone(), &url, self.body.into()).await?;
+        (self.check)(response).map(|_| self.body.len())
+    }
 }

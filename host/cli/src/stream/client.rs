@@ -6,8 +6,8 @@ use super::response::Response;
 use super::retry::is_retryable;
 use crate::address::node_url;
 use crate::output::format::sanitize;
-use crate::transport::{Transport, parse_url};
-use anyhow::{Context, anyhow, bail, ensure};
+use crate::transport::{Transport, check_redirect};
+use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use headwater_env::Env;
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -164,16 +164,6 @@ impl StreamClient {
         }
         Ok(request.body(body)?)
     }
-}
-
-/// Rejects a redirect that would resend an encrypted request in plain text.
-fn check_redirect(from: &str, to: &str) -> anyhow::Result<()> {
-    ensure!(
-        (parse_url(from)?.scheme(), parse_url(to)?.scheme()) != ("https", "http"),
-        "refusing a redirect from HTTPS to {to}; start the nodes with an https:// --advertise URL or with \
-         --routing forward"
-    );
-    Ok(())
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@
 
 mod connector;
 
+pub use connector::Connector;
+
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
-use connector::Connector;
 use headwater_env::Env;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -93,6 +94,16 @@ pub fn parse_url(text: &str) -> anyhow::Result<Url> {
         "unsupported URL `{text}`: expected http://HOST:PORT or https://HOST:PORT"
     );
     Ok(url)
+}
+
+/// Rejects a redirect that would resend an encrypted request in plain text.
+pub fn check_redirect(from: &str, to: &str) -> anyhow::Result<()> {
+    ensure!(
+        (parse_url(from)?.scheme(), parse_url(to)?.scheme()) != ("https", "http"),
+        "refusing a redirect from HTTPS to {to}; start the nodes with an https:// --advertise URL or with \
+         --routing forward"
+    );
+    Ok(())
 }
 
 /// The message fields of a problem document. Both are optional, because an error may come from a proxy.
