@@ -2,7 +2,7 @@
 
 use crate::state::RouterState;
 use crate::{AdminSource, Problem, routes};
-use headwater_env::{Env, Listener};
+use headwater_env::{BoxFuture, Env, Listener};
 use headwater_node_http::connection::{self, Executor, Handlers, Timeouts};
 use hyper_util::server::conn::auto::Builder;
 use std::sync::Arc;
@@ -34,7 +34,11 @@ impl Admin {
     }
 
     /// Accepts connections until the future is dropped.
-    pub async fn serve(self, listener: Box<dyn Listener>) {
+    pub fn serve(self, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept(listener))
+    }
+
+    async fn accept(self, listener: Box<dyn Listener>) {
         let env = &self.state.env;
         let router = routes::table().into_router(&self.state);
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));

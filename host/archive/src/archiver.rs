@@ -2,7 +2,7 @@
 
 use crate::writer::Writer;
 use crate::{Archive, prune};
-use headwater_env::Backoff;
+use headwater_env::{Backoff, BoxFuture};
 use headwater_raft::Metadata;
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ const LEADER_GRACE: Duration = Duration::from_secs(1);
 
 /// Returns a node's archiving task, which runs until cancelled. Callers of [`Metadata::archive`] wait for it from
 /// this call on.
-pub fn archiver(archive: Archive, metadata: Metadata) -> impl Future<Output = ()> + Send + 'static {
+pub fn archiver(archive: Archive, metadata: Metadata) -> BoxFuture<'static, ()> {
     let writer = Writer::new(archive, metadata);
-    async move {
+    Box::pin(async move {
         futures_util::future::join(serve(&writer), prune::run(&writer)).await;
-    }
+    })
 }
 
 async fn serve(writer: &Writer) {

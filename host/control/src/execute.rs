@@ -7,8 +7,8 @@ use super::plan::{Action, Facts, plan};
 use super::{auto_rebalance, drain, gc, prune, recheck, report, rollback, shadow, violations};
 use crate::Controller;
 use futures_util::FutureExt;
-use headwater_env::count;
 use headwater_env::task::critical;
+use headwater_env::{BoxFuture, count};
 use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
 use headwater_node_stream::{Streams, TransferOutcome};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 
 /// Plans and acts for one session, until it is dropped.
-pub async fn run(controller: Arc<Controller>, streams: Streams, me: Session) {
+pub fn run(controller: Arc<Controller>, streams: Streams, me: Session) -> BoxFuture<'static, ()> {
+    Box::pin(run_session(controller, streams, me))
+}
+
+async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session) {
     let mut views = controller.metadata.views();
     let mut background = JoinSet::new();
     background.spawn(critical("gc", gc::run(controller.clone())));
@@ -236,6 +240,9 @@ async fn recover(controller: &Controller, streams: &Streams, session: Session) -
         return false;
     }
     tracing::info!(%session, "recovering a retired session");
+    // Reopening the streams waits for the archive, whose end a new leader must find first. Polling once requests
+    // a write, which gets that done during the recovery.
+    controller.metadata.archive(controller.metadata.view().index()).now_or_never();
     match streams.recover(session).await {
         Ok(_) => {
             gc::delete_orphans(controller, session).await;

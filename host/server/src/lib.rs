@@ -11,6 +11,7 @@ pub mod config;
 mod flags;
 mod hooks;
 pub mod input;
+mod memory;
 mod parts;
 mod peer_rtt;
 mod peer_service;
@@ -23,6 +24,8 @@ mod store_probe;
 
 pub use bootstrap::BootstrapError;
 pub use flags::ExtraFlags;
+pub use headwater_node_control::memory as resident_memory;
+pub use memory::MemoryLimit;
 pub use parts::{Parts, controller, peer_client};
 pub use removal::exit_if_removed;
 pub use session::SessionError;
@@ -30,7 +33,7 @@ pub use session::SessionError;
 use crate::config::{ConfigError, ServeConfig};
 use arc_swap::ArcSwapOption;
 use headwater_env::task::critical;
-use headwater_env::{Env, Listener};
+use headwater_env::{BoxFuture, Env, Listener};
 use headwater_metadata::{Command, Digest, Epoch, NodeInfo};
 use headwater_node_admin::Admin;
 use headwater_node_api::{Exit, Phase};
@@ -50,8 +53,9 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use store_probe::{probe, publish, retry};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 /// Why a node did not start, or ended with an error.
@@ -99,6 +103,7 @@ pub struct Node {
     parts: Arc<Parts>,
     client: Arc<dyn Listener>,
     named_addresses: BTreeMap<String, String>,
+    wal_interval: Duration,
     epoch: Epoch,
     bootstrapped: bool,
     tasks: JoinSet<()>,
@@ -121,14 +126,25 @@ impl Node {
 
     /// Like [`Node::start`], with the flags that `ServeConfig` lacks.
     #[doc(hidden)]
-    pub async fn start_with_flags(
+    pub fn start_with_flags(
         config: ServeConfig,
+        flags: ExtraFlags,
+        env: Env,
+        store: Option<Store>,
+    ) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(Self::build(config, flags, env, store))
+    }
+
+    async fn build(
+        mut config: ServeConfig,
         flags: ExtraFlags,
         env: Env,
         store: Option<Store>,
     ) -> Result<Node, NodeError> {
         config.check()?;
         flags.check(&config)?;
+        let budget = flags.memory_limit.budget();
+        config.max_open = memory::max_open(config.max_open, budget);
         let named_addresses = addresses::by_name(&flags.advertise_named)?;
         let raft_heartbeat = peer_rtt::raft_heartbeat(config.evict_after, flags.peer_rtt)?;
         let epoch = Epoch(env.now_ms());
@@ -151,6 +167,7 @@ impl Node {
             Some(store) => store,
             None => Store::open(&config.store, env.clone())?,
         };
+        let store = store.with_memory(budget);
         let has_space = probe(&env, &store, dir.has_log()).await?;
         bootstrap::resolve_cluster(&env, &mut dir, &store, &config.join).await?;
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
@@ -211,6 +228,9 @@ impl Node {
             loopback: config.allow_loopback_webhooks,
         });
         let frontend = frontend(&config, &flags, &env, &metadata, &policies, watermarks, &subscriptions);
+        if let MemoryLimit::Bytes(limit) = flags.memory_limit {
+            tasks.spawn(critical("memory-monitor", memory::monitor(env.clone(), limit, frontend.clone())));
+        }
         hooks.attach(frontend.clone(), metadata.clone());
         let parts = Arc::new(Parts {
             config,
@@ -229,7 +249,8 @@ impl Node {
             nonce,
         });
         admin.show(parts.clone());
-        Ok(Node { parts, client, named_addresses, epoch, bootstrapped, tasks })
+        let wal_interval = flags.wal_interval(parts.store.kind());
+        Ok(Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, tasks })
     }
 
     /// The addresses that it really listens on.
@@ -244,8 +265,25 @@ impl Node {
 
     /// Serves until `stop` resolves or the node may not serve any more.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<Exit, NodeError> {
-        let Node { parts, client, named_addresses, epoch, bootstrapped, mut tasks } = self;
-        let serving = Box::pin(serving::serve(&parts, client, &named_addresses, epoch, bootstrapped, stop));
+        // `stop` stays on this side of a channel, because it is generic and need not be `Send`.
+        let (sender, stopped) = oneshot::channel();
+        let mut running = self.run_until(stopped);
+        tokio::select! {
+            biased;
+            () = stop => drop(sender),
+            ended = &mut running => return ended,
+        }
+        running.await
+    }
+
+    fn run_until(self, stopped: oneshot::Receiver<()>) -> BoxFuture<'static, Result<Exit, NodeError>> {
+        Box::pin(self.serve(stopped))
+    }
+
+    async fn serve(self, stopped: oneshot::Receiver<()>) -> Result<Exit, NodeError> {
+        let stop = async { stopped.await.unwrap_or_default() };
+        let Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, mut tasks } = self;
+        let serving = Box::pin(serving::serve(&parts, client, &named_addresses, wal_interval, epoch, bootstrapped, stop));
         let ended = tokio::select! {
             biased;
             ended = removal::exit_when_removed(&parts, serving) => ended,

@@ -9,7 +9,7 @@ use crate::local::SyncError;
 use crate::store::{Kind, Store};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use headwater_env::add;
+use headwater_env::{BoxFuture, add};
 use object_store::path::Path;
 use object_store::{
     Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
@@ -131,12 +131,16 @@ impl Store {
         }
     }
 
-    pub(crate) async fn create_within(
-        &self,
+    pub(crate) fn create_within<'a>(
+        &'a self,
         limit: Duration,
-        path: &Path,
-        parts: &[Bytes],
-    ) -> Result<Created, Failure> {
+        path: &'a Path,
+        parts: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<Created, Failure>> {
+        Box::pin(self.send_create(limit, path, parts))
+    }
+
+    async fn send_create(&self, limit: Duration, path: &Path, parts: &[Bytes]) -> Result<Created, Failure> {
         self.wait_for_throttle().await;
         let len = total(parts);
         add(&self.counters().puts, 1);
@@ -230,12 +234,16 @@ impl Store {
     }
 
     /// Reads with a timeout scaled to `bytes`.
-    pub(crate) async fn get_with(
-        &self,
-        path: &Path,
+    pub(crate) fn get_with<'a>(
+        &'a self,
+        path: &'a Path,
         range: Option<GetRange>,
         bytes: usize,
-    ) -> Result<Bytes, Failure> {
+    ) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(self.send_get(path, range, bytes))
+    }
+
+    async fn send_get(&self, path: &Path, range: Option<GetRange>, bytes: usize) -> Result<Bytes, Failure> {
         self.wait_for_throttle().await;
         add(&self.counters().gets, 1);
         let options = GetOptions { range, ..GetOptions::default() };

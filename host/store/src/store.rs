@@ -5,13 +5,14 @@ use crate::diagnosis::describe;
 use crate::folders::Folders;
 use crate::layout;
 use crate::local::LocalFiles;
+use crate::memory::MemoryBudget;
 use crate::request::{Created, Failure, is_full};
 use crate::s3;
 use crate::throttle::Throttle;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
-use headwater_env::{Env, Folder, add};
+use headwater_env::{BoxFuture, Env, Folder, add};
 use headwater_metadata::{NodeId, Session, WalForm};
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -62,6 +63,7 @@ struct Inner {
     raced: Arc<AtomicBool>,
     /// Prefix of the keys that belong to one generation.
     scope: Path,
+    memory: MemoryBudget,
 }
 
 /// The first cluster id that this process saw in the store.
@@ -174,6 +176,7 @@ impl Store {
                 pinned_cluster,
                 raced: Arc::default(),
                 scope: Path::default(),
+                memory: MemoryBudget::default(),
             }),
         })
     }
@@ -213,6 +216,7 @@ impl Store {
                 pinned_cluster: PinnedClusterId::default(),
                 raced: Arc::default(),
                 scope: Path::default(),
+                memory: MemoryBudget::default(),
             }),
         }
     }
@@ -221,6 +225,18 @@ impl Store {
     pub fn wrapped(&self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Store {
         let objects = wrap(self.inner.objects.clone());
         Store { inner: Arc::new(Inner { objects, counters: Arc::default(), ..Inner::clone(&self.inner) }) }
+    }
+
+    /// The same store, with a memory budget for everything that uses it.
+    #[doc(hidden)]
+    pub fn with_memory(&self, memory: MemoryBudget) -> Store {
+        Store { inner: Arc::new(Inner { memory, ..Inner::clone(&self.inner) }) }
+    }
+
+    /// The node's memory budget.
+    #[doc(hidden)]
+    pub fn memory(&self) -> MemoryBudget {
+        self.inner.memory
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {
@@ -238,7 +254,11 @@ impl Store {
     /// Tests the store: creates an object, reads it, checks that a second create is rejected and changes
     /// nothing, lists it and deletes it. The error names the failed operation. Also verifies the cluster id
     /// once it is known. The first probe of a bucket also races concurrent creates.
-    pub async fn probe(&self) -> Result<(), StoreError> {
+    pub fn probe(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.run_probe())
+    }
+
+    async fn run_probe(&self) -> Result<(), StoreError> {
         let nonce = self.env().entropy.u128();
         let path = layout::probe(nonce);
         let body = [Bytes::copy_from_slice(&nonce.to_le_bytes())];
@@ -315,16 +335,18 @@ impl Store {
 
     /// Fails unless the store still returns the pinned cluster id. Detects a swapped store, or a proxy
     /// responding in its place.
-    pub(crate) async fn check_cluster(&self) -> Result<(), StoreError> {
-        let Some(wanted) = self.pinned_cluster() else { return Ok(()) };
-        match self.cluster_id().await? {
-            Some(found) if found == wanted => Ok(()),
-            Some(found) => Err(StoreError::ForeignCluster { found, wanted }),
-            None => Err(StoreError::Failed {
-                what: "return the cluster id".into(),
-                reason: "object not found: is this still the same store?".into(),
-            }),
-        }
+    pub(crate) fn check_cluster(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let Some(wanted) = self.pinned_cluster() else { return Ok(()) };
+            match self.cluster_id().await? {
+                Some(found) if found == wanted => Ok(()),
+                Some(found) => Err(StoreError::ForeignCluster { found, wanted }),
+                None => Err(StoreError::Failed {
+                    what: "return the cluster id".into(),
+                    reason: "object not found: is this still the same store?".into(),
+                }),
+            }
+        })
     }
 
     /// Claims the store for a cluster; finding the same id there is success.

@@ -42,10 +42,10 @@ pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
 use headwater_env::task::spawn_critical;
-use headwater_env::{Env, add};
+use headwater_env::{BoxFuture, Env, add};
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::cache::BlockCache;
-use headwater_store::object::Keys;
+use headwater_store::object::{CheckpointReader, Keys};
 use headwater_store::tail::TailBudget;
 use headwater_store::{Store, Wal};
 use lifecycle::acquire::Openers;
@@ -58,7 +58,7 @@ use registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
-use write::commit::CommitSignal;
+use write::schedule::CommitSignal;
 
 /// Alias of [`StreamLoad`].
 pub use self::StreamLoad as Busy;
@@ -79,6 +79,7 @@ struct Inner {
     log: Arc<dyn Log>,
     store: Store,
     cache: BlockCache,
+    checkpoints: CheckpointReader,
     wal: Wal,
     keys: Keys,
     session: Session,
@@ -96,8 +97,8 @@ struct Inner {
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
     memory: Arc<Semaphore>,
-    /// Limits concurrent reads by compaction and relocation.
-    rewrite_permits: Semaphore,
+    /// Held for each batch of compaction or relocation, because they share a memory budget.
+    rewrite_lock: tokio::sync::Mutex<()>,
     signal: Arc<CommitSignal>,
     counters: Arc<Counters>,
     load_sample: Mutex<LoadSample>,
@@ -140,6 +141,7 @@ impl Streams {
         let inner = Arc::new(Inner {
             log,
             cache,
+            checkpoints: CheckpointReader::new(&store),
             wal,
             keys: Keys::new(session, nonce),
             session,
@@ -153,7 +155,7 @@ impl Streams {
             orphans: OrphanCandidates::default(),
             tails: TailBudget::new(options.tail_bytes),
             memory: Arc::new(Semaphore::new(options.uncommitted_bytes)),
-            rewrite_permits: Semaphore::new(headwater_store::compact::AT_ONCE),
+            rewrite_lock: Default::default(),
             signal,
             counters: Arc::default(),
             load_sample: Mutex::default(),
@@ -164,6 +166,7 @@ impl Streams {
             options,
         });
         spawn_critical("stream-session", inner.clone().watch_session());
+        spawn_critical("wal-version", inner.clone().follow_cluster_version());
         spawn_critical("commit", inner.clone().commit_loop());
         spawn_critical("idle-release", inner.clone().idle_loop());
         spawn_critical("compaction", inner.clone().compact_loop());
@@ -172,8 +175,8 @@ impl Streams {
     }
 
     /// Registers a stream, or finds it with the same configuration.
-    pub async fn create(&self, create: Create) -> Result<Created, StreamError> {
-        self.inner.create(create).await
+    pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
+        Box::pin(self.inner.create(create))
     }
 
     /// Appends a record and waits until it is durable.
@@ -209,14 +212,14 @@ impl Streams {
     }
 
     /// Deletes the stream.
-    pub async fn delete(&self, stream: StreamId) -> Result<(), StreamError> {
-        self.inner.delete(stream).await
+    pub fn delete(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(self.inner.delete(stream))
     }
 
     /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
     /// if the stream was already on another node.
-    pub async fn place(&self, stream: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
-        self.inner.place(stream).await
+    pub fn place(&self, stream: StreamId) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
+        Box::pin(self.inner.place(stream))
     }
 
     /// Opens the stream locally, or fails with `Moved` naming its owner.
@@ -225,14 +228,14 @@ impl Streams {
     }
 
     /// Flushes and releases the stream. Does nothing if it is not open locally.
-    pub async fn close(&self, stream: StreamId) -> Result<(), StreamError> {
-        self.inner.release(stream).await
+    pub fn close(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(self.inner.release(stream))
     }
 
     /// Flushes and releases a stream with a pending transfer. If the transfer is cancelled first, the stream
     /// resumes.
-    pub async fn hand_over(&self, stream: StreamId) -> Result<TransferOutcome, StreamError> {
-        self.inner.hand_over(stream).await
+    pub fn hand_over(&self, stream: StreamId) -> BoxFuture<'_, Result<TransferOutcome, StreamError>> {
+        Box::pin(self.inner.hand_over(stream))
     }
 
     /// Whether this session serves the stream at the moment.
@@ -246,26 +249,26 @@ impl Streams {
     }
 
     /// Recovers a retired session: seals its WAL, commits the records and releases its streams.
-    pub async fn recover(&self, retired: Session) -> Result<Recovery, RecoverError> {
-        self.inner.recover(retired).await
+    pub fn recover(&self, retired: Session) -> BoxFuture<'_, Result<Recovery, RecoverError>> {
+        Box::pin(self.inner.recover(retired))
     }
 
     /// Shuts down gracefully: stops opening streams, flushes and releases all open ones, and stops the WAL.
     /// Returns false if `limit` expires, leaving the rest to recovery.
-    pub async fn shutdown(&self, limit: Duration) -> bool {
-        self.inner.shutdown(limit).await
+    pub fn shutdown(&self, limit: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(self.inner.shutdown(limit))
     }
 
     /// Deletes one batch of expired streams that are not open, and returns the batch size. One node suffices,
     /// but concurrent sweeps are safe.
-    pub async fn sweep(&self) -> Result<usize, StreamError> {
-        self.inner.sweep().await
+    pub fn sweep(&self) -> BoxFuture<'_, Result<usize, StreamError>> {
+        Box::pin(self.inner.sweep())
     }
 
     /// Trims one batch of streams to their retention limits. Returns the batch size, or 0 at the end of a
     /// pass. One node suffices, but concurrent passes are safe.
-    pub async fn trim_overdue(&self) -> Result<usize, StreamError> {
-        self.inner.trim_overdue().await
+    pub fn trim_overdue(&self) -> BoxFuture<'_, Result<usize, StreamError>> {
+        Box::pin(self.inner.trim_overdue())
     }
 
     /// Lists open streams with durable but uncommitted records. Every acknowledged append is either covered
@@ -382,6 +385,23 @@ impl Inner {
             }
         }
         self.end_session();
+    }
+
+    /// Switches the WAL to the newest format when an upgrade is finalized.
+    async fn follow_cluster_version(self: Arc<Self>) {
+        let (mut views, mut ended) = (self.log.views(), self.ended.subscribe());
+        loop {
+            let version = self.log.view().version();
+            self.wal.set_cluster_version(version);
+            if version == headwater_metadata::version::LATEST {
+                return;
+            }
+            tokio::select! {
+                biased;
+                _ = ended.wait_for(|ended| *ended) => return,
+                Ok(()) = views.changed() => {}
+            }
+        }
     }
 
     /// Stops all acknowledgements and wakes all waiters.

@@ -9,7 +9,7 @@ use crate::error::{Fatal, PeerError};
 use crate::fatal::FatalCell;
 use crate::hooks::Body;
 use bytes::Bytes;
-use headwater_env::{Env, count};
+use headwater_env::{BoxFuture, Env, count};
 use headwater_metadata::NodeId;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -150,7 +150,19 @@ impl Pool {
     }
 
     /// Like [`Pool::request_at`], but returns the response whatever its status.
-    pub(crate) async fn exchange(
+    pub(crate) fn exchange<'a>(
+        &'a self,
+        address: &'a str,
+        member: Option<u64>,
+        lane: Lane,
+        path: &'a str,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(StatusCode, Bytes), PeerError>> {
+        Box::pin(self.round_trip(address, member, lane, path, message, timeout))
+    }
+
+    async fn round_trip(
         &self,
         address: &str,
         member: Option<u64>,

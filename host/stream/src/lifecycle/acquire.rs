@@ -11,11 +11,11 @@ use crate::usage::InUse;
 use crate::write::checkpoint::Writers;
 use crate::{Inner, log};
 use bytes::Bytes;
-use headwater_env::{count, fail_point};
+use headwater_env::{BoxFuture, count, fail_point};
 use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId};
 use headwater_raft::ProposeError;
 use headwater_store::layout;
-use headwater_store::object::{self, ReadError};
+use headwater_store::object::ReadError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,11 +115,15 @@ impl Inner {
     }
 
     /// Joins or spawns the stream's opener task, which outlives cancelled callers.
-    pub(crate) async fn open_once(
+    pub(crate) fn open_once(
         self: &Arc<Self>,
         id: StreamId,
         deadline: Duration,
-    ) -> Result<(), StreamError> {
+    ) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(self.join_opener(id, deadline))
+    }
+
+    async fn join_opener(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<(), StreamError> {
         let mut opening = {
             let mut openers = self.openers.0.lock();
             // Replace an opener that exited without a result.
@@ -268,7 +272,7 @@ impl Inner {
     pub(crate) async fn checkpoint(&self, stream: &Stream) -> Result<Option<Bytes>, ReadError> {
         let mut place = stream.checkpoint;
         while let Some(current) = place {
-            let read = object::read_checkpoint(&self.store, &current).await;
+            let read = self.checkpoints.read(&current).await;
             let Err(error) = read.as_ref().map_err(ReadError::clone) else { return read.map(Some) };
             if !error.is_loss() {
                 return Err(error);
@@ -323,8 +327,10 @@ impl Inner {
     }
 
     /// Proposes a command until its outcome is known.
-    pub(crate) async fn settle(&self, command: Command) -> Result<Outcome, StreamError> {
-        log::settle(self.log.as_ref(), &self.env, command).await.map_err(propose_error)
+    pub(crate) fn settle(&self, command: Command) -> BoxFuture<'_, Result<Outcome, StreamError>> {
+        Box::pin(
+            async move { log::settle(self.log.as_ref(), &self.env, command).await.map_err(propose_error) },
+        )
     }
 
     /// Waits until the local view is fresh.
