@@ -4,6 +4,7 @@
 //! different candidate than the other nodes.
 
 use bytes::Bytes;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::{
     Batch, Candidate, Choice, Command, Digest, Entry, NodeId, Placement, Subject, least_ratio,
 };
@@ -41,14 +42,26 @@ fn without_creates(batch: &Batch) -> Batch {
 /// Chooses a candidate that nobody else chooses.
 struct Contrary(Arc<dyn Placement>);
 
+/// A candidate other than the policy's choice, or than the native rule's if the policy made none.
+fn other_candidate(chosen: Option<NodeId>, candidates: &[Candidate]) -> Choice {
+    let right = chosen.or_else(|| least_ratio::choose(candidates));
+    let wrong = candidates.iter().find(|candidate| Some(candidate.id) != right);
+    wrong.map_or(Choice::None, |candidate| Choice::Node(candidate.id))
+}
+
 impl Placement for Contrary {
     fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        let right = match self.0.place(policy, subject, candidates) {
-            Choice::Node(node) => Some(node),
-            Choice::None | Choice::Fault => least_ratio::choose(candidates),
-        };
-        let wrong = candidates.iter().find(|candidate| Some(candidate.id) != right);
-        wrong.map_or(Choice::None, |candidate| Choice::Node(candidate.id))
+        match self.0.place(policy, subject, candidates) {
+            Choice::Node(node) => other_candidate(Some(node), candidates),
+            Choice::None | Choice::Fault => other_candidate(None, candidates),
+        }
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        match self.0.decide(request) {
+            Verdict::Node(node, _) => other_candidate(Some(node), request.candidates).into(),
+            _ => other_candidate(None, request.candidates).into(),
+        }
     }
 
     fn arrived(&self, policy: Digest, component: &Bytes) {

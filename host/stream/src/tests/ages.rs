@@ -67,20 +67,10 @@ async fn compaction_of_a_source_preserves_age_for_its_fork() {
     let p = cluster.start(1, 100, Options::default(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let times = write(&cluster, &p, id, 3, 12).await;
-    let from = ForkFrom {
-        source: "/s".into(),
-        id: Some(id),
-        at: ReadFrom::Now,
-        past: 0,
-        inherits_content_type: true,
-    };
-    let Ok(Created::New(fork)) = p.streams.create(Create { fork: Some(from), ..create("/f", "") }).await
-    else {
-        panic!("not forked");
-    };
-    set_age(&p, fork.id, 400);
+    let fork = p.new_fork("/f", "/s").await;
+    set_age(&p, fork, 400);
     write(&cluster, &p, id, 25, 12).await;
-    assert_timely(&cluster, fork.id, &times);
+    assert_timely(&cluster, fork, &times);
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,6 +28,8 @@ pub struct Cluster {
     view: Mutex<Arc<View>>,
     views: watch::Sender<u64>,
     objects: Arc<InMemory>,
+    /// The budget of processes that start from now on.
+    pub memory: Mutex<headwater_store::MemoryBudget>,
 }
 
 /// One process: its session and its streams.
@@ -69,7 +71,15 @@ impl Cluster {
             view,
             views: watch::Sender::new(0),
             objects: Arc::default(),
+            memory: Mutex::default(),
         })
+    }
+
+    /// Like [`Cluster::new`], at the newest cluster version.
+    pub fn latest() -> Arc<Cluster> {
+        let cluster = Cluster::new();
+        cluster.apply(&Entry::Upgrade(version::LATEST));
+        cluster
     }
 
     fn apply(&self, entry: &Entry) -> Vec<Outcome> {
@@ -126,7 +136,7 @@ impl Cluster {
             slots: 1,
             labels: Default::default(),
             engine: Digest([0; 32]),
-            protocol: 1,
+            protocol: version::to_protocol(self.view().version()).into(),
             wal: WalForm::Objects,
             lock: LockIdentity { boot: "b".into(), device: 1, inode: node },
             evict_after: Duration::from_secs(5),
@@ -148,6 +158,7 @@ impl Cluster {
         });
         let objects = Arc::new(Mortal { inner: self.objects.clone(), crash: crash.clone() });
         let store = Store::from_object_store(objects, Kind::Memory, self.env_of(node));
+        let store = store.with_memory(*self.memory.lock());
         let streams = Streams::start(Start {
             log: log.clone(),
             cache: BlockCache::new(&store, 1 << 20, 1 << 16),
@@ -465,6 +476,12 @@ pub fn text(body: &str) -> Append {
     }
 }
 
+/// A request to fork `source`, for [`Process::create`].
+pub fn forked(name: &str, source: &str, at: ReadFrom) -> Create {
+    let from = ForkFrom { source: source.into(), id: None, at, past: 0, inherits_content_type: true };
+    Create { fork: Some(from), ..create(name, "") }
+}
+
 /// Reads a whole response body.
 pub async fn bytes_of(read: Read) -> Result<String, StreamError> {
     let mut body = read.body;
@@ -487,6 +504,14 @@ impl Process {
     /// Creates a stream that must be new.
     pub async fn new_stream(&self, name: &str, body: &'static str) -> StreamId {
         match self.streams.create(create(name, body)).await {
+            Ok(Created::New(info)) => info.id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Forks `source` at its tail. The fork must be new.
+    pub async fn new_fork(&self, name: &str, source: &str) -> StreamId {
+        match self.create(forked(name, source, ReadFrom::Now)).await {
             Ok(Created::New(info)) => info.id,
             other => panic!("{other:?}"),
         }

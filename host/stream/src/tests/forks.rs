@@ -7,11 +7,6 @@ use futures_util::StreamExt;
 use headwater_metadata::*;
 use headwater_node_protocol::limits::MAX_FORK_CHAIN;
 
-fn forked(name: &str, source: &str, at: ReadFrom) -> Create {
-    let from = ForkFrom { source: source.into(), id: None, at, past: 0, inherits_content_type: true };
-    Create { fork: Some(from), ..create(name, "") }
-}
-
 fn past(name: &str, source: &str, at: ReadFrom, past: u64) -> Create {
     let from = ForkFrom { source: source.into(), id: None, at, past, inherits_content_type: true };
     Create { fork: Some(from), ..create(name, "") }

@@ -10,22 +10,12 @@ async fn a_fork_reads_what_its_source_has_dropped() {
     let p = cluster.start(1, 100, options(), Crash::never());
     let source = p.new_stream("/s", "").await;
     let place = p.put(source, "one").await;
-    let from = ForkFrom {
-        source: "/s".into(),
-        id: Some(source),
-        at: ReadFrom::Now,
-        past: 0,
-        inherits_content_type: true,
-    };
-    let Ok(Created::New(fork)) = p.streams.create(Create { fork: Some(from), ..create("/f", "") }).await
-    else {
-        panic!("not forked");
-    };
+    let fork = p.new_fork("/f", "/s").await;
     p.put(source, "two").await;
     p.streams.close(source).await.expect("closes");
     let trim = Command::Trim { stream: source, start: Position(6) };
     assert!(matches!(p.log.now(trim), Outcome::Applied(_)));
-    assert_eq!((p.all(source).await, p.all(fork.id).await), (String::new(), "one".to_owned()));
+    assert_eq!((p.all(source).await, p.all(fork).await), (String::new(), "one".to_owned()));
     let gone = p.streams.read(source, ReadFrom::At(place), READ).await.map(|read| read.next);
     assert_eq!(gone, Err(StreamError::Gone { start: Position(6) }));
 }
