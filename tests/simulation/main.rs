@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use tokio's paused clock directly")]
 
 mod admin;
+mod background;
 mod backup;
 mod backups;
 mod chaos;

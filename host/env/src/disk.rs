@@ -83,6 +83,10 @@ pub trait DiskFile: Send + Sync + Debug {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Flushes data and length to the medium.
     fn sync(&self) -> io::Result<()>;
+    /// Asks for aligned writes to bypass the page cache. They still need [`DiskFile::sync`]. Do not read
+    /// through this handle afterwards.
+    #[doc(hidden)]
+    fn bypass_cache(&self) {}
     /// Whether it has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

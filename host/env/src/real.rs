@@ -1,5 +1,6 @@
 //! The environment implemented on the operating system.
 
+mod bulk;
 mod folder;
 mod listen;
 mod platform;
@@ -252,11 +253,7 @@ impl Disk for RealDisk {
         }
         let parent = Self::parent(path);
         let (temp, mut file) = Self::create_temp(path)?;
-        let published = contents
-            .iter()
-            .try_for_each(|part| file.write_all(part))
-            .and_then(|()| file.sync_data().map_err(FlushFailed::wrap))
-            .and_then(|()| Self::publish(&temp, path));
+        let published = bulk::write_and_sync(&mut file, contents).and_then(|()| Self::publish(&temp, path));
         if let Err(error) = published {
             // Best effort: readers ignore temporary files.
             let _ = fs::remove_file(&temp);
@@ -322,7 +319,20 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        match self.0.write_all_at(bytes, offset) {
+            // Direct I/O may need a larger alignment on this file system.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                platform::set_direct_io(&self.0, false);
+                self.0.write_all_at(bytes, offset)
+            }
+            result => result,
+        }
+    }
+
+    fn bypass_cache(&self) {
+        // Otherwise each write has to invalidate cached pages.
+        drop_page_cache(&self.0);
+        platform::set_direct_io(&self.0, true);
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

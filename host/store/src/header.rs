@@ -1,5 +1,6 @@
 //! The versioned, checksummed header of WAL and data objects: writer, sequence number and body digest.
 
+use crate::checksum::crc32c;
 use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use headwater_metadata::{Epoch, NodeId, Session};
@@ -8,7 +9,38 @@ use sha2::{Digest, Sha256};
 /// Length of a header.
 pub(crate) const LEN: usize = 128;
 const MAGIC: &[u8; 8] = b"HEADWATR";
-const VERSION: u16 = 1;
+
+/// The format version of an object, which selects the body digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Version {
+    /// SHA-256.
+    V1 = 1,
+    /// CRC-64/NVME, padded with zeros. Only for WAL records, from cluster version 15.
+    V2 = 2,
+}
+
+impl Version {
+    /// The version of a header that [`Header::decode`] accepts.
+    pub(crate) fn of(header: &[u8]) -> Version {
+        if u16_at(header, 8) == Version::V2 as u16 { Version::V2 } else { Version::V1 }
+    }
+
+    /// The newest version for the kind of object that has this header.
+    fn newest(header: &[u8]) -> Version {
+        if u16_at(header, 10) == Kind::Records as u16 { Version::V2 } else { Version::V1 }
+    }
+
+    pub(crate) fn digest(self, parts: &[Bytes]) -> [u8; 32] {
+        if self == Version::V1 {
+            return digest(parts);
+        }
+        let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
+        parts.iter().for_each(|part| crc_fast::Digest::update(&mut crc, part));
+        let mut padded = [0; 32];
+        padded[..8].copy_from_slice(&crc_fast::Digest::finalize(&crc).to_le_bytes());
+        padded
+    }
+}
 
 /// The type of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +69,7 @@ pub(crate) struct Header {
     pub count: u32,
     /// Body length.
     pub body: u64,
-    /// SHA-256 of the body. In a data object it covers only the index, which has checksums of the rest.
+    /// Digest of the body. In a data object it covers only the index, which has checksums of the rest.
     pub digest: [u8; 32],
 }
 
@@ -50,9 +82,13 @@ pub(crate) fn digest(parts: &[Bytes]) -> [u8; 32] {
 
 impl Header {
     pub(crate) fn encode(&self) -> [u8; LEN] {
+        self.encode_as(Version::V1)
+    }
+
+    pub(crate) fn encode_as(&self, version: Version) -> [u8; LEN] {
         let mut out = [0; LEN];
         out[0..8].copy_from_slice(MAGIC);
-        out[8..10].copy_from_slice(&VERSION.to_le_bytes());
+        out[8..10].copy_from_slice(&(version as u16).to_le_bytes());
         out[10..12].copy_from_slice(&(self.kind as u16).to_le_bytes());
         out[16..24].copy_from_slice(&self.session.node.0.to_le_bytes());
         out[24..32].copy_from_slice(&self.session.epoch.0.to_le_bytes());
@@ -62,7 +98,7 @@ impl Header {
         out[64..72].copy_from_slice(&self.body.to_le_bytes());
         out[72..80].copy_from_slice(&self.durable.to_le_bytes());
         out[80..112].copy_from_slice(&self.digest);
-        let crc = crc32c::crc32c(&out);
+        let crc = crc32c(&out);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
         out
     }
@@ -71,7 +107,7 @@ impl Header {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Header, String> {
         let bytes = verify(bytes)?;
         check_version(bytes).map_err(|error| error.to_string())?;
-        let kind = match u32_at(bytes, 8) >> 16 {
+        let kind = match u16_at(bytes, 10) {
             1 => Kind::Records,
             2 => Kind::Seal,
             3 => Kind::Data,
@@ -93,12 +129,11 @@ impl Header {
     }
 }
 
-/// Fails if `bytes` start with an intact header of another version. Damage is left to [`Header::decode`].
+/// Fails if `bytes` start with an intact header of an unknown version. Damage is left to [`Header::decode`].
 pub(crate) fn check_version(bytes: &[u8]) -> Result<(), UnsupportedVersion> {
-    match verify(bytes).map(|header| u16::from_le_bytes([header[8], header[9]])) {
-        Ok(found) if found != VERSION => Err(UnsupportedVersion { found, supported: VERSION }),
-        _ => Ok(()),
-    }
+    let Ok(header) = verify(bytes) else { return Ok(()) };
+    let (found, supported) = (u16_at(header, 8), Version::newest(header) as u16);
+    if (1..=supported).contains(&found) { Ok(()) } else { Err(UnsupportedVersion { found, supported }) }
 }
 
 /// The session and nonce in a header, without validating it.
@@ -120,10 +155,14 @@ fn verify(bytes: &[u8]) -> Result<&[u8; LEN], String> {
     }
     let mut unsigned = *bytes;
     unsigned[12..16].fill(0);
-    if crc32c::crc32c(&unsigned) != u32_at(bytes, 12) {
+    if crc32c(&unsigned) != u32_at(bytes, 12) {
         return Err("header checksum mismatch".into());
     }
     Ok(bytes)
+}
+
+fn u16_at(bytes: &[u8], at: usize) -> u16 {
+    u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
 /// Reads a little-endian integer. The caller checks the bounds.
@@ -139,9 +178,10 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 /// Rewrites the header at the start of `object` as a valid header of the next format version.
 #[cfg(test)]
 pub(crate) fn with_next_version(mut object: Vec<u8>) -> Vec<u8> {
-    object[8..10].copy_from_slice(&(VERSION + 1).to_le_bytes());
+    let next = Version::newest(&object) as u16 + 1;
+    object[8..10].copy_from_slice(&next.to_le_bytes());
     object[12..16].fill(0);
-    let crc = crc32c::crc32c(&object[..LEN]);
+    let crc = crc32c(&object[..LEN]);
     object[12..16].copy_from_slice(&crc.to_le_bytes());
     object
 }
@@ -164,6 +204,13 @@ mod tests {
                 digest,
             },
         )
+    }
+
+    #[test]
+    fn version_2_has_the_check_value_of_crc64_nvme() {
+        let digest = Version::V2.digest(&["1234".into(), Bytes::new(), "56789".into()]);
+        assert_eq!(u64_at(&digest, 0), 0xae8b_1486_0a79_9888);
+        assert_eq!(digest[8..], [0; 24]);
     }
 
     proptest! {

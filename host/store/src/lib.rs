@@ -8,9 +8,11 @@
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
+//! - `memory`: the size of each cache and queue
 //! - `compact`, `collect`, `watermark`, `free_space`: space management
 
 pub mod cache;
+mod checksum;
 pub mod collect;
 pub mod compact;
 mod counters;
@@ -23,6 +25,7 @@ mod hedge;
 pub mod layout;
 mod local;
 mod loss;
+mod memory;
 pub mod object;
 mod objects;
 mod race;
@@ -40,5 +43,7 @@ mod watermark;
 pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use generation::Generation;
+#[doc(hidden)]
+pub use memory::MemoryBudget;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};

@@ -123,8 +123,10 @@ pub enum Submitted {
     Logged {
         /// Resolves when it is durable.
         ticket: Ticket,
-        /// The record and its position.
-        admitted: Admitted,
+        /// Position of the record's first byte.
+        start: Position,
+        /// Position after its last byte.
+        end: Position,
     },
     /// A duplicate. Wait until the reported tail is durable.
     Duplicate(crate::api::Appended),
@@ -219,30 +221,18 @@ impl OpenStream {
         let guard = AbortOnPanic;
         self.usage.touch(latest_ms);
         state.tail.accept(&admitted);
-        self.bytes.push(admitted.bytes.clone());
-        state.pending.push_back(Pending {
-            end: admitted.end(),
-            eof: admitted.eof,
-            meta: admitted.meta.clone(),
-            at: now.monotonic,
-            _memory: memory,
-        });
-        let ticket = wal.submit(
-            permit,
-            Record {
-                stream: self.id,
-                epoch: self.epoch,
-                start: admitted.start,
-                bytes: admitted.bytes.clone(),
-                eof: admitted.eof,
-                meta: Bytes::from(admitted.meta.encode()),
-            },
-        );
+        let end = admitted.end();
+        let Admitted { start, bytes, eof, meta } = admitted;
+        self.bytes.push(bytes.clone());
+        let record =
+            Record { stream: self.id, epoch: self.epoch, start, bytes, eof, meta: meta.encode().into() };
+        state.pending.push_back(Pending { end, eof, meta, at: now.monotonic, _memory: memory });
+        let ticket = wal.submit(permit, record);
         std::mem::forget(guard);
         if append.producer.is_some() {
             self.accepted.notify_waiters();
         }
-        Ok(Submitted::Logged { ticket, admitted })
+        Ok(Submitted::Logged { ticket, start, end })
     }
 
     /// Waits up to `limit` for any producer append to be accepted. Returns immediately if `producer` is no
@@ -263,9 +253,11 @@ impl OpenStream {
         }
         debug_assert_eq!(state.pending.get(state.durable).map(|p| p.end), Some(end), "durable in order");
         state.durable += 1;
-        self.published.send_modify(|p| {
+        self.published.send_if_modified(|p| {
             p.durable = p.durable.max(end);
             p.eof |= eof;
+            // Notifying takes several locks. A later subscriber reads the new value anyway.
+            self.published.receiver_count() > 0
         });
     }
 

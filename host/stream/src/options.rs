@@ -39,7 +39,7 @@ impl Default for Options {
             max_open: 10_000,
             wait: ANSWER,
             proof_wait: Duration::from_secs(2),
-            commit_objects: 1024,
+            commit_objects: 256,
             commit_age: Duration::from_secs(10),
             compact_every: Duration::from_secs(30),
             run_bytes: 4 << 20,

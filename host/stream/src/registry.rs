@@ -5,7 +5,7 @@
 //! assign a position twice.
 
 use crate::open::{Ended, OpenStream, Phase};
-use crate::write::commit::CommitSignal;
+use crate::write::schedule::CommitSignal;
 use crate::write::uncommitted::UncommittedEnds;
 use headwater_metadata::{StreamId, WalSeq};
 use headwater_store::wal::Record;
@@ -111,6 +111,11 @@ impl Registry {
         let mut dirty = self.dirty.lock();
         streams.append(&mut dirty);
         *dirty = streams;
+    }
+
+    /// Number of streams that have something to commit.
+    pub fn dirty_len(&self) -> usize {
+        self.dirty.lock().len()
     }
 
     /// Whether any stream has something to commit.

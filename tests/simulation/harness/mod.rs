@@ -55,6 +55,8 @@ pub struct Cluster {
     pub faults: Faults,
     /// Each store request of a node started from now on takes a random time up to this.
     pub max_store_latency_ms: u64,
+    /// Added to that random latency.
+    pub base_store_latency: Duration,
     /// The [`ExtraFlags`] of the nodes started from now on.
     pub flags: Vec<&'static str>,
     wal: Wal,
@@ -110,6 +112,7 @@ impl Cluster {
             objects: Arc::default(),
             faults: Faults::default(),
             max_store_latency_ms: 0,
+            base_store_latency: Duration::ZERO,
             flags: Vec::new(),
             wal,
             configure: Box::new(|_| {}),
@@ -233,6 +236,7 @@ impl Cluster {
                 machine: machine.to_owned(),
                 process: process.state.clone(),
                 main_runtime: Handle::current(),
+                base_latency: self.base_store_latency,
                 max_latency_ms: self.max_store_latency_ms,
                 random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
             })

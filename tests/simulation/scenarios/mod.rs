@@ -6,11 +6,14 @@
 mod archive;
 mod balance;
 mod clocks;
+mod compression;
 mod distance;
 mod expiry;
 mod failover;
+mod failover_time;
 mod helpers;
 mod in_flight;
+mod memory;
 mod no_quorum;
 mod operations;
 mod producers;
@@ -24,6 +27,7 @@ mod slow_clients;
 mod stale_views;
 mod transfers;
 mod versions;
+mod wal;
 
 use crate::harness::{Cluster, Wal, run};
 use anyhow::Result;

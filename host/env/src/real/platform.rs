@@ -53,6 +53,17 @@ fn id_or_random(id: &str) -> String {
     format!("{:032x}", u128::from_le_bytes(random))
 }
 
+/// Turns direct I/O on or off. Does nothing where it is unsupported.
+pub(super) fn set_direct_io(file: &std::fs::File, enabled: bool) {
+    #[cfg(target_os = "linux")]
+    if let Ok(mut flags) = rustix::fs::fcntl_getfl(file) {
+        flags.set(rustix::fs::OFlags::DIRECT, enabled);
+        let _ = rustix::fs::fcntl_setfl(file, flags);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, enabled);
+}
+
 /// Whether the file system rejected a rename flag. The last two codes are equal on Linux only.
 pub(super) fn is_unsupported(error: Errno) -> bool {
     [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error)

@@ -9,6 +9,7 @@ mod backups;
 mod constraints;
 mod encoding;
 mod invariants;
+mod merges;
 mod names;
 mod nodes_sessions;
 mod numbering;

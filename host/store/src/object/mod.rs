@@ -1,14 +1,20 @@
 //! Data objects hold the committed bytes of many streams as contiguous runs, so a read is a plain byte range
 //! that needs no parsing.
 
+mod checkpoints;
 pub(crate) mod format;
 mod inspect;
+mod pieces;
 pub(crate) mod reader;
 mod writer;
 
+#[doc(hidden)]
+pub use checkpoints::{CheckpointPage, CheckpointReader};
 pub use format::{Entry, Index};
 #[doc(hidden)]
 pub use inspect::Inspection;
+#[doc(hidden)]
+pub use pieces::read_pieces;
 pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
 pub use writer::{Keys, Object, PutError, Writer, put};
 

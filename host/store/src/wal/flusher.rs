@@ -1,121 +1,181 @@
 //! The WAL's group commit task: batches queued records, pipelines uploads and acknowledges in order.
 //!
-//! There is no timer. Records that arrive while all upload slots are busy form the next group. If object N
-//! ends the session, everything from N on fails. Objects below N precede any seal and may still be
+//! Records that arrive while all upload slots are busy, or before the interval has passed, form the next group.
+//! If object N ends the session, everything from N on fails. Objects below N precede any seal and may still be
 //! acknowledged.
 
 use super::format::{self, extents};
-use super::writer::{Durable, Permit, Responder, Shared};
+use super::writer::{Durable, Permit, QueuedRecord, Responder, Shared};
 use super::{Extent, Record, WalError};
-use headwater_env::{add, fail_point, raise};
+use headwater_env::serial::WaitMode;
+use headwater_env::{BoxFuture, add, fail_point, raise};
 use headwater_metadata::WalSeq;
 use std::collections::VecDeque;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::task::{AbortHandle, JoinSet};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// This many consecutive groups of one record indicate a sequential writer, whose throughput is set by latency.
+const SEQUENTIAL_GROUPS: u64 = 4;
+
+type Write = BoxFuture<'static, Result<(), WalError>>;
 
 /// An upload in flight.
 struct Upload {
     seq: WalSeq,
-    records: Arc<[Record]>,
+    records: Arc<Vec<Record>>,
     extents: Arc<[Extent]>,
     responders: Vec<Responder>,
     proof_waiters: Vec<Responder>,
     _memory: Vec<Permit>,
-    done: bool,
-    task: AbortHandle,
+    /// `None` once it has finished.
+    write: Option<Write>,
 }
 
 struct Flusher {
     shared: Arc<Shared>,
+    max_in_flight: usize,
+    group_bytes: usize,
     next: WalSeq,
     pending: VecDeque<Upload>,
-    uploads: JoinSet<(WalSeq, Result<(), WalError>)>,
     /// Extents of the newest object.
     newest: Option<Arc<[Extent]>>,
-    stopped: bool,
+    /// The monotonic time at which the interval ends.
+    not_before: Duration,
+    /// Consecutive groups with a single record.
+    single_groups: u64,
+}
+
+enum Step {
+    Upload,
+    /// Wait for an upload, a wakeup or the timeout.
+    Wait(Option<Duration>),
+    Stop,
 }
 
 /// Runs until the session is over, or the log is shut down or abandoned.
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut flusher = Flusher {
         shared: shared.clone(),
+        max_in_flight: match shared.log.overlaps() {
+            true => shared.options.in_flight.unwrap_or_else(|| shared.log.in_flight()).max(1),
+            false => 1,
+        },
+        group_bytes: shared.options.object_bytes.min(shared.log.group_bytes()),
         next: WalSeq(0),
         pending: VecDeque::new(),
-        uploads: JoinSet::new(),
         newest: None,
-        stopped: false,
-    };
-    let in_flight = match shared.log.overlaps() {
-        true => shared.options.in_flight.unwrap_or_else(|| shared.log.in_flight()).max(1),
-        false => 1,
+        not_before: Duration::ZERO,
+        single_groups: 0,
     };
     loop {
-        while !flusher.stopped && flusher.pending.len() < in_flight && flusher.start_upload() {}
-        let (idle, closing, abandoned) = {
-            let queue = shared.queue.lock();
-            flusher.stopped |= queue.ended.is_some();
-            (queue.records.is_empty() && queue.proof_waiters.is_empty(), queue.closing, queue.abandoned)
-        };
-        if abandoned || flusher.stopped && flusher.pending.is_empty() {
-            break;
-        }
-        if closing && idle && flusher.pending.is_empty() {
-            break;
-        }
-        tokio::select! {
-            biased;
-            Some(joined) = flusher.uploads.join_next() => flusher.finish_upload(joined),
-            () = shared.wake.notified() => {}
+        match flusher.next_step() {
+            Step::Upload => flusher.start_upload(),
+            Step::Wait(timeout) => flusher.wait(timeout).await,
+            // Dropping the flusher aborts the remaining uploads.
+            Step::Stop => return,
         }
     }
-    // Dropping the flusher aborts the remaining uploads.
+}
+
+/// Runs a write in its own task, which is aborted if the returned future is dropped.
+fn spawn(write: Write) -> Write {
+    let mut task = JoinSet::new();
+    task.spawn(write);
+    Box::pin(async move {
+        let joined = task.join_next().await.expect("the set has one task");
+        joined.unwrap_or_else(|error| Err(WalError::Failed(format!("WAL upload failed: {error}").into())))
+    })
 }
 
 impl Flusher {
-    /// Starts the next upload. Returns false if nothing is queued.
-    fn start_upload(&mut self) -> bool {
-        let (mut records, mut responders, mut memory) = (Vec::new(), Vec::new(), Vec::new());
-        let mut bytes = 0;
-        let proof_waiters = {
-            let mut queue = self.shared.queue.lock();
-            while let Some(first) = queue.records.front() {
-                let size = first.record.size();
-                if bytes > 0 && bytes + size > self.shared.options.object_bytes {
-                    break;
-                }
-                bytes += size;
-                if let Some(waiting) = queue.records.pop_front() {
-                    records.push(waiting.record);
-                    responders.push(waiting.responder);
-                    memory.push(waiting.permit);
-                }
-            }
-            std::mem::take(&mut queue.proof_waiters)
-        };
-        if records.is_empty() && proof_waiters.is_empty() {
-            return false;
+    /// Decides what to do next, and tells submitters when to wake the flusher.
+    fn next_step(&self) -> Step {
+        let delay = self.not_before.saturating_sub(self.shared.clock.monotonic());
+        let mut queue = self.shared.queue.lock();
+        queue.wake_at = None;
+        // The queue of a WAL that has ended is empty.
+        let idle = queue.records.is_empty() && queue.proof_waiters.is_empty();
+        let stopping = queue.closing || queue.ended.is_some();
+        if queue.abandoned || stopping && idle && self.pending.is_empty() {
+            Step::Stop
+        } else if self.pending.len() >= self.max_in_flight {
+            Step::Wait(None)
+        } else if idle {
+            queue.wake_at = Some(0);
+            Step::Wait(None)
+        } else if delay.is_zero() || stopping || queue.bytes >= self.group_bytes {
+            Step::Upload
+        } else {
+            queue.wake_at = Some(self.group_bytes);
+            Step::Wait(Some(delay))
         }
+    }
+
+    async fn wait(&mut self, timeout: Option<Duration>) {
+        let shared = self.shared.clone();
+        let expired = async {
+            match timeout {
+                Some(timeout) => shared.clock.sleep(timeout).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            (seq, result) = poll_fn(|cx| self.poll_uploads(cx)) => match result {
+                Ok(()) => self.acknowledge(),
+                Err(error) => self.end(seq, error),
+            },
+            () = shared.wake.notified() => {}
+            () = expired => {}
+        }
+    }
+
+    fn poll_uploads(&mut self, cx: &mut Context<'_>) -> Poll<(WalSeq, Result<(), WalError>)> {
+        for upload in &mut self.pending {
+            if let Some(Poll::Ready(result)) = upload.write.as_mut().map(|write| write.as_mut().poll(cx)) {
+                upload.write = None;
+                return Poll::Ready((upload.seq, result));
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Dequeues the records and proofs of the next group.
+    fn take_group(&self) -> (Vec<QueuedRecord>, Vec<Responder>) {
+        let mut queue = self.shared.queue.lock();
+        let (mut count, mut bytes) = (0, 0);
+        for size in queue.records.iter().map(|queued| queued.record.size()) {
+            if count > 0 && bytes + size > self.group_bytes {
+                break;
+            }
+            count += 1;
+            bytes += size;
+        }
+        queue.bytes -= bytes;
+        (queue.records.drain(..count).collect(), std::mem::take(&mut queue.proof_waiters))
+    }
+
+    fn start_upload(&mut self) {
+        let (group, proof_waiters) = self.take_group();
+        if group.is_empty() && proof_waiters.is_empty() {
+            return; // A concurrent proof found a seal.
+        }
+        let (records, responders, memory): (Vec<_>, Vec<_>, Vec<_>) =
+            group.into_iter().map(|queued| (queued.record, queued.responder, queued.permit)).collect();
         let seq = self.next;
         self.next = WalSeq(seq.0 + 1);
-        let records: Arc<[Record]> = records.into();
+        self.not_before = self.shared.clock.monotonic() + self.shared.settings.lock().interval;
+        self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
+        let records = Arc::new(records);
         let extents: Arc<[Extent]> = extents(&records).into();
         let before = self.newest.replace(extents.clone());
-        let (shared, group) = (self.shared.clone(), records.clone());
-        let durable = WalSeq(shared.durable.load(Ordering::Acquire));
-        let task = self.uploads.spawn(async move {
-            let (session, nonce) = (shared.session, shared.nonce);
-            let parts = format::encode(session, nonce, seq, durable, before.as_deref(), &group);
-            fail_point!("store.wal.before_put");
-            // Planted bug: see tests/simulation/planted.rs.
-            fail_point!("bug.ack_before_put", {
-                tokio::spawn(async move { shared.log.write(seq, parts).await });
-                return (seq, Ok(()));
-            });
-            let written = shared.log.write(seq, parts).await;
-            fail_point!("store.wal.after_put");
-            (seq, written)
-        });
+        let write = self.write(seq, before, records.clone());
+        // Overlapping uploads are encoded and signed in parallel.
+        let write = Some(if self.shared.log.overlaps() { spawn(write) } else { write });
         let counters = &self.shared.counters;
         add(&counters.overlapping, u64::from(!self.pending.is_empty()));
         self.pending.push_back(Upload {
@@ -125,36 +185,34 @@ impl Flusher {
             responders,
             proof_waiters,
             _memory: memory,
-            done: false,
-            task,
+            write,
         });
         raise(&counters.in_flight_max, self.pending.len() as u64);
-        true
     }
 
-    /// Handles a finished upload.
-    fn finish_upload(&mut self, joined: Result<(WalSeq, Result<(), WalError>), tokio::task::JoinError>) {
-        match joined {
-            Ok((seq, Ok(()))) => {
-                if let Some(upload) = self.pending.iter_mut().find(|upload| upload.seq == seq) {
-                    upload.done = true;
-                }
-                self.acknowledge();
-            }
-            Ok((seq, Err(error))) => self.end(seq, error),
-            Err(error) if error.is_cancelled() => {}
-            Err(error) => {
-                // We do not know which upload panicked, so fail all unacknowledged ones.
-                let first = self.pending.front().map_or(self.next, |upload| upload.seq);
-                self.end(first, WalError::Failed(format!("an upload panicked: {error}").into()));
-            }
-        }
+    fn write(&self, seq: WalSeq, before: Option<Arc<[Extent]>>, records: Arc<Vec<Record>>) -> Write {
+        let shared = self.shared.clone();
+        let durable = WalSeq(shared.durable.load(Ordering::Acquire));
+        let version = shared.settings.lock().version;
+        let mode = if self.single_groups >= SEQUENTIAL_GROUPS { WaitMode::Spin } else { WaitMode::Park };
+        Box::pin(async move {
+            let (session, nonce) = (shared.session, shared.nonce);
+            let parts = format::encode_as(version, session, nonce, seq, durable, before.as_deref(), &records);
+            fail_point!("store.wal.before_put");
+            // Planted bug: see tests/simulation/planted.rs.
+            fail_point!("bug.ack_before_put", {
+                tokio::spawn(async move { shared.log.write(seq, parts, mode).await });
+                return Ok(());
+            });
+            let written = shared.log.write(seq, parts, mode).await;
+            fail_point!("store.wal.after_put");
+            written
+        })
     }
 
     /// Acknowledges the contiguous prefix of finished uploads.
     fn acknowledge(&mut self) {
-        while self.pending.front().is_some_and(|upload| upload.done) {
-            let Some(upload) = self.pending.pop_front() else { return };
+        while let Some(upload) = self.pending.pop_front_if(|upload| upload.write.is_none()) {
             let counters = &self.shared.counters;
             let bytes = upload.records.iter().map(|record| record.bytes.len() as u64).sum();
             add(&counters.objects, 1);
@@ -164,7 +222,7 @@ impl Flusher {
             add(&counters.proofs, upload.proof_waiters.len() as u64);
             raise(&counters.largest_group, upload.records.len() as u64);
             self.shared.sink.durable(upload.seq, &upload.records);
-            let durable = Durable { seq: upload.seq, bytes, extents: upload.extents.to_vec() };
+            let durable = Durable { seq: upload.seq, bytes, extents: upload.extents };
             self.shared.ledger.lock().push_back(durable);
             self.shared.durable.store(upload.seq.0 + 1, Ordering::Release);
             for responder in upload.responders.into_iter().chain(upload.proof_waiters) {
@@ -176,10 +234,7 @@ impl Flusher {
 
     /// Ends the session and fails every upload at or after `from`.
     fn end(&mut self, from: WalSeq, error: WalError) {
-        self.stopped = true;
-        while self.pending.back().is_some_and(|upload| upload.seq >= from) {
-            let Some(upload) = self.pending.pop_back() else { break };
-            upload.task.abort();
+        while let Some(upload) = self.pending.pop_back_if(|upload| upload.seq >= from) {
             reject(&self.shared, upload.responders.into_iter().chain(upload.proof_waiters), &error);
         }
         finish(&self.shared, error);
@@ -205,6 +260,7 @@ pub(super) fn finish(shared: &Shared, error: WalError) {
     let (waiting, proof_waiters, error) = {
         let mut queue = shared.queue.lock();
         let error = queue.ended.get_or_insert(error).clone();
+        queue.bytes = 0;
         (std::mem::take(&mut queue.records), std::mem::take(&mut queue.proof_waiters), error)
     };
     reject(shared, waiting.into_iter().map(|waiting| waiting.responder).chain(proof_waiters), &error);

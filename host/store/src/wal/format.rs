@@ -5,11 +5,11 @@
 //! index, so stale bytes cannot pass as a record.
 
 use super::{Extent, Record};
-use crate::header::{self, Header, Kind, u32_at, u64_at};
+use crate::checksum::{crc32c, crc32c_append};
+use crate::header::{self, Header, Kind, Version, u32_at, u64_at};
 use crate::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
-use std::collections::BTreeMap;
 
 /// Fixed part of a record: checksum, stream, epoch, start, lengths, flags.
 const RECORD: usize = 40;
@@ -53,16 +53,21 @@ impl From<UnsupportedVersion> for Damage {
 
 /// Returns the end of the records in each stream.
 pub(crate) fn extents(records: &[Record]) -> Vec<Extent> {
-    let mut last = BTreeMap::new();
-    for record in records {
-        let extent =
-            Extent { stream: record.stream, epoch: record.epoch, end: record.end(), eof: record.eof };
-        last.insert((record.stream, record.epoch), extent);
-    }
-    last.into_values().collect()
+    let extent = |record: &Record| Extent {
+        stream: record.stream,
+        epoch: record.epoch,
+        end: record.end(),
+        eof: record.eof,
+    };
+    // The sort is stable, so the last record of each stream comes first and is kept.
+    let mut extents: Vec<Extent> = records.iter().rev().map(extent).collect();
+    extents.sort_by_key(|extent| (extent.stream, extent.epoch));
+    extents.dedup_by_key(|extent| (extent.stream, extent.epoch));
+    extents
 }
 
-/// Encodes an object as a list of buffers. Every object below `durable` must already be durable.
+/// Encodes an object in the newest version.
+#[cfg(test)]
 pub(crate) fn encode(
     session: Session,
     nonce: u128,
@@ -71,8 +76,26 @@ pub(crate) fn encode(
     before: Option<&[Extent]>,
     records: &[Record],
 ) -> Vec<Bytes> {
+    encode_as(Version::V2, session, nonce, seq, durable, before, records)
+}
+
+/// Encodes an object as a list of buffers. Every object below `durable` must already be durable.
+pub(crate) fn encode_as(
+    version: Version,
+    session: Session,
+    nonce: u128,
+    seq: WalSeq,
+    durable: WalSeq,
+    before: Option<&[Extent]>,
+    records: &[Record],
+) -> Vec<Bytes> {
     let mut parts = vec![Bytes::new()];
-    let mut buffer = BytesMut::new();
+    let copied = |record: &Record| {
+        let payload = if record.bytes.len() < ZERO_COPY_THRESHOLD { record.bytes.len() } else { 0 };
+        RECORD + record.meta.len() + payload
+    };
+    let capacity = 8 + before.unwrap_or_default().len() * EXTENT + records.iter().map(copied).sum::<usize>();
+    let mut buffer = BytesMut::with_capacity(capacity);
     put_extents(&mut buffer, before);
     for (index, record) in records.iter().enumerate() {
         let at = buffer.len();
@@ -85,8 +108,8 @@ pub(crate) fn encode(
         buffer.put_u32_le(record.meta.len() as u32);
         buffer.put_u32_le(if record.eof { EOF } else { 0 });
         buffer.put_slice(&record.meta);
-        let crc = crc32c::crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
-        let crc = crc32c::crc32c_append(crc, &record.bytes);
+        let crc = crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
+        let crc = crc32c_append(crc, &record.bytes);
         buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
         if record.bytes.len() < ZERO_COPY_THRESHOLD {
             buffer.put_slice(&record.bytes);
@@ -98,10 +121,10 @@ pub(crate) fn encode(
     parts.push(buffer.freeze());
     let body = parts.iter().map(|part| part.len() as u64).sum();
     let count = records.len() as u32;
-    let digest = header::digest(&parts);
+    let digest = version.digest(&parts);
     let (kind, seq, durable) = (Kind::Records, seq.0, durable.0);
     let header = Header { kind, session, nonce, seq, durable, count, body, digest };
-    parts[0] = Bytes::copy_from_slice(&header.encode());
+    parts[0] = Bytes::copy_from_slice(&header.encode_as(version));
     parts
 }
 
@@ -127,8 +150,8 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
         return Err(damaged(format!("misplaced object: its header has number {number} of session {whose}")));
     }
     let body = object.slice(header::LEN..);
-    let whole =
-        body.len() as u64 == header.body && header::digest(std::slice::from_ref(&body)) == header.digest;
+    let whole = body.len() as u64 == header.body
+        && Version::of(object).digest(std::slice::from_ref(&body)) == header.digest;
     match header.kind {
         Kind::Seal if whole && body.len() == 16 => {
             let by = Session { node: NodeId(u64_at(&body, 0)), epoch: Epoch(u64_at(&body, 8)) };
@@ -165,7 +188,7 @@ fn checksum_seed(session: Session, seq: WalSeq, index: usize) -> u32 {
     bytes[8..16].copy_from_slice(&session.epoch.0.to_le_bytes());
     bytes[16..24].copy_from_slice(&seq.0.to_le_bytes());
     bytes[24..].copy_from_slice(&(index as u64).to_le_bytes());
-    crc32c::crc32c(&bytes)
+    crc32c(&bytes)
 }
 
 fn put_extents(buffer: &mut BytesMut, extents: Option<&[Extent]>) {
@@ -179,7 +202,7 @@ fn put_extents(buffer: &mut BytesMut, extents: Option<&[Extent]>) {
         buffer.put_u64_le(extent.end.0);
         buffer.put_u32_le(if extent.eof { EOF } else { 0 });
     }
-    let crc = crc32c::crc32c(&buffer[at + 4..]);
+    let crc = crc32c(&buffer[at + 4..]);
     buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
@@ -191,7 +214,7 @@ fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
     let count = u32_at(body, 4);
     let len = if count == u32::MAX { 0 } else { (count as usize).checked_mul(EXTENT)? };
     let end = len.checked_add(8)?;
-    if body.len() < end || crc32c::crc32c(&body[4..end]) != u32_at(body, 0) {
+    if body.len() < end || crc32c(&body[4..end]) != u32_at(body, 0) {
         return None;
     }
     if count == u32::MAX {
@@ -218,7 +241,7 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
         if end > body.len() {
             break;
         }
-        let crc = crc32c::crc32c_append(checksum_seed(session, seq, index as usize), &body[at + 4..end]);
+        let crc = crc32c_append(checksum_seed(session, seq, index as usize), &body[at + 4..end]);
         // Skip a corrupt record. If its lengths are intact, the next one is still found.
         if crc == u32_at(fixed, 0) {
             records.push(Record {

@@ -25,23 +25,27 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
     proptest::collection::vec(record(), 0..6)
 }
 
+fn version() -> impl Strategy<Value = Version> {
+    prop_oneof![Just(Version::V1), Just(Version::V2)]
+}
+
 fn join(parts: &[Bytes]) -> Bytes {
     parts.concat().into()
 }
 
 proptest! {
     #[test]
-    fn round_trip(before in proptest::option::of(records()), records in records(), seq: u64, durable: u64, nonce: u128) {
+    fn round_trip(version in version(), before in proptest::option::of(records()), records in records(), seq: u64, durable: u64, nonce: u128) {
         let before = before.map(|records| extents(&records));
-        let object = join(&encode(SESSION, nonce, WalSeq(seq), WalSeq(durable), before.as_deref(), &records));
+        let object = join(&encode_as(version, SESSION, nonce, WalSeq(seq), WalSeq(durable), before.as_deref(), &records));
         prop_assert_eq!(durable_before(SESSION, WalSeq(seq), &object), WalSeq(durable));
         let decoded = decode(SESSION, WalSeq(seq), &object);
         prop_assert_eq!(decoded, Ok(Decoded::Records { nonce, before, records }));
     }
 
     #[test]
-    fn an_altered_object_never_gives_an_altered_record(records in records(), bit: proptest::sample::Index) {
-        let mut object = encode(SESSION, 7, WalSeq(1), WalSeq(0), None, &records).concat();
+    fn an_altered_object_never_gives_an_altered_record(version in version(), records in records(), bit: proptest::sample::Index) {
+        let mut object = encode_as(version, SESSION, 7, WalSeq(1), WalSeq(0), None, &records).concat();
         let bit = bit.index(object.len() * 8);
         object[bit / 8] ^= 1 << (bit % 8);
         let damage = decode(SESSION, WalSeq(1), &object.into()).expect_err("altered");
@@ -50,8 +54,8 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_object_gives_a_prefix(records in records(), cut: proptest::sample::Index) {
-        let object = join(&encode(SESSION, 7, WalSeq(1), WalSeq(0), None, &records));
+    fn a_cut_object_gives_a_prefix(version in version(), records in records(), cut: proptest::sample::Index) {
+        let object = join(&encode_as(version, SESSION, 7, WalSeq(1), WalSeq(0), None, &records));
         let cut = object.slice(..cut.index(object.len()));
         let damage = decode(SESSION, WalSeq(1), &cut).expect_err("cut");
         prop_assert!(records.starts_with(&damage.salvaged));

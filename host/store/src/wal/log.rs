@@ -3,13 +3,14 @@
 use super::WalError;
 use bytes::Bytes;
 use headwater_env::BoxFuture;
+use headwater_env::serial::WaitMode;
 use headwater_metadata::WalSeq;
 
 /// Storage for WAL groups.
 pub(super) trait Log: Send + Sync + 'static {
     /// Stores group `seq`. Resolves once it is durable with no seal at or before it, or when the session
     /// ends. The contents for a sequence number never change.
-    fn write(&self, seq: WalSeq, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), WalError>>;
+    fn write(&self, seq: WalSeq, parts: Vec<Bytes>, mode: WaitMode) -> BoxFuture<'_, Result<(), WalError>>;
 
     /// Starts a new check that the WAL is unsealed. Returns `None` if only a write can tell.
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>>;
@@ -19,6 +20,11 @@ pub(super) trait Log: Send + Sync + 'static {
 
     /// Default number of groups in flight.
     fn in_flight(&self) -> usize;
+
+    /// Maximum size of a group of several records.
+    fn group_bytes(&self) -> usize {
+        usize::MAX
+    }
 
     /// Whether concurrent writes are supported.
     fn overlaps(&self) -> bool;

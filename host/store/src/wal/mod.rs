@@ -15,6 +15,7 @@ pub(crate) mod format;
 mod log;
 mod objects;
 mod peek;
+mod scan;
 pub mod seal;
 mod writer;
 

@@ -8,6 +8,7 @@ use crate::request::Created;
 use crate::{Kind, Store};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
+use headwater_env::serial::WaitMode;
 use headwater_metadata::{Session, WalSeq};
 
 /// An object WAL.
@@ -56,7 +57,7 @@ impl ObjectLog {
 }
 
 impl Log for ObjectLog {
-    fn write(&self, seq: WalSeq, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), WalError>> {
+    fn write(&self, seq: WalSeq, parts: Vec<Bytes>, _: WaitMode) -> BoxFuture<'_, Result<(), WalError>> {
         Box::pin(self.create(seq, parts))
     }
 

@@ -610,6 +610,43 @@ async fn shutting_down_writes_what_was_submitted() {
     assert_eq!(wal.reserve(1).await.err(), Some(WalError::Shutdown));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_interval_delays_records_and_proofs_unless_the_wal_is_idle_full_or_closing() {
+    let (store, faults) = bucket();
+    let options = WalOptions { object_bytes: 1000, ..WalOptions::default() };
+    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    wal.set_interval(Duration::from_millis(250));
+    let clock = &store.env().clock;
+    let progress = || (clock.monotonic().as_millis(), faults.asked(Op::Put));
+
+    submit(&wal, record(1, 0, "x")).await.await.expect("durable");
+    assert_eq!(progress(), (0, 1), "the first record");
+
+    let early = submit(&wal, record(1, 1, "x")).await;
+    clock.sleep(Duration::from_millis(100)).await;
+    let late = submit(&wal, record(1, 2, "x")).await;
+    assert_eq!(tokio::join!(early, late, wal.prove()), (Ok(WalSeq(1)), Ok(WalSeq(1)), Ok(())));
+    assert_eq!(progress(), (250, 2), "one group for the interval");
+
+    wal.prove().await.expect("unsealed");
+    assert_eq!(progress(), (500, 3), "a proof alone");
+
+    clock.sleep(Duration::from_millis(300)).await;
+    submit(&wal, record(1, 3, "x")).await.await.expect("durable");
+    assert_eq!(progress(), (800, 4), "idle");
+
+    let first = submit(&wal, record(2, 0, &"x".repeat(600))).await;
+    settle().await;
+    let overflow = submit(&wal, record(3, 0, &"x".repeat(600))).await;
+    first.await.expect("durable");
+    settle().await;
+    assert_eq!(progress(), (800, 5), "full");
+
+    wal.shutdown().await;
+    overflow.await.expect("durable");
+    assert_eq!(progress(), (800, 6), "closing");
+}
+
 /// A permit of another log: enough to call `submit`.
 fn wal_permit() -> Permit {
     let (store, _, _) = stores();
@@ -637,7 +674,7 @@ async fn put_next_version(store: &Store) {
 async fn assert_seal_rejects_version(store: &Store) {
     let result = seal(store, N1, NONCE, WalForm::Objects, WalSeq(0), N2).await;
     let (error, path) = (result.expect_err("unsupported version").to_string(), layout::wal(N1, WalSeq(0)));
-    assert!(error.contains(&format!("{path}: unsupported format version 2, this build reads 1")), "{error}");
+    assert!(error.contains(&format!("{path}: unsupported format version 3, this build reads 2")), "{error}");
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }
 
@@ -670,7 +707,7 @@ async fn unsupported_version_fails_the_replay_and_is_not_deleted() {
     let log = SealedLog { session: N1, nonce: NONCE, form, from: WalSeq(0), end: WalSeq(1) };
     let first = crate::recover::try_replay(&store, &log).next().await.expect("one object");
     let error = first.expect_err("unsupported version").to_string();
-    assert!(error.contains(&format!("{path}: unsupported format version 2,")), "{error}");
+    assert!(error.contains(&format!("{path}: unsupported format version 3,")), "{error}");
     crate::recover::delete_rest(&store, N1, form).await;
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }

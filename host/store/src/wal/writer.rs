@@ -7,8 +7,10 @@ use super::log::Log;
 use super::objects::ObjectLog;
 use super::{Extent, Record, Sink, WalError, WalOptions};
 use crate::Store;
-use headwater_env::add;
+use crate::header::Version;
 use headwater_env::task::spawn_critical;
+use headwater_env::{Clock, add};
+use headwater_metadata::version::V15;
 use headwater_metadata::{Session, WalSeq};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -17,6 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 /// A handle to a running WAL. Cheap to clone. Dropping the last handle stops the WAL without flushing.
@@ -43,6 +46,8 @@ pub(super) type Responder = oneshot::Sender<Result<WalSeq, WalError>>;
 /// State shared by the handle and the flusher.
 pub(super) struct Shared {
     pub log: Box<dyn Log>,
+    pub clock: Arc<dyn Clock>,
+    pub settings: Mutex<Settings>,
     pub session: Session,
     pub nonce: u128,
     pub options: WalOptions,
@@ -61,10 +66,20 @@ pub(super) struct Shared {
     deleted: tokio::sync::Mutex<u64>,
 }
 
+/// Settings that can change while the WAL runs.
+pub(super) struct Settings {
+    pub version: Version,
+    pub interval: Duration,
+}
+
 /// Work waiting for the next group.
 #[derive(Default)]
 pub(super) struct Queue {
     pub records: VecDeque<QueuedRecord>,
+    /// Total size of `records`.
+    pub bytes: usize,
+    /// The value of `bytes` at which the flusher can start a group. `None` if it needs no wakeup.
+    pub wake_at: Option<usize>,
     pub proof_waiters: Vec<Responder>,
     pub closing: bool,
     pub abandoned: bool,
@@ -82,7 +97,7 @@ pub(super) struct QueuedRecord {
 pub(super) struct Durable {
     pub seq: WalSeq,
     pub bytes: u64,
-    pub extents: Vec<Extent>,
+    pub extents: Arc<[Extent]>,
 }
 
 struct StopOnDrop {
@@ -126,6 +141,8 @@ impl Wal {
         };
         let shared = Arc::new(Shared {
             log,
+            clock: store.env().clock.clone(),
+            settings: Mutex::new(Settings { version: Version::V1, interval: Duration::ZERO }),
             session,
             nonce,
             memory: Arc::new(Semaphore::new(options.memory_bytes)),
@@ -141,6 +158,18 @@ impl Wal {
         });
         spawn_critical("wal-flusher", flusher::run(shared.clone()));
         Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
+    }
+
+    /// Selects the format of later groups. Until this is called, it is that of cluster version 14.
+    #[doc(hidden)]
+    pub fn set_cluster_version(&self, version: u32) {
+        self.shared.settings.lock().version = if version >= V15 { Version::V2 } else { Version::V1 };
+    }
+
+    /// Sets the minimum time from the start of one write to the next. A full group or a shutdown does not wait.
+    #[doc(hidden)]
+    pub fn set_interval(&self, interval: Duration) {
+        self.shared.settings.lock().interval = interval;
     }
 
     /// The session that owns the WAL.
@@ -160,6 +189,13 @@ impl Wal {
         }
     }
 
+    /// Like [`Wal::reserve`], but returns `None` instead of waiting or failing.
+    #[doc(hidden)]
+    pub fn try_reserve(&self, size: usize) -> Option<Permit> {
+        let memory = self.shared.memory.clone().try_acquire_many_owned(size.try_into().ok()?).ok()?;
+        Some(Permit { _memory: memory })
+    }
+
     /// Enqueues a record without waiting.
     pub fn submit(&self, permit: Permit, record: Record) -> Ticket {
         let (send, receive) = oneshot::channel();
@@ -167,10 +203,16 @@ impl Wal {
         match &queue.ended {
             Some(end) => drop(send.send(Err(end.clone()))),
             None if queue.closing => drop(send.send(Err(WalError::Shutdown))),
-            None => queue.records.push_back(QueuedRecord { record, responder: send, permit }),
+            None => {
+                queue.bytes += record.size();
+                queue.records.push_back(QueuedRecord { record, responder: send, permit });
+            }
         }
-        drop(queue);
-        self.shared.wake.notify_one();
+        let bytes = queue.bytes;
+        if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some() {
+            drop(queue);
+            self.shared.wake.notify_one();
+        }
         Ticket { receiver: receive }
     }
 

@@ -3,6 +3,7 @@
 
 mod ages;
 mod attacks;
+mod batches;
 mod clocks;
 mod crash;
 mod fake;
@@ -11,6 +12,7 @@ mod life;
 mod long_reads;
 mod ownership;
 mod real;
+mod recoveries;
 mod trims;
 
 /// Whether tests run at full scale, as in `tests/run long`.

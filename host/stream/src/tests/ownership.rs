@@ -275,7 +275,7 @@ async fn a_very_long_tail_is_recovered_in_several_objects() {
     let view = cluster.view();
     let runs = &view.stream(id).expect("it").runs;
     let objects: Vec<u64> = runs.iter().map(|run| run.object.number).collect();
-    assert_eq!(objects, [0, 0, 0, 0, 0, 0, 0, 0, 1, 1], "32 MiB, and the rest");
+    assert_eq!(objects, [0, 0, 1, 1, 2, 2, 3, 3, 4, 4], "8 MiB each");
     assert_eq!(two.all(id).await.len(), 40 << 20);
 }
 

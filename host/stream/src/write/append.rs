@@ -3,12 +3,13 @@
 //! Appending to an open stream needs no metadata command. A response that depends on pending records waits
 //! until they are durable.
 
-use crate::Inner;
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
+use crate::usage::InUse;
 use crate::write::tail::may_be_early;
-use headwater_env::{add, count, fail_point};
-use headwater_metadata::{Position, StreamId};
+use crate::{Inner, Now};
+use headwater_env::{add, boxed, count, fail_point};
+use headwater_metadata::{Expiry, Position, StreamId};
 use headwater_node_protocol::limits::MAX_BODY;
 use headwater_store::{Permit, WalError};
 use std::sync::Arc;
@@ -25,6 +26,17 @@ pub(crate) const APPEND_LIMIT: u64 = 2 * MAX_BODY as u64;
 /// Approximate memory overhead of a record.
 const RECORD_OVERHEAD: usize = 256;
 
+/// The memory to reserve for an append.
+fn reservation_size(append: &Append) -> Result<usize, StreamError> {
+    let len = append.body.as_ref().map_or(0, |bytes| bytes.len());
+    if len as u64 > APPEND_LIMIT {
+        return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
+    }
+    let names =
+        append.producer.as_ref().map_or(0, |p| p.id.len()) + append.seq.as_ref().map_or(0, String::len);
+    Ok(len + names + RECORD_OVERHEAD)
+}
+
 impl Inner {
     pub(crate) async fn append(
         self: &Arc<Self>,
@@ -33,45 +45,51 @@ impl Inner {
     ) -> Result<Appended, StreamError> {
         let deadline = self.deadline();
         let mut reorder_deadline = None;
+        // Uncommon branches are boxed, because every request allocates and moves this future.
         loop {
-            let in_use = self.open(id).await?;
+            self.check_session()?;
+            let in_use = match self.try_open(id) {
+                Some(in_use) => in_use,
+                None => boxed(|| self.open(id)).await?,
+            };
             let stream = in_use.stream();
-            let (permit, memory) = self.reserve(&append, deadline).await?;
+            let size = reservation_size(&append)?;
+            let (permit, memory) = match self.try_reserve(size) {
+                Some(reserved) => reserved,
+                None => boxed(|| self.reserve(size, deadline)).await?,
+            };
             // The stream may have expired while we waited for memory.
-            if self.is_expired(stream) {
+            if stream.expiry != Expiry::Never && self.is_expired(stream) {
                 continue;
             }
             let cluster_ms = self.latest_ms();
             // Recovery takes a record's age from its timestamp, so a wrong clock could drop it early.
             if cluster_ms.is_none() && self.log.view().retention(id).age.is_some() {
                 drop((permit, memory));
-                self.wait_cluster_ms(deadline).await?;
+                boxed(|| self.wait_cluster_ms(deadline)).await?;
                 continue;
             }
-            match stream.submit(&append, permit, memory, &self.wal, self.now(), cluster_ms) {
-                Ok(Submitted::Logged { ticket, admitted }) => {
+            let wall_ms = cluster_ms.unwrap_or_else(|| self.env.now_ms());
+            let now = Now { wall_ms, monotonic: self.env.clock.monotonic() };
+            match stream.submit(&append, permit, memory, &self.wal, now, cluster_ms) {
+                Ok(Submitted::Logged { ticket, start, end }) => {
                     fail_point!("stream.append.submitted");
-                    let ticket = self.env.timeout(self.remaining(deadline), ticket).await;
+                    let ticket = self.env.timeout(deadline.saturating_sub(now.monotonic), ticket).await;
                     self.ticket_result(ticket)?;
                     count(&self.counters.appends);
-                    add(&self.counters.append_bytes, admitted.bytes.len() as u64);
+                    add(&self.counters.append_bytes, end.0 - start.0);
                     let producer = append.producer.as_ref().map(|p| (p.epoch, p.seq));
-                    return Ok(Appended {
-                        tail: admitted.end(),
-                        eof: admitted.eof,
-                        duplicate: false,
-                        producer,
-                    });
+                    return Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer });
                 }
                 Ok(Submitted::Duplicate(appended)) => {
-                    self.wait_durable(stream, appended.tail, appended.eof, deadline).await?;
+                    boxed(|| self.wait_durable(stream, appended.tail, appended.eof, deadline)).await?;
                     count(&self.counters.duplicates);
                     return Ok(appended);
                 }
                 Ok(Submitted::NotServing) => {
                     let stream = stream.clone();
                     drop(in_use);
-                    self.wait_phase(&stream, deadline).await?;
+                    boxed(|| self.wait_phase(&stream, deadline)).await?;
                 }
                 Err(rejection) => {
                     if may_be_early(&rejection)
@@ -80,10 +98,19 @@ impl Inner {
                         continue;
                     }
                     count(&self.counters.refused);
-                    return Err(self.confirm_rejection(stream, rejection, deadline).await?);
+                    return Err(boxed(|| self.confirm_rejection(stream, rejection, deadline)).await?);
                 }
             }
         }
+    }
+
+    /// Returns the stream if it is already serving and unexpired.
+    fn try_open(&self, id: StreamId) -> Option<InUse> {
+        let in_use = InUse::new(self.registry.get(id)?, self.env.clock.clone());
+        let stream = in_use.stream();
+        let ready = stream.published().phase == Phase::Serving
+            && (stream.expiry == Expiry::Never || !self.is_expired(stream));
+        ready.then_some(in_use)
     }
 
     /// Waits for the predecessors of an out-of-order append. Returns true if it should be resubmitted.
@@ -105,20 +132,28 @@ impl Inner {
         !left.is_zero()
     }
 
-    /// Reserves memory for the record, both in the WAL and until commit. Waits under backpressure.
+    /// Reserves memory for a record, both in the WAL and until commit, if it is available now.
+    fn try_reserve(&self, size: usize) -> Option<(Permit, OwnedSemaphorePermit)> {
+        let memory = self.memory.clone().try_acquire_many_owned(self.uncommitted_permits(size)).ok()?;
+        Some((self.wal.try_reserve(size)?, memory))
+    }
+
+    /// A record larger than the whole budget is admitted alone.
+    fn uncommitted_permits(&self, size: usize) -> u32 {
+        u32::try_from(size.min(self.options.uncommitted_bytes)).unwrap_or(u32::MAX)
+    }
+
+    /// Like [`Inner::try_reserve`], but waits under backpressure.
     async fn reserve(
         &self,
-        append: &Append,
+        size: usize,
         deadline: Duration,
     ) -> Result<(Permit, OwnedSemaphorePermit), StreamError> {
-        let len = append.body.as_ref().map_or(0, |bytes| bytes.len());
-        if len as u64 > APPEND_LIMIT {
-            return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
+        let amount = self.uncommitted_permits(size);
+        if self.memory.available_permits() < amount as usize {
+            // Only a commit frees this memory.
+            self.signal.request();
         }
-        let names =
-            append.producer.as_ref().map_or(0, |p| p.id.len()) + append.seq.as_ref().map_or(0, String::len);
-        let size = len + names + RECORD_OVERHEAD;
-        let amount = u32::try_from(size.min(self.options.uncommitted_bytes)).unwrap_or(u32::MAX);
         let both = async {
             let memory =
                 self.memory.clone().acquire_many_owned(amount).await.map_err(|_| StreamError::Fenced)?;

@@ -99,9 +99,9 @@ impl Setup {
 
     /// Waits until the open log has a spare file, which a thread of its own makes.
     async fn has_spare(&self) {
-        let spare = self.open.join(SPARE);
+        let folder = self.store.env().disk.open_folder(&self.open).expect("open");
         for _ in 0..60_000 {
-            if spare.exists() {
+            if folder.list().expect("listed").iter().any(|name| name.starts_with(SPARE)) {
                 return;
             }
             self.store.env().clock.sleep(Duration::from_millis(1)).await;
@@ -231,6 +231,30 @@ async fn files_are_begun_when_full_and_used_again_when_trimmed() {
     // What was trimmed is deleted or was used again.
     let files = setup.list().iter().filter(|name| name.ends_with(".log")).count();
     assert_eq!(files, 8, "{:?}", setup.list());
+}
+
+#[tokio::test]
+async fn undeleted_segments_are_not_backlog() {
+    let Setup { wal, .. } = &setup().await;
+    for n in 0..6 {
+        append(wal, n, 3 * EIGHTH).await;
+    }
+    assert_eq!(wal.backlog().0, 3);
+    drop(wal.delete_below(WalSeq(6)));
+    assert_eq!(wal.backlog().0, 1);
+}
+
+#[tokio::test]
+async fn a_segment_can_mix_format_versions() {
+    let Setup { store, wal, open, .. } = &setup().await;
+    append(wal, 0, 10).await;
+    wal.set_cluster_version(headwater_metadata::version::V15);
+    append(wal, 1, 10).await;
+    let segment = store.env().disk.read(&open.join(name(0))).expect("written");
+    assert_eq!([segment[8], segment[ALIGN as usize + 8]], [1, 2]);
+    // The read has cached the block that this write replaces.
+    append(wal, 2, 10).await;
+    assert_eq!(replayed(store, &sealed(store, 0).await).await, [0, 1, 2].map(|n| sound(n, 10)));
 }
 
 /// The disk fills while the next segment is created. Recycling a trimmed segment unblocks the WAL.
@@ -503,7 +527,7 @@ async fn unsupported_version_fails_the_seal() {
         setup.overwrite(&name(0), seq * ALIGN, &next_version_group(nonce, seq));
         let result = seal(store, N1, 7, WalForm::Files, WalSeq(0), N2).await;
         let error = result.expect_err("unsupported version").to_string();
-        let expected = format!("{}: unsupported format version 2, this build reads 1", name(0));
+        let expected = format!("{}: unsupported format version 3, this build reads 2", name(0));
         assert!(error.contains(&expected), "{error}");
         assert_eq!(setup.sealed.join(END).exists(), has_end);
         assert!(setup.sealed.join(name(0)).exists());
@@ -531,7 +555,7 @@ async fn unsupported_version_fails_the_replay() {
     setup.overwrite(&name(0), ALIGN, &next_version_group(7, 1));
     let first = crate::recover::try_replay(store, &log).next().await.expect("one result");
     let error = first.expect_err("unsupported version").to_string();
-    assert!(error.contains(&format!("{}: unsupported format version 2,", name(0))), "{error}");
+    assert!(error.contains(&format!("{}: unsupported format version 3,", name(0))), "{error}");
 }
 
 #[tokio::test]

@@ -8,7 +8,9 @@
 //! The directory is created once, before the session registers. Nothing recreates its path: files are created
 //! through the handle, and no object key shares its prefix.
 
+mod buffer;
 mod peek;
+mod pool;
 mod read;
 mod seal;
 mod segment;
@@ -25,8 +27,8 @@ const SEGMENT: u64 = if cfg!(test) { 1 << 20 } else { 8 << 20 };
 const ALIGN: u64 = 4 << 10;
 /// Name of the end marker of a sealed WAL.
 const END: &str = "end";
-/// Name of the preallocated segment.
-const SPARE: &str = "spare";
+/// Name prefix of the segments that are ready for use.
+const SPARE: &str = "spare-";
 
 /// Name of the segment that starts with group `first`.
 fn name(first: u64) -> String {

@@ -1,16 +1,17 @@
 //! Appends groups to the segments of a file WAL through an open directory handle.
 
+use super::SEGMENT;
+use super::buffer::WriteBuffer;
+use super::pool::SegmentPool;
 use super::segment::aligned;
-use super::{SEGMENT, SPARE, name};
-use crate::free_space::check_free_space;
 use crate::store::Store;
 use crate::wal::WalError;
 use crate::wal::log::Log;
 use bytes::Bytes;
+use headwater_env::serial::{SerialExecutor, WaitMode};
 use headwater_env::{BoxFuture, DiskFile, Folder, fail_point_blocking, is_flush_failure};
 use headwater_metadata::{Session, WalSeq};
 use parking_lot::Mutex;
-use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,27 +21,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct FolderLog {
     store: Store,
     session: Session,
+    executor: SerialExecutor,
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    folder: Box<dyn Folder>,
+    pool: SegmentPool,
     path: PathBuf,
     state: Mutex<State>,
-    /// Readable without locking `state`, which is held during fsync.
-    files: AtomicU64,
+    /// The newest group. Readable without locking `state`, which is held during fsync.
     last: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
-    /// First sequence number of each segment, oldest first.
-    files: VecDeque<u64>,
-    /// The active segment.
     current: Option<ActiveSegment>,
-    spare: bool,
-    /// A spare segment is being created. Concurrent attempts would share a temporary file.
-    preparing: bool,
+    buffer: WriteBuffer,
 }
 
 struct ActiveSegment {
@@ -57,14 +53,9 @@ enum Failure {
 impl FolderLog {
     /// `folder` is the handle held since the session's directory was created.
     pub(crate) fn new(store: &Store, session: Session, folder: Box<dyn Folder>, path: PathBuf) -> FolderLog {
-        let shared = Arc::new(Shared {
-            folder,
-            path,
-            state: Mutex::default(),
-            files: AtomicU64::new(0),
-            last: AtomicU64::new(0),
-        });
-        let log = FolderLog { store: store.clone(), session, shared };
+        let shared = Arc::new(Shared::new(folder, path));
+        let executor = SerialExecutor::new(store.env().clone());
+        let log = FolderLog { store: store.clone(), session, executor, shared };
         log.prepare();
         log
     }
@@ -72,31 +63,30 @@ impl FolderLog {
     /// Preallocates the next segment in the background.
     fn prepare(&self) {
         let shared = self.shared.clone();
-        self.store.env().spawn_blocking(move || shared.prepare());
+        self.store.env().spawn_blocking(move || shared.pool.prepare());
     }
 
-    async fn append(&self, seq: WalSeq, parts: Vec<Bytes>) -> Result<(), WalError> {
-        let frame = Bytes::from(padded(&parts));
-        drop(parts);
-        let mut backoff = self.store.backoff();
+    async fn append(&self, seq: WalSeq, parts: Arc<[Bytes]>, mode: WaitMode) -> Result<(), WalError> {
+        let mut backoff = None;
         loop {
-            let (shared, frame) = (self.shared.clone(), frame.clone());
-            let written = self.store.env().spawn_blocking(move || shared.append(seq, &frame)).await;
-            match written {
-                Ok(Ok(rolled)) => {
+            let (shared, parts) = (self.shared.clone(), parts.clone());
+            match self.executor.run(mode, move || shared.append(seq, &parts)).await {
+                Some(Ok(rolled)) => {
                     if rolled {
                         self.prepare();
                     }
                     return Ok(());
                 }
-                Ok(Err(Failure::Transient(reason))) => backoff.wait(&reason).await,
-                Ok(Err(Failure::Permanent(error))) => {
+                Some(Err(Failure::Transient(reason))) => {
+                    backoff.get_or_insert_with(|| self.store.backoff()).wait(&reason).await;
+                }
+                Some(Err(Failure::Permanent(error))) => {
                     if matches!(error, WalError::Fenced { .. }) {
                         tracing::warn!(session = %self.session, %seq, "fenced: the WAL is sealed");
                     }
                     return Err(error);
                 }
-                Err(error) => return Err(WalError::Failed(error.to_string().into())),
+                None => return Err(WalError::Failed("WAL segment write panicked".into())),
             }
         }
     }
@@ -115,8 +105,8 @@ impl FolderLog {
 }
 
 impl Log for FolderLog {
-    fn write(&self, seq: WalSeq, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), WalError>> {
-        Box::pin(self.append(seq, parts))
+    fn write(&self, seq: WalSeq, parts: Vec<Bytes>, mode: WaitMode) -> BoxFuture<'_, Result<(), WalError>> {
+        Box::pin(self.append(seq, parts.into(), mode))
     }
 
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>> {
@@ -126,13 +116,18 @@ impl Log for FolderLog {
     fn delete(&self, _: WalSeq, below: WalSeq) -> BoxFuture<'_, bool> {
         let shared = self.shared.clone();
         Box::pin(async move {
-            let trimmed = self.store.env().spawn_blocking(move || shared.trim(below)).await;
+            let trimmed = self.store.env().spawn_blocking(move || shared.pool.trim(below)).await;
             matches!(trimmed, Ok(Ok(())))
         })
     }
 
     fn in_flight(&self) -> usize {
         1
+    }
+
+    fn group_bytes(&self) -> usize {
+        // A group that exceeds a segment cannot use a spare.
+        SEGMENT as usize / 2
     }
 
     fn overlaps(&self) -> bool {
@@ -142,116 +137,51 @@ impl Log for FolderLog {
 
     fn pieces(&self, groups: u64) -> u64 {
         // Committed segments pile up while deletion is suspended, and must not trigger endless commits.
-        self.shared.files.load(Ordering::Relaxed).min(groups + 1)
+        self.shared.pool.used().min(groups + 1)
     }
 }
 
 impl Shared {
+    fn new(folder: Box<dyn Folder>, path: PathBuf) -> Shared {
+        Shared { pool: SegmentPool::new(folder), path, state: Mutex::default(), last: AtomicU64::new(0) }
+    }
+
     /// Writes and syncs a group, then checks for a seal. Returns true if a new segment was started.
-    fn append(&self, seq: WalSeq, frame: &[u8]) -> Result<bool, Failure> {
-        let mut state = self.state.lock();
+    fn append(&self, seq: WalSeq, parts: &[Bytes]) -> Result<bool, Failure> {
+        let size = aligned(parts.iter().map(|part| part.len() as u64).sum());
+        let state = &mut *self.state.lock();
         self.last.store(seq.0, Ordering::Relaxed);
-        let fits = state.current.as_ref().is_some_and(|file| file.offset + frame.len() as u64 <= file.len);
+        let fits = state.current.as_ref().is_some_and(|file| file.offset + size <= file.len);
         if !fits {
-            self.roll(&mut state, seq, frame.len() as u64).map_err(failure)?;
+            let len = size.max(SEGMENT);
+            let file = self.pool.start(seq, len).map_err(failure)?;
+            file.bypass_cache();
+            state.current = Some(ActiveSegment { file, len, offset: 0 });
         }
         if let Some(current) = &mut state.current {
-            current.file.write_at(current.offset, frame).map_err(failure)?;
+            state.buffer.write(&*current.file, current.offset, parts).map_err(failure)?;
             // Planted bug: see tests/simulation/planted.rs.
             fail_point_blocking!("bug.ack_before_sync", {
                 self.check(seq)?;
-                current.offset += frame.len() as u64;
+                current.offset += size;
                 return Ok(!fits);
             });
             current.file.sync().map_err(|error| failed(&error))?;
             fail_point_blocking!("store.wal.before_check");
             self.check(seq)?;
-            current.offset += frame.len() as u64;
+            current.offset += size;
         }
         Ok(!fits)
     }
 
     /// The fencing check that must precede every acknowledgement.
     fn check(&self, at: WalSeq) -> Result<(), Failure> {
-        match self.folder.is_at(&self.path) {
+        match self.pool.folder.is_at(&self.path) {
             Ok(true) => Ok(()),
             Ok(false) => Err(Failure::Permanent(WalError::Fenced { at })),
             Err(error) => Err(Failure::Transient(format!("{}: {error}", self.path.display()))),
         }
     }
-
-    /// Starts the next segment.
-    fn roll(&self, state: &mut State, seq: WalSeq, needed: u64) -> io::Result<()> {
-        let name = name(seq.0);
-        // A file left by an earlier attempt holds nothing acknowledged.
-        self.folder.remove(&name)?;
-        let (file, len) = if state.spare && needed <= SEGMENT {
-            self.folder.rename(SPARE, &name)?;
-            state.spare = false;
-            (self.folder.open(&name)?, SEGMENT)
-        } else {
-            let len = needed.max(SEGMENT);
-            let made = self.create(&name, len);
-            // Remove a partial file so it does not hold the remaining space while we wait for more.
-            (made.inspect_err(|_| drop(self.folder.remove(&name)))?, len)
-        };
-        state.files.push_back(seq.0);
-        self.files.store(state.files.len() as u64, Ordering::Relaxed);
-        state.current = Some(ActiveSegment { file, len, offset: 0 });
-        Ok(())
-    }
-
-    fn create(&self, name: &str, len: u64) -> io::Result<Box<dyn DiskFile>> {
-        check_free_space(&*self.folder, len)?;
-        self.folder.create(name, len)
-    }
-
-    fn prepare(&self) {
-        const UNFINISHED: &str = "spare.new";
-        {
-            let mut state = self.state.lock();
-            if state.spare || state.preparing {
-                return;
-            }
-            state.preparing = true;
-        }
-        let made = self.folder.remove(UNFINISHED).and_then(|()| self.create(UNFINISHED, SEGMENT));
-        let made = made.and_then(|_| self.folder.rename(UNFINISHED, SPARE)).is_ok();
-        if !made {
-            // Out of space. The segment will be created on demand.
-            drop(self.folder.remove(UNFINISHED));
-        }
-        let mut state = self.state.lock();
-        state.spare |= made;
-        state.preparing = false;
-    }
-
-    /// Removes segments that lie entirely before `below`, recycling one as the spare.
-    fn trim(&self, below: WalSeq) -> io::Result<()> {
-        let mut state = self.state.lock();
-        while state.files.get(1).is_some_and(|second| *second <= below.0) {
-            let Some(first) = state.files.front().copied() else { break };
-            // A spare in preparation will take the same name.
-            if state.spare || state.preparing {
-                self.folder.remove(&name(first))?;
-            } else {
-                self.folder.rename(&name(first), SPARE)?;
-                state.spare = true;
-            }
-            state.files.pop_front();
-            self.files.store(state.files.len() as u64, Ordering::Relaxed);
-        }
-        Ok(())
-    }
-}
-
-/// Concatenates `parts` and pads with zeros to the alignment.
-fn padded(parts: &[Bytes]) -> Vec<u8> {
-    let len: usize = parts.iter().map(Bytes::len).sum();
-    let mut frame = Vec::with_capacity(aligned(len as u64) as usize);
-    parts.iter().for_each(|part| frame.extend_from_slice(part));
-    frame.resize(aligned(len as u64) as usize, 0);
-    frame
 }
 
 fn failed(error: &io::Error) -> Failure {
@@ -293,13 +223,7 @@ mod tests {
         }
 
         fn log(&self) -> Shared {
-            Shared {
-                folder: Box::new(self.clone()),
-                path: PathBuf::new(),
-                state: Mutex::default(),
-                files: AtomicU64::new(0),
-                last: AtomicU64::new(0),
-            }
+            Shared::new(Box::new(self.clone()), PathBuf::new())
         }
     }
 
@@ -331,33 +255,24 @@ mod tests {
     }
 
     #[test]
-    fn undeleted_segments_are_not_backlog() {
-        let store = Store::open("memory://", headwater_env::Env::real()).unwrap();
-        let session = Session { node: Default::default(), epoch: Default::default() };
-        let log = FolderLog { store, session, shared: Arc::new(Full::new(false).log()) };
-        log.shared.files.store(2_000, Ordering::Relaxed);
-        assert_eq!([0, 10_000].map(|groups| log.pieces(groups)), [1, 2_000]);
-    }
-
-    #[test]
     fn one_spare_file_is_made_at_a_time() {
         let folder = Full::new(true);
         let shared = folder.log();
         std::thread::scope(|scope| {
-            scope.spawn(|| shared.prepare());
+            scope.spawn(|| shared.pool.prepare());
             folder.gate.wait();
-            shared.prepare();
+            shared.pool.prepare();
             folder.gate.wait();
         });
         assert_eq!(folder.begun.load(Ordering::SeqCst), 1, "the second one left it to the first");
-        shared.prepare();
+        shared.pool.prepare();
         assert_eq!(folder.begun.load(Ordering::SeqCst), 2, "which found no room: that may have changed");
     }
 
     #[test]
     fn obj_04_half_a_file_does_not_stay_while_there_is_no_room() {
         let folder = Full::new(false);
-        let written = folder.log().append(WalSeq(0), &[0; 4096]);
+        let written = folder.log().append(WalSeq(0), &["group".into()]);
         assert!(matches!(written, Err(Failure::Transient(_))));
         assert_eq!(*folder.there.lock(), BTreeSet::new());
     }
