@@ -283,7 +283,15 @@ impl Node {
     async fn serve(self, stopped: oneshot::Receiver<()>) -> Result<Exit, NodeError> {
         let stop = async { stopped.await.unwrap_or_default() };
         let Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, mut tasks } = self;
-        let serving = Box::pin(serving::serve(&parts, client, &named_addresses, wal_interval, epoch, bootstrapped, stop));
+        let serving = Box::pin(serving::serve(
+            &parts,
+            client,
+            &named_addresses,
+            wal_interval,
+            epoch,
+            bootstrapped,
+            stop,
+        ));
         let ended = tokio::select! {
             biased;
             ended = removal::exit_when_removed(&parts, serving) => ended,

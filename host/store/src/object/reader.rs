@@ -207,7 +207,11 @@ pub(crate) fn damaged(key: ObjectKey, reason: String) -> ReadError {
     ReadError::Damaged { object, reason }
 }
 
-pub(crate) async fn get(store: &Store, key: ObjectKey, range: Option<Range<u64>>) -> Result<Bytes, ReadError> {
+pub(crate) async fn get(
+    store: &Store,
+    key: ObjectKey,
+    range: Option<Range<u64>>,
+) -> Result<Bytes, ReadError> {
     let path = layout::data(key);
     let start = range.as_ref().map_or(0, |range| range.start).max(BODY_OFFSET);
     retry(store, key, start, || store.get_once(&path, range.clone())).await
