@@ -22,6 +22,11 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
      location, retry-after, etag, content-type, content-encoding, vary, x-request-id, headwater-owner, \
      headwater-policy, headwater-earliest-offset, headwater-no-quorum",
 );
+/// The subset that a successful append can have. The full list would be over half of the response.
+pub const EXPOSED_APPEND_HEADERS: HeaderValue = HeaderValue::from_static(
+    "stream-next-offset, stream-closed, producer-epoch, producer-seq, x-request-id, headwater-owner, \
+     headwater-policy",
+);
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const A_DAY: HeaderValue = HeaderValue::from_static("86400");
 /// Forbids caching.
@@ -81,7 +86,7 @@ pub fn restrict_caching(requested: &HeaderMap, response: &mut Response<Body>) {
 /// Adds CORS and browser security headers.
 pub fn add_browser_headers(headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
-    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
+    headers.entry(header::ACCESS_CONTROL_EXPOSE_HEADERS).or_insert(EXPOSED_HEADERS);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
     headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, const { HeaderValue::from_static("cross-origin") });
 }

@@ -20,6 +20,7 @@ pub fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Resp
     let mut response = response::empty(if fresh { StatusCode::OK } else { StatusCode::NO_CONTENT });
     let headers = response.headers_mut();
     headers.insert(names::NEXT_OFFSET, offset::header(lineage, appended.tail));
+    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, response::EXPOSED_APPEND_HEADERS);
     if appended.eof {
         headers.insert(names::CLOSED, response::TRUE);
     }
