@@ -89,7 +89,7 @@ impl Frontend {
             compression,
             counters: Arc::default(),
             forwarded: TaskTracker::new(),
-            events: Default::default(),
+            audiences: Arc::default(),
             stop: watch::Sender::new(false),
             last_id,
         };

@@ -3,7 +3,7 @@
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::events::EventCache;
+use crate::handlers::feed::Audiences;
 use crate::settings::{ExtraOptions, Options};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
@@ -41,7 +41,7 @@ pub struct Shared {
     pub counters: Arc<Counters>,
     /// Requests in flight that other nodes forwarded.
     pub forwarded: TaskTracker,
-    pub events: EventCache,
+    pub audiences: Arc<Audiences>,
     pub stop: watch::Sender<bool>,
     /// The last generated request id. Starts at a random value.
     pub last_id: AtomicU64,

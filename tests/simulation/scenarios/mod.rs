@@ -11,6 +11,7 @@ mod distance;
 mod expiry;
 mod failover;
 mod failover_time;
+mod fan_out;
 mod helpers;
 mod in_flight;
 mod memory;

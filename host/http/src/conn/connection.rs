@@ -317,6 +317,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
     }
 }
 
+/// Up to this size, a copy and `send` cost less than `writev`. An SSE event is three slices.
+const MAX_JOINED_WRITE: usize = 1 << 10;
+
 /// The socket, and what is held as long as it is open.
 struct Socket<H: Send + 'static> {
     inner: Option<(Box<dyn Connection>, H)>,
@@ -403,7 +406,16 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
         if let [one] = slices {
             return self.poll_write(context, one);
         }
-        let polled = self.io().poll_write_vectored(context, slices);
+        let polled = if slices.iter().map(|slice| slice.len()).sum::<usize>() <= MAX_JOINED_WRITE {
+            let (mut joined, mut len) = ([0; MAX_JOINED_WRITE], 0);
+            for slice in slices {
+                joined[len..len + slice.len()].copy_from_slice(slice);
+                len += slice.len();
+            }
+            self.io().poll_write(context, &joined[..len])
+        } else {
+            self.io().poll_write_vectored(context, slices)
+        };
         self.wrote(polled)
     }
 }

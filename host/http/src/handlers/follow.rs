@@ -2,6 +2,7 @@
 
 use crate::body::{Body, BoxError};
 use crate::counters::Gauge;
+use crate::handlers::feed::{Audience, Source, Subscription, Update};
 use crate::handlers::live;
 use crate::shared::Shared;
 use crate::target::Target;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, count};
-use headwater_metadata::{Position, StreamId};
+use headwater_metadata::Position;
 use headwater_node_protocol::sse::{Encoder, Encoding, State};
 use headwater_node_stream::{Read, StreamError, Streams};
 use http_body::Frame;
@@ -21,9 +22,11 @@ use std::time::Duration;
 /// Approximate size of one read.
 pub const EVENTS: u64 = 256 << 10;
 /// Bytes encoded at once, which bounds the events queued for a slow client.
-const MAX_PIECE: usize = 64 << 10;
+pub const MAX_PIECE: usize = 64 << 10;
 /// Idle time after which a keep-alive comment is sent.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Room for a `control` event.
+const CONTROL_SIZE: usize = 256;
 
 /// The state of one SSE response.
 pub struct Follower {
@@ -41,10 +44,9 @@ pub struct Follower {
     end: Duration,
     cursor: u64,
     shared: Arc<Shared>,
-    streams: Streams,
-    id: StreamId,
-    /// Identifies the offset lineage.
-    offsets: StreamId,
+    source: Source,
+    audience: Arc<Audience>,
+    subscription: Option<Subscription>,
     over: bool,
     _waiting: Gauge,
 }
@@ -66,9 +68,9 @@ impl Follower {
             stopped: Relay::new(Box::pin(async move { drop(stop.wait_for(|stop| *stop).await) })),
             end: shared.env.clock.monotonic() + life - early,
             cursor,
-            streams,
-            id: target.id,
-            offsets: target.lineage.id(),
+            source: Source { streams, log: shared.log.clone(), id: target.id, offsets: target.lineage.id() },
+            audience: shared.audiences.join(target.id),
+            subscription: None,
             over: false,
             _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
             shared,
@@ -121,7 +123,7 @@ impl Follower {
         read.start.0 += piece.len() as u64;
         if read.start == read.next {
             self.over = read.eof;
-            return Ok(self.shared.events.encode(self.id, &mut self.encoder, &piece, done));
+            return Ok(self.encoder.piece(&piece, Some(done), self.cursor));
         }
         self.read = Some(read);
         Ok(self.encoder.piece(&piece, None, self.cursor))
@@ -133,19 +135,33 @@ impl Follower {
         if left.is_zero() {
             return None;
         }
-        let wait = left.min(KEEPALIVE_INTERVAL);
-        let more = self.streams.follow(self.id, self.position, EVENTS, wait);
+        let mut wait = left.min(KEEPALIVE_INTERVAL);
+        if self.up_to_date && self.subscription.is_none() {
+            self.subscription = self.audience.subscribe(&self.source, self.position, &self.encoder);
+        }
+        if let Some(subscription) = &mut self.subscription {
+            let update = tokio::select! {
+                biased;
+                () = &mut self.stopped => return None,
+                update = self.shared.env.timeout(wait, subscription.next()) => update.flatten(),
+            };
+            if let Some(update) = update {
+                return Some(self.apply(&update));
+            }
+            // Check the stream now, since the feed does not say why it had nothing.
+            (self.subscription, wait) = (None, Duration::ZERO);
+        }
+        let more = self.source.streams.follow(self.source.id, self.position, EVENTS, wait);
         let read = tokio::select! {
             biased;
             () = &mut self.stopped => return None,
             read = more => read,
         };
-        let now = self.shared.log.view().stream(self.id).map(|stream| stream.offsets);
         // The tail may only now be confirmed.
         let is_news = |read: &Read| !read.is_empty() || read.eof || (read.up_to_date && !self.up_to_date);
         match read {
             // Data loss changed the offsets. The client gets the new ones when it reconnects.
-            Ok(_) if now.is_some_and(|now| now != self.offsets) => None,
+            Ok(_) if self.source.has_new_offsets() => None,
             Ok(read) if !is_news(&read) => Some(":\n\n".to_owned()),
             Ok(read) => {
                 self.position = read.next;
@@ -155,11 +171,21 @@ impl Follower {
             }
             // Transferred, fenced or deleted: the client finds out when it reconnects.
             Err(error) => {
-                tracing::debug!(stream = %self.id, %error, "live read ended");
+                tracing::debug!(stream = %self.source.id, %error, "live read ended");
                 self.shared.sent_away().await;
                 None
             }
         }
+    }
+
+    /// Advances past a feed's update, and adds a `control` event with this reader's cursor.
+    fn apply(&mut self, update: &Update) -> String {
+        self.position = update.position;
+        self.encoder.clone_from(&update.encoder);
+        let mut events = String::with_capacity(update.data.len() + CONTROL_SIZE);
+        events.push_str(&update.data);
+        self.encoder.control(State { up_to_date: true, closed: false, cursor: self.cursor }, &mut events);
+        events
     }
 }
 

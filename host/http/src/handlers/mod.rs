@@ -1,7 +1,7 @@
 //! Request handlers and the responses they build.
 
 pub mod data;
-pub mod events;
+pub mod feed;
 mod follow;
 pub mod live;
 pub mod stream;

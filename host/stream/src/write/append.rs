@@ -78,6 +78,10 @@ impl Inner {
                     self.ticket_result(ticket)?;
                     count(&self.counters.appends);
                     add(&self.counters.append_bytes, end.0 - start.0);
+                    if stream.usage.has_live_reader() {
+                        // The readers were woken first, but the scheduler runs the last woken task first.
+                        tokio::task::yield_now().await;
+                    }
                     let producer = append.producer.as_ref().map(|p| (p.epoch, p.seq));
                     return Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer });
                 }

@@ -1,0 +1,87 @@
+//! Many SSE readers of one stream.
+
+use super::helpers::{sleep_ms, url};
+use super::scenario;
+use anyhow::{Result, ensure};
+use headwater_env::Connection;
+use headwater_harness::sse::Events;
+use std::time::Duration;
+
+const READERS: usize = 8;
+const FOLLOWS: &str = "headwater_stream_follows_total";
+
+async fn expect_text(reader: &mut Events<Box<dyn Connection>>, expected: &str) -> Result<()> {
+    let mut text = String::new();
+    while text.len() < expected.len() {
+        text.extend(reader.until(|_| true).await?.data);
+    }
+    ensure!(text == expected, "got {} bytes that differ from the {} appended", text.len(), expected.len());
+    Ok(())
+}
+
+#[test]
+fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
+    scenario(async |cluster| {
+        cluster.start_three_with(5, |config| config.sse_life = Duration::from_secs(600)).await?;
+        cluster.open_stream_on(1, "/a").await?;
+        let mut readers = Vec::new();
+        for _ in 0..=READERS {
+            readers.push(cluster.tail_events(1, "/a?offset=now&live=sse").await?);
+        }
+        let (mut stalled, mut all) = (readers.remove(READERS), String::new());
+        let before = cluster.metric_sum(&[1], FOLLOWS).await?;
+        let small = (0..50).map(|n| format!("{n}é,"));
+        // The first size goes through the feed and the second ends it.
+        let large = (0..20).map(|n| n.to_string().repeat([30_000, 70_000][n % 2]));
+        for (n, record) in small.clone().chain(large).chain(small).enumerate() {
+            if n == 50 {
+                let follows = cluster.metric_sum(&[1], FOLLOWS).await? - before;
+                ensure!((50.0..100.0).contains(&follows), "{follows} reads for 50 appends");
+                // Longer than the keep-alive interval.
+                sleep_ms(40_000).await;
+            }
+            cluster.client().append(url(1, "/a"), record.clone()).await?;
+            for reader in &mut readers {
+                expect_text(reader, &record).await?;
+            }
+            all += &record;
+        }
+        expect_text(&mut stalled, &all).await
+    });
+}
+
+#[test]
+fn every_reader_ends_after_a_transfer_or_a_close() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        cluster.open_stream_on(1, "/a").await?;
+        for owner in [1, 2] {
+            let mut readers = Vec::new();
+            for _ in 0..READERS {
+                readers.push(cluster.tail_events(owner, "/a?offset=now&live=sse").await?);
+            }
+            for record in ["one", "two"] {
+                cluster.append_with_retry(owner, "/a", record).await?;
+                for reader in &mut readers {
+                    expect_text(reader, record).await?;
+                }
+            }
+            let start = cluster.parts(owner).env.clock.monotonic();
+            if owner == 1 {
+                cluster.move_stream("/a", 2).await?;
+            } else {
+                let client = cluster.client();
+                client.post(url(2, "/a")).header("stream-closed", "true").send().await?.expect(204)?;
+            }
+            for reader in &mut readers {
+                if owner == 2 {
+                    reader.until(|control| control["streamClosed"] == true).await?;
+                }
+                ensure!(reader.next().await?.is_none());
+            }
+            let elapsed = cluster.parts(owner).env.clock.monotonic() - start;
+            ensure!(elapsed < Duration::from_secs(5), "the readers ended after {elapsed:?}");
+        }
+        Ok(())
+    });
+}
