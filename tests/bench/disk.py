@@ -35,7 +35,7 @@ async def compare(
 async def appends(settings: Settings) -> AsyncIterator[Row]:
     async def workload(connections: int, streams: int, server: Server) -> Row:
         await load.create(server.url, streams)
-        await load.wrk(server.url, connections, streams, 1 if streams < 1000 else 2)
+        await load.wrk(server.url, connections, streams, 3)
         before = server.cpu_seconds()
         row = await load.wrk(server.url, connections, streams, settings.seconds or 5)
         row["cpu_us"] = (server.cpu_seconds() - before) * 1e6 / row.pop("requests")
