@@ -34,8 +34,15 @@ async def measure(*command: object) -> Row:
     return dict(json.loads((await output(*command)).splitlines()[-1]))
 
 
-async def wrk(url: str, connections: int, streams: int, seconds: int) -> Row:
+async def wrk(
+    url: str,
+    connections: int,
+    streams: int,
+    seconds: int,
+    headers: dict[str, str] | None = None,
+) -> Row:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s"]
+    options += [f"-H{name}: {value}" for name, value in (headers or {}).items()]
     row = await measure("wrk", *options, "-s", HERE / "append.lua", url, "--", streams)
     if errors := row.pop("errors"):
         raise RuntimeError(f"{errors} appends to {url} failed")

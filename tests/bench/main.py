@@ -9,6 +9,7 @@ from pathlib import Path
 import disk
 import footprint
 import s3
+import security
 from settings import RESULTS, TARGET, Row, Settings, show
 
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
@@ -17,6 +18,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "delivery": disk.delivery,
     "streams": footprint.streams,
     "memory": footprint.memory,
+    "security": security.costs,
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,

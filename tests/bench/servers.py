@@ -8,6 +8,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -37,8 +38,9 @@ class Server:
         ignored = ("AWS_", "MINIO_", "HEADWATER_")
         self.env = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
         self.env |= {"NO_PROXY": "127.0.0.1"} | env
-        self.url = f"http://127.0.0.1:{port}"
-        self.admin = f"http://127.0.0.1:{admin}"
+        has_tls = any(argument.startswith("--tls-cert") for argument in command)
+        host = f"{'https' if has_tls else 'http'}://127.0.0.1"
+        self.url, self.admin = f"{host}:{port}", f"{host}:{admin}"
         self.start()
 
     def start(self) -> None:
@@ -56,7 +58,7 @@ class Server:
         async with aiohttp.ClientSession() as http:
             while self.process.poll() is None and time.monotonic() < deadline:
                 with suppress(aiohttp.ClientError):
-                    async with http.get(self.admin + path) as response:
+                    async with http.get(self.admin + path, ssl=False) as response:
                         if response.status < 500:
                             return
                 await asyncio.sleep(0.02)
@@ -99,7 +101,10 @@ class Testbed(ExitStack):
         await server.ready()
         return server
 
-    async def cluster(self, binary: Path, size: int, *flags: str) -> list[Server]:
+    async def cluster(
+        self, binary: Path, size: int, *flags: str, joining: Sequence[str] = ()
+    ) -> list[Server]:
+        """Starts nodes. All but the first also get the flags in `joining`."""
         peers = [f"127.0.0.1:{free_port()}" for _ in range(size)]
         nodes = []
         for number, peer in enumerate(peers, 1):
@@ -114,7 +119,7 @@ class Testbed(ExitStack):
                 f"--admin=127.0.0.1:{admin}",
                 f"--peer={peer}",
                 f"--cluster-secret-file={self.path / 'secret'}",
-                *([f"--join={peers[0]}"] if number > 1 else []),
+                *([f"--join={peers[0]}", *joining] if number > 1 else []),
                 *flags,
             ]
             nodes.append(self.spawn(f"node{number}", command, port, admin))

@@ -1,0 +1,91 @@
+"""The cost of tokens, TLS and forwarding for appends."""
+
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from statistics import mean, stdev
+
+import load
+from servers import Server, Testbed
+from settings import Row, Settings
+
+CONNECTIONS = STREAMS = 64
+# Tokens, TLS and forwarding. The first is the baseline and the second shows the noise.
+VARIANTS = (0, 0, 0), (0, 0, 0), (1, 0, 0), (0, 1, 0), (0, 0, 1), (1, 1, 1)
+
+
+@dataclass
+class Variant:
+    """A cluster whose last node receives the load and whose first owns the streams."""
+
+    nodes: list[Server]
+    headers: dict[str, str]
+    rounds: list[Row] = field(default_factory=list)
+
+    async def run(self, seconds: int) -> Row:
+        url = self.nodes[-1].url
+        return await load.wrk(url, CONNECTIONS, STREAMS, seconds, self.headers)
+
+    def cpu_seconds(self) -> float:
+        return sum(node.cpu_seconds() for node in self.nodes)
+
+
+async def create_certificates(directory: Path) -> list[str]:
+    """Returns the flags that enable TLS for clients and peers."""
+    ca, ca_key, cert, key = (directory / n for n in ("ca", "ca-key", "cert", "key"))
+    request = "openssl req -x509 -nodes -newkey ec -pkeyopt group:P-256".split()
+    await load.output(*request, "-subj", "/CN=ca", "-keyout", ca_key, "-out", ca)
+    await load.output(
+        *(*request, "-subj", "/CN=node", "-keyout", key, "-out", cert),
+        *("-CA", ca, "-CAkey", ca_key, "-addext", "basicConstraints=CA:FALSE"),
+        *("-addext", "subjectAltName=IP:127.0.0.1"),
+    )
+    files = f"tls-cert={cert}", f"tls-key={key}"
+    return [f"--{p}{f}" for p in ("", "peer-") for f in files] + [f"--peer-tls-ca={ca}"]
+
+
+async def start(
+    testbed: Testbed, binary: Path, tokens: int, tls: int, forward: int
+) -> Variant:
+    flags = ["--routing=forward", f"--auth={'required' if tokens else 'none'}"]
+    flags += await create_certificates(testbed.path) if tls else []
+    nodes = await testbed.cluster(binary, 1 + forward, *flags, joining=["--slots=0"])
+    headers = {}
+    async with load.session() as http:
+        if tokens:
+            url = f"{nodes[0].admin}/admin/tokens"
+            scope = {"prefixes": ["/"], "allow": ["create", "append"]}
+            json = {"content-type": "application/json"}
+            created = await http.post(url, json=scope, headers=json, ssl=False)
+            headers["authorization"] = f"Bearer {(await created.json())['token']}"
+        for number in range(STREAMS):
+            await http.put(f"{nodes[0].url}/s{number}", headers=headers, ssl=False)
+    return Variant(nodes, headers)
+
+
+async def costs(settings: Settings) -> AsyncIterator[Row]:
+    with ExitStack() as stack:
+        variants = []
+        for features in VARIANTS:
+            testbed = stack.enter_context(Testbed())
+            variants.append(await start(testbed, settings.binary, *features))
+            await variants[-1].run(3)
+        before = [variant.cpu_seconds() for variant in variants]
+        for number in range(settings.rounds or 24):
+            first = number % len(variants)
+            for variant in variants[first:] + variants[:first]:
+                variant.rounds.append(await variant.run(settings.seconds or 1))
+        for (tokens, tls, forward), variant, cpu in zip(VARIANTS, variants, before):
+            pairs = zip(variant.rounds, variants[0].rounds, strict=True)
+            ratios = [own["rate"] / baseline["rate"] for own, baseline in pairs]
+            requests = sum(row["requests"] for row in variant.rounds)
+            yield {
+                "tokens": tokens,
+                "tls": tls,
+                "forward": forward,
+                "rate": mean(row["rate"] for row in variant.rounds),
+                "ratio": mean(ratios),
+                "standard_error": stdev(ratios) / len(ratios) ** 0.5,
+                "cpu_us": (variant.cpu_seconds() - cpu) * 1e6 / requests,
+            }
