@@ -26,4 +26,6 @@ mod restore;
 mod snapshots;
 mod store;
 mod tls;
+mod tls_listeners;
+mod tls_peers;
 mod wire;

@@ -4,6 +4,7 @@ use crate::state::RouterState;
 use crate::{AdminSource, Problem, routes};
 use headwater_env::{BoxFuture, Env, Listener};
 use headwater_node_http::connection::{self, Executor, Handlers, Timeouts};
+use http::{HeaderValue, Request, Version, header};
 use hyper_util::server::conn::auto::Builder;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,15 +36,22 @@ impl Admin {
 
     /// Accepts connections until the future is dropped.
     pub fn serve(self, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
-        Box::pin(self.accept(listener))
+        Box::pin(self.accept(listener, false))
     }
 
-    async fn accept(self, listener: Box<dyn Listener>) {
+    /// Like [`Admin::serve`], for a TLS listener, which also offers HTTP/2.
+    #[doc(hidden)]
+    pub fn serve_https(self, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept(listener, true))
+    }
+
+    async fn accept(self, listener: Box<dyn Listener>, http2: bool) {
         let env = &self.state.env;
         let router = routes::table().into_router(&self.state);
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let timeouts = Timeouts::of(self.state.client_timeout);
-        let builder = Arc::new(Builder::new(Executor::new(env, timeouts)).http1_only());
+        let builder = Builder::new(Executor::new(env, timeouts));
+        let builder = Arc::new(if http2 { builder } else { builder.http1_only() });
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let socket = match listener.accept().await {
                 Ok((socket, _)) => socket,
@@ -56,7 +64,7 @@ impl Admin {
             let (env, router, builder) = (env.clone(), router.clone(), builder.clone());
             tokio::spawn(async move {
                 let requests = |request| {
-                    let response = router.clone().oneshot(request);
+                    let response = router.clone().oneshot(with_host(request));
                     async move { response.await.unwrap_or_else(|never| match never {}) }
                 };
                 let handlers = Handlers { requests, refusals: Problem::unreadable };
@@ -66,4 +74,13 @@ impl Admin {
             });
         }
     }
+}
+
+/// HTTP/2 carries the host in the URI, but the check for DNS rebinding reads `Host`.
+fn with_host<B>(mut request: Request<B>) -> Request<B> {
+    let authority = request.uri().authority().filter(|_| request.version() == Version::HTTP_2);
+    if let Some(host) = authority.and_then(|authority| HeaderValue::try_from(authority.as_str()).ok()) {
+        request.headers_mut().insert(header::HOST, host);
+    }
+    request
 }

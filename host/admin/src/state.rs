@@ -10,6 +10,7 @@ use headwater_node_http::Frontend;
 use headwater_node_peer::PeerClient;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::Subscriptions;
+use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
 use headwater_store::Store;
@@ -43,6 +44,8 @@ pub struct AdminState {
     pub frontend: Frontend,
     /// The subscription service, for its metrics.
     pub subscriptions: Subscriptions,
+    /// The TLS certificates, for their metrics.
+    pub certificates: Vec<Arc<Certificate>>,
 }
 
 /// A node that the admin API can serve. Implemented by the server.

@@ -215,7 +215,9 @@ pub fn is_wildcard(ip: IpAddr) -> bool {
 pub fn peer(text: &str) -> Result<String, String> {
     let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let base = advertised(&url)?;
-    let authority = base.strip_prefix("http://").ok_or_else(|| format!("`{text}` is not an http URL"))?;
+    let authority = base
+        .strip_prefix("http://")
+        .ok_or_else(|| format!("`{text}` is not an http URL: write HOST:PORT, also with peer TLS"))?;
     let has_port = Url::parse(&base).is_ok_and(|u| u.port().is_some());
     Ok(if has_port { authority.to_owned() } else { format!("{authority}:80") })
 }

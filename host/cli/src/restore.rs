@@ -8,7 +8,7 @@ use headwater_env::Env;
 use headwater_metadata::NodeId;
 use headwater_node_api::Exit;
 use headwater_node_recovery::{Restore, RestoreOptions};
-use headwater_node_server::secret;
+use headwater_node_server::{PeerTlsFlags, secret};
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub struct RestoreArgs {
     /// File containing the cluster secret. Needed if any old node is still running.
     #[arg(long, env = "HEADWATER_CLUSTER_SECRET_FILE", value_name = "FILE")]
     cluster_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    peer_tls: PeerTlsFlags,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -47,7 +49,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
     let progress = |step: &str| note!("{step}");
     let store = open_existing(&args.store, &env)?;
-    let restore = Restore::plan(env.clone(), store, options, &progress).await?;
+    let restore = Restore::plan(args.peer_tls.connector(&env)?, store, options, &progress).await?;
     describe(&restore, node);
     if args.dry_run {
         out!("Dry run: nothing was changed.");

@@ -31,6 +31,8 @@ pub struct ExtraOptions {
     pub trusted_proxies: Vec<IpNet>,
     /// Shares of the memory limit.
     pub memory: MemoryOptions,
+    /// Whether the listener uses TLS.
+    pub https: bool,
 }
 
 impl Default for ExtraOptions {
@@ -39,6 +41,7 @@ impl Default for ExtraOptions {
             max_catch_up: 256 << 20,
             trusted_proxies: Vec::new(),
             memory: MemoryOptions::default(),
+            https: false,
         }
     }
 }

@@ -12,6 +12,8 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::origin::mark_https;
 pub use crate::origin::origin as asked_at;
 
 /// Names of headers.

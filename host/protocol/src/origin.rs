@@ -6,17 +6,30 @@
 use crate::fields::{list, parameter};
 use crate::headers::names::FORWARDED_PROTO;
 use http::uri::Authority;
-use http::{HeaderName, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, header, request};
 
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+
+/// Records that a request arrived over TLS, unless a proxy reports the client's scheme. As a header, this also
+/// reaches the node that the request is forwarded to.
+pub fn mark_https(headers: &mut HeaderMap) {
+    if reported_scheme(headers).is_none() {
+        headers.insert(FORWARDED_PROTO, const { HeaderValue::from_static("https") });
+    }
+}
+
+fn reported_scheme(headers: &HeaderMap) -> Option<&str> {
+    let proto = list(headers, FORWARDED_PROTO).next().and_then(|proto| str::from_utf8(proto).ok());
+    proto.or_else(|| parameter(list(headers, header::FORWARDED).next()?, "proto"))
+}
 
 /// The base URL at which the client reached the cluster, possibly through proxies.
 pub fn origin(head: &request::Parts) -> Option<String> {
     // Each proxy appends to a list, so the first element describes the client's request.
     let first = |name| str::from_utf8(list(&head.headers, name).next()?).ok();
     let forwarded = |name| parameter(list(&head.headers, header::FORWARDED).next()?, name);
-    let proto = first(FORWARDED_PROTO).or_else(|| forwarded("proto"));
+    let proto = reported_scheme(&head.headers);
     let scheme =
         if proto.is_some_and(|proto| proto.eq_ignore_ascii_case("https")) { "https" } else { "http" };
     let hosts = [

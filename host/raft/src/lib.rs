@@ -56,6 +56,8 @@ pub use metadata::Metadata;
 pub use options::{Options, raft_heartbeat};
 #[doc(hidden)]
 pub use peer::auth::equivalent_secret;
+#[doc(hidden)]
+pub use peer::plaintext::{TLS_HANDSHAKE_FAILED, reject_plaintext};
 pub use propose::{as_request, in_request};
 #[doc(hidden)]
 pub use quorum::NoQuorum;

@@ -73,12 +73,27 @@ impl Metadata {
         placement: Arc<dyn Placement>,
         hooks: Arc<dyn Hooks>,
     ) -> BoxFuture<'static, Result<Metadata, StartError>> {
-        Box::pin(Self::start_member(dir, options, epoch, env, placement, hooks))
+        Self::start_with_secondary_secret(dir, options, None, epoch, env, placement, hooks)
+    }
+
+    /// Like [`Metadata::start`], and also accepts peers that use `secondary_secret`.
+    #[doc(hidden)]
+    pub fn start_with_secondary_secret(
+        dir: DataDir,
+        options: Options,
+        secondary_secret: Option<Vec<u8>>,
+        epoch: u64,
+        env: Env,
+        placement: Arc<dyn Placement>,
+        hooks: Arc<dyn Hooks>,
+    ) -> BoxFuture<'static, Result<Metadata, StartError>> {
+        Box::pin(Self::start_member(dir, options, secondary_secret, epoch, env, placement, hooks))
     }
 
     async fn start_member(
         mut dir: DataDir,
         options: Options,
+        secondary_secret: Option<Vec<u8>>,
         epoch: u64,
         env: Env,
         placement: Arc<dyn Placement>,
@@ -91,8 +106,8 @@ impl Metadata {
         let (theirs, cell) = (counters.clone(), fatal.clone());
         let epoch = dir.begin(epoch).map_err(StartError::Dir)?;
         let format = FormatVersion::of_build();
-        let auth =
-            Arc::new(Auth::new(cluster, &options.secret, me.member, epoch).with_format(format.clone()));
+        let auth = Auth::new(cluster, &options.secret, me.member, epoch).with_format(format.clone());
+        let auth = Arc::new(auth.with_secondary_secret(secondary_secret.as_deref()));
         let (my_auth, for_apply) = (auth.clone(), placement.clone());
         let open = move || {
             let marker = DivergenceMarker::load(&dir.env, &dir.paths)?;

@@ -7,6 +7,7 @@ use crate::fatal::FatalCell;
 use crate::log_store::LogStore;
 use crate::peer::auth::{Auth, SECRET_MISMATCH};
 use crate::peer::book::AddressBook;
+use crate::peer::plaintext::{TLS_HANDSHAKE_FAILED, TLS_REQUIRED};
 use crate::peer::pool::{Lane, Pool};
 use crate::state_machine::snapshot;
 use crate::types::{LeaderId, LogId, MemberInfo, SnapshotMeta, StoredMembership};
@@ -22,7 +23,7 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a peer address responded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerProbe {
     /// No member of the cluster responded.
     Absent,
@@ -30,6 +31,8 @@ pub enum PeerProbe {
     Running,
     /// A member that rejected the secret.
     WrongSecret,
+    /// A listener whose TLS settings differ, and how.
+    TlsMismatch(String),
     /// The leader, confirmed by a quorum.
     Quorum,
 }
@@ -47,6 +50,10 @@ pub async fn probe_peer(env: &Env, cluster: ClusterId, secret: &[u8], address: &
         Ok(Ok(Ok(ReadIndexResponse::Index { .. }))) => PeerProbe::Quorum,
         Ok(_) => PeerProbe::Running,
         Err(PeerError::Refused { why, .. }) if why == SECRET_MISMATCH => PeerProbe::WrongSecret,
+        Err(PeerError::Refused { why, .. }) if why == TLS_REQUIRED => PeerProbe::TlsMismatch(why),
+        Err(PeerError::NotSent { why, .. }) if why.starts_with(TLS_HANDSHAKE_FAILED) => {
+            PeerProbe::TlsMismatch(why)
+        }
         Err(_) => PeerProbe::Absent,
     }
 }

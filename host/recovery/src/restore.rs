@@ -56,7 +56,7 @@ impl Restore {
         let state = match previous {
             Some(generation) => {
                 progress("checking for running nodes");
-                check_no_quorum(&store, generation, &options.secret).await?;
+                check_no_quorum(&env, &store, generation, &options.secret).await?;
                 progress("reading the metadata archive");
                 let state = archive_of(&store, generation).load().await.map_err(with_remedy)?.state;
                 progress("checking the write-ahead logs");
@@ -90,7 +90,7 @@ impl Restore {
         store.probe().await?;
         if let Some(generation) = previous {
             // The nodes may have returned while the operator was confirming.
-            check_no_quorum(&store, generation, &options.secret).await?;
+            check_no_quorum(&env, &store, generation, &options.secret).await?;
             progress("fencing the old cluster");
             state = archive_of(&store, generation).seal().await?;
         } else {
@@ -146,11 +146,11 @@ async fn open_unused(env: &Env, options: &RestoreOptions) -> Result<DataDir> {
 }
 
 /// Guards against replacing a working cluster by mistake. Safety does not depend on it.
-async fn check_no_quorum(store: &Store, generation: Generation, secret: &[u8]) -> Result<()> {
+async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secret: &[u8]) -> Result<()> {
     if archive_of(store, generation).is_superseded().await? {
         return Ok(());
     }
-    let (env, peers) = (store.env(), store.scoped_to(generation.cluster).peers().await?);
+    let peers = store.scoped_to(generation.cluster).peers().await?;
     let deadline = env.clock.monotonic() + ELECTION_TIMEOUT;
     loop {
         let mut probes = Vec::new();
@@ -167,6 +167,10 @@ async fn check_no_quorum(store: &Store, generation: Generation, secret: &[u8]) -
                 PeerProbe::WrongSecret => bail!(
                     "cannot check for a quorum: node {node} at {address} requires the cluster secret; pass the correct \
                      --cluster-secret-file, or stop that node"
+                ),
+                PeerProbe::TlsMismatch(why) => bail!(
+                    "cannot check for a quorum: node {node} at {address}: {why}. Pass that node's --peer-tls flags, \
+                     or stop it"
                 ),
                 PeerProbe::Absent | PeerProbe::Running => {}
             }

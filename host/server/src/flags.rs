@@ -5,11 +5,13 @@ use crate::addresses;
 use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
 use crate::memory::{self, MemoryLimit};
 use crate::peer_rtt::raft_heartbeat;
+use crate::tls::TlsFlags;
 use clap::{Args, Command, FromArgMatches};
 use headwater_node_http::ExtraOptions;
 use headwater_store::Kind;
 use ipnet::IpNet;
 use serde::{Serialize, Serializer};
+use std::path::PathBuf;
 use std::time::Duration;
 
 const S3_WAL_INTERVAL: Duration = Duration::from_millis(50);
@@ -19,6 +21,13 @@ const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Additional flags of `headwater serve`. Field names are the keys of `--dump-config`.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct ExtraFlags {
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub(crate) tls: TlsFlags,
+    /// File containing a second cluster secret, which is accepted but not sent. For rotating the secret by
+    /// rolling restarts.
+    #[arg(long, env = "HEADWATER_SECONDARY_SECRET_FILE", value_name = "FILE")]
+    pub(crate) secondary_secret_file: Option<PathBuf>,
     /// Longest round trip between nodes, up to 400ms. Needed above 150ms, with the same value on every node.
     /// Slows leader failover, and requires an --evict-after of at least 16 times this value.
     #[arg(long, env = "HEADWATER_PEER_RTT", value_name = "TIME", value_parser = duration)]
@@ -63,6 +72,10 @@ impl ExtraFlags {
     pub fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
         raft_heartbeat(config.evict_after, self.peer_rtt)?;
         addresses::by_name(&self.advertise_named)?;
+        self.tls.check(config)?;
+        if self.secondary_secret_file.is_some() && config.cluster_secret_file.is_none() {
+            return Err(ConfigError("--secondary-secret-file requires --cluster-secret-file".to_owned()));
+        }
         if self.wal_interval > Some(MAX_WAL_INTERVAL) {
             return Err(ConfigError(format!(
                 "--wal-interval must be at most {}",
@@ -81,6 +94,7 @@ impl ExtraFlags {
 
     pub(crate) fn frontend(&self) -> ExtraOptions {
         ExtraOptions {
+            https: self.tls.is_https(),
             max_catch_up: self.max_catch_up,
             trusted_proxies: self.trusted_proxy.clone(),
             memory: memory::frontend_options(self.memory_limit.budget()),

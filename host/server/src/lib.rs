@@ -21,6 +21,7 @@ pub mod secret;
 mod serving;
 mod session;
 mod store_probe;
+mod tls;
 
 pub use bootstrap::BootstrapError;
 pub use flags::ExtraFlags;
@@ -29,6 +30,7 @@ pub use memory::MemoryLimit;
 pub use parts::{Parts, controller, peer_client};
 pub use removal::exit_if_removed;
 pub use session::SessionError;
+pub use tls::PeerTlsFlags;
 
 use crate::config::{ConfigError, ServeConfig};
 use arc_swap::ArcSwapOption;
@@ -55,6 +57,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use store_probe::{probe, publish, retry};
+use tls::{Tls, WithCertificates};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -152,17 +155,24 @@ impl Node {
             Some(file) => read_file(&env, file)?.into_bytes(),
             None => Vec::new(),
         };
+        let secondary_secret = flags.secondary_secret_file.as_deref().map(|file| read_file(&env, file));
+        let secondary_secret = secondary_secret.transpose()?.map(String::into_bytes);
+        let tls = Tls::load(&env, &config, &flags.tls)?;
+        tls.warn_of_plaintext(&config);
+        let peer_env = tls.peer_env(&env);
         let token = config.admin_token_file.as_deref().map(|file| read_file(&env, file)).transpose()?;
-        let mut dir = DataDir::open(&env, &config.data, config.node)?;
-        let client: Arc<dyn Listener> = listen(&env, config.listen, "--listen").await?.into();
-        let address = config.advertise_for(client.local())?;
+        let mut dir = DataDir::open(&peer_env, &config.data, config.node)?;
+        let client: Arc<dyn Listener> = tls.secure(listen(&env, config.listen, "--listen").await?).into();
+        let address = tls.advertise(&config, client.local())?;
         let mut tasks = JoinSet::new();
+        tls.spawn_reloaders(&mut tasks);
         // Respond 503 during startup, which may wait for the store and for other nodes.
         let mut startup_listener = JoinSet::new();
         startup_listener.spawn(headwater_node_http::not_yet(client.clone(), env.clone()));
         let admin = Admin::new(env.clone(), token, config.client_timeout);
-        let admin_listener = listen(&env, config.admin, "--admin").await?;
-        tasks.spawn(critical("admin-listener", admin.clone().serve(admin_listener)));
+        let admin_listener = tls.secure(listen(&env, config.admin, "--admin").await?);
+        let serve_admin = if flags.tls.is_https() { Admin::serve_https } else { Admin::serve };
+        tasks.spawn(critical("admin-listener", serve_admin(admin.clone(), admin_listener)));
         let store = match store {
             Some(store) => store,
             None => Store::open(&config.store, env.clone())?,
@@ -195,7 +205,15 @@ impl Node {
         };
         // Other directories may take long for another reason: they replay their log.
         let may_join = !bootstrapped && !dir.has_snapshot();
-        let starting = Metadata::start(dir, options, epoch.0, env.clone(), policies.clone(), hooks.clone());
+        let starting = Metadata::start_with_secondary_secret(
+            dir,
+            options,
+            secondary_secret.clone(),
+            epoch.0,
+            peer_env,
+            policies.clone(),
+            hooks.clone(),
+        );
         let metadata =
             if may_join { archive::with_restore_hint(&env, starting).await } else { starting.await }?;
         tasks.spawn(critical("archiver", archiver(archive, metadata.clone())));
@@ -216,7 +234,7 @@ impl Node {
         let nonce = env.entropy.u128();
         let phase = watch::Sender::new(Phase::Registering);
         let lease = metadata.lease();
-        let subscriptions = Subscriptions::new(subscriptions::Parts {
+        let subscription_parts = subscriptions::Parts {
             node: config.node,
             address: address.clone(),
             log: Arc::new(metadata.clone()),
@@ -226,7 +244,9 @@ impl Node {
             agreed_ms: Box::new(move || lease.earliest_ms()),
             secret,
             loopback: config.allow_loopback_webhooks,
-        });
+        };
+        let subscriptions =
+            Subscriptions::with_secondary_secret(subscription_parts, secondary_secret.as_deref());
         let frontend = frontend(&config, &flags, &env, &metadata, &policies, watermarks, &subscriptions);
         if let MemoryLimit::Bytes(limit) = flags.memory_limit {
             tasks.spawn(critical("memory-monitor", memory::monitor(env.clone(), limit, frontend.clone())));
@@ -248,7 +268,7 @@ impl Node {
             lock,
             nonce,
         });
-        admin.show(parts.clone());
+        admin.show(Arc::new(WithCertificates(parts.clone(), tls.certificates())));
         let wal_interval = flags.wal_interval(parts.store.kind());
         Ok(Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, tasks })
     }

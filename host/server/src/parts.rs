@@ -91,6 +91,7 @@ impl AdminSource for Parts {
             controller: controller(self),
             frontend: self.frontend.clone(),
             subscriptions: self.subscriptions.clone(),
+            certificates: Vec::new(),
         }
     }
 }

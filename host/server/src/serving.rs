@@ -101,6 +101,8 @@ pub async fn serve(
         let session = start_session(parts, epoch, continues, stop.as_mut()).await?;
         let Some(session) = session else { return Ok(Exit::Done) };
         parts.warn_of_ignored_flags();
+        // Before the node is ready, because the operator may then remove the old secret.
+        parts.subscriptions.reseal_key().await;
         if bootstrapped {
             parts.install_builtin_policy().await;
         }
@@ -168,6 +170,7 @@ async fn start_serving(
     if let Some(epoch) = continues {
         tasks.spawn(control::collect_after(controller, Session { epoch, ..session }));
     }
+    tasks.spawn(critical("key-reseal", parts.subscriptions.clone().keep_key_sealed()));
     let metadata = parts.metadata.clone();
     tasks.spawn(critical(
         "subscriptions",

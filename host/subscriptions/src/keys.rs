@@ -2,7 +2,7 @@
 //!
 //! Both derive from a seed stored in the metadata log, encrypted with the cluster secret so that the log
 //! alone reveals no key. A node that cannot decrypt the latest seed (after a secret change) adds a new one.
-//! The last few public keys stay published.
+//! The last few public keys stay published. A rotation stores one key several times: see `reseal.rs`.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
@@ -15,7 +15,7 @@ use headwater_metadata::{SigningKey, SubscriptionId, View};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Token lifetime in seconds. Its generation usually ends much sooner.
@@ -23,10 +23,16 @@ pub const TOKEN_TTL_SECS: u64 = 24 * 3600;
 
 /// Decrypts and caches the cluster's keys.
 pub struct Keyring {
-    seal: LessSafeKey,
-    /// Decrypts the keys of nodes whose secret file differs by a byte order mark.
-    equivalent_seal: LessSafeKey,
+    primary: Seal,
+    secondary: Option<Seal>,
     opened: Mutex<BTreeMap<Bytes, Option<Arc<Key>>>>,
+}
+
+/// The encryption keys of one cluster secret.
+struct Seal {
+    key: LessSafeKey,
+    /// Decrypts the keys of nodes whose secret file differs by a byte order mark.
+    equivalent_key: LessSafeKey,
 }
 
 /// A decrypted key.
@@ -58,11 +64,12 @@ struct Claims {
 
 const JWT_HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 
-impl Keyring {
-    /// `secret` is the cluster secret, which is empty if the nodes are unreachable from outside.
-    pub fn new(secret: &[u8]) -> Keyring {
-        let equivalent_seal = Keyring::derive(&headwater_raft::equivalent_secret(secret));
-        Keyring { seal: Keyring::derive(secret), equivalent_seal, opened: Mutex::default() }
+impl Seal {
+    fn new(secret: &[u8]) -> Seal {
+        Seal {
+            key: Seal::derive(secret),
+            equivalent_key: Seal::derive(&headwater_raft::equivalent_secret(secret)),
+        }
     }
 
     fn derive(secret: &[u8]) -> LessSafeKey {
@@ -72,27 +79,69 @@ impl Keyring {
         LessSafeKey::new(key)
     }
 
-    /// Generates an encrypted key.
-    pub fn generate(&self, env: &Env, created_ms: u64) -> SigningKey {
-        let (mut seed, mut nonce) = ([0; 32], [0; NONCE_LEN]);
-        env.entropy.fill(&mut seed);
+    fn encrypt(&self, env: &Env, seed: &[u8; 32], created_ms: u64) -> SigningKey {
+        let mut nonce = [0; NONCE_LEN];
         env.entropy.fill(&mut nonce);
-        let public = Key::new(&seed).public();
+        let public = Key::new(seed).public();
         let mut sealed = seed.to_vec();
         let aad = Aad::from(public);
-        self.seal
+        self.key
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .expect("encrypting 32 bytes cannot fail");
         let sealed = [&nonce[..], &sealed].concat().into();
         SigningKey { public, sealed, created_ms }
     }
 
+    /// Returns the seed.
+    fn decrypt(&self, key: &SigningKey) -> Option<[u8; 32]> {
+        let (nonce, sealed) = key.sealed.split_at_checked(NONCE_LEN)?;
+        [&self.key, &self.equivalent_key].into_iter().find_map(|seal| {
+            let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+            seal.open_in_place(nonce, Aad::from(key.public), &mut sealed.to_vec())
+                .ok()?
+                .first_chunk()
+                .copied()
+        })
+    }
+}
+
+impl Keyring {
+    /// `secret` is the cluster secret, which is empty if the nodes are unreachable from outside.
+    pub fn new(secret: &[u8]) -> Keyring {
+        Keyring { primary: Seal::new(secret), secondary: None, opened: Mutex::default() }
+    }
+
+    /// Also decrypts with `secret`, but never encrypts with it.
+    pub fn with_secondary_secret(self, secret: Option<&[u8]>) -> Keyring {
+        Keyring { secondary: secret.map(Seal::new), ..self }
+    }
+
+    /// Whether there is a secondary secret.
+    pub fn is_rotating(&self) -> bool {
+        self.secondary.is_some()
+    }
+
+    /// Generates an encrypted key.
+    pub fn generate(&self, env: &Env, created_ms: u64) -> SigningKey {
+        let mut seed = [0; 32];
+        env.entropy.fill(&mut seed);
+        self.primary.encrypt(env, &seed, created_ms)
+    }
+
     /// Returns the current signing key, if this node can decrypt it, and the number of keys ever added.
     pub fn current(&self, view: &View) -> (Option<Arc<Key>>, u64) {
-        match view.signing_keys().next_back() {
-            Some((number, key)) => (self.open(key), number),
-            None => (None, 0),
+        (copies_of_current(view).find_map(|key| self.open(key)), keys_added(view))
+    }
+
+    /// If only the secondary secret decrypts the current key, returns a copy encrypted with the primary one, and
+    /// the number of keys ever added.
+    pub fn reseal(&self, env: &Env, view: &View) -> Option<(SigningKey, u64)> {
+        let secondary = self.secondary.as_ref()?;
+        if copies_of_current(view).any(|key| self.primary.decrypt(key).is_some()) {
+            return None;
         }
+        let (seed, key) = copies_of_current(view).find_map(|key| Some((secondary.decrypt(key)?, key)))?;
+        Some((self.primary.encrypt(env, &seed, key.created_ms), keys_added(view)))
     }
 
     fn open(&self, key: &SigningKey) -> Option<Arc<Key>> {
@@ -100,22 +149,13 @@ impl Keyring {
         if let Some(known) = opened.get(&key.sealed) {
             return known.clone();
         }
-        let seals = [&self.seal, &self.equivalent_seal];
-        let found = seals.into_iter().find_map(|seal| Keyring::unseal(seal, key)).map(Arc::new);
+        let seed = self.primary.decrypt(key).or_else(|| self.secondary.as_ref()?.decrypt(key));
+        let found = seed.map(|seed| Arc::new(Key::new(&seed)));
         if found.is_none() {
             tracing::warn!("cannot decrypt a signing key: it was encrypted with a different cluster secret");
         }
         opened.insert(key.sealed.clone(), found.clone());
         found
-    }
-
-    fn unseal(seal: &LessSafeKey, key: &SigningKey) -> Option<Key> {
-        let (nonce, sealed) = key.sealed.split_at_checked(NONCE_LEN)?;
-        let mut seed = sealed.to_vec();
-        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let seed = seal.open_in_place(nonce, Aad::from(key.public), &mut seed).ok()?;
-        let key = Key::new(seed.first_chunk()?);
-        Some(key)
     }
 
     /// Verifies a worker's token and returns its generation.
@@ -179,9 +219,20 @@ impl Key {
     }
 }
 
+/// The stored copies of the key that signs, newest first.
+fn copies_of_current(view: &View) -> impl Iterator<Item = &SigningKey> {
+    let current = view.signing_keys().next_back().map(|(_, key)| key.public);
+    view.signing_keys().rev().map(|(_, key)| key).filter(move |key| Some(key.public) == current)
+}
+
+fn keys_added(view: &View) -> u64 {
+    view.signing_keys().next_back().map_or(0, |(number, _)| number)
+}
+
 /// The published keys: a JSON Web Key Set.
 pub fn published(view: &View) -> Value {
-    let keys = view.signing_keys().rev().map(|(_, key)| {
+    let mut seen = BTreeSet::new();
+    let keys = view.signing_keys().rev().filter(|(_, key)| seen.insert(key.public)).map(|(_, key)| {
         json!({
             "kty": "OKP",
             "crv": "Ed25519",

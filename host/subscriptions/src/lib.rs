@@ -7,7 +7,7 @@
 //! - `plan`, `run`: derive actions from the view and uncommitted stream ends, and execute them
 //! - `deliver`, `webhook`, `address`: delivery to webhooks and wake streams
 //! - `cluster`: requests to the metadata log and peers
-//! - `keys`: signatures and tokens
+//! - `keys`, `reseal`: signatures and tokens, and their key during a secret rotation
 //! - [`shown`]: the representation sent to clients and workers
 
 mod address;
@@ -15,6 +15,7 @@ mod cluster;
 mod deliver;
 mod keys;
 mod plan;
+mod reseal;
 mod run;
 pub mod shown;
 mod webhook;
@@ -184,8 +185,15 @@ pub fn ends(streams: &Streams, interest: &Interest) -> Tails {
 impl Subscriptions {
     /// Creates the service. [`Subscriptions::run`] starts its background work.
     pub fn new(parts: Parts) -> Subscriptions {
+        Subscriptions::with_secondary_secret(parts, None)
+    }
+
+    /// Like [`Subscriptions::new`], and also decrypts keys with `secondary_secret`.
+    #[doc(hidden)]
+    pub fn with_secondary_secret(parts: Parts, secondary_secret: Option<&[u8]>) -> Subscriptions {
         let Parts { node, address, log, peers, streams, env, agreed_ms, secret, loopback } = parts;
-        let (keys, sender) = (Keyring::new(&secret), Sender::new(env.clone(), loopback));
+        let keys = Keyring::new(&secret).with_secondary_secret(secondary_secret);
+        let sender = Sender::new(env.clone(), loopback);
         let (deliveries, counters) = (Semaphore::new(MAX_CONCURRENT_DELIVERIES), Counters::default());
         let creating = Semaphore::new(1);
         let inner = Inner {

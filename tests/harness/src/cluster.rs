@@ -4,6 +4,7 @@ use crate::http::Client;
 use crate::node::{self, Node, Settings, held};
 use crate::proxy::{PeerProxy, Sources};
 use crate::s3::{Moto, StoreProxy};
+use crate::tls::{self, Authority};
 use crate::{eventually, ports, run};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::Value;
@@ -30,6 +31,7 @@ pub struct Builder {
     nodes: u64,
     store: Store,
     peer_proxies: bool,
+    tls: bool,
     change: Vec<Change>,
 }
 
@@ -49,6 +51,13 @@ impl Builder {
     /// Puts a proxy before each peer listener, so that nodes can be cut from one another.
     pub fn peer_proxies(mut self) -> Self {
         self.peer_proxies = true;
+        self
+    }
+
+    /// Turns on TLS and peer TLS. URLs are then `https`, and [`Cluster::client`] and [`Node::command`] trust the
+    /// cluster's CA. Other clients need [`Cluster::ca_file`].
+    pub fn tls(mut self) -> Self {
+        self.tls = true;
         self
     }
 
@@ -109,12 +118,21 @@ impl Builder {
                 ("s3://headwater/test".to_owned(), Some(moto), Some(proxy))
             }
         };
+        let authority = self.tls.then(|| Authority::new("test cluster")).transpose()?;
+        let client = match &authority {
+            Some(authority) => {
+                node::write(&tls::ca_file(&folder), &authority.pem())?;
+                Client::trusting(&authority.pem(), false)?
+            }
+            None => Client::new(),
+        };
         let mut cluster = Cluster {
             binary: self.binary,
             folder,
             secret,
             store_url,
-            client: Client::new(),
+            client,
+            authority,
             sources: Sources::default(),
             nodes: Vec::new(),
             peer_proxies: BTreeMap::new(),
@@ -137,6 +155,7 @@ pub struct Cluster {
     secret: PathBuf,
     store_url: String,
     client: Client,
+    authority: Option<Authority>,
     sources: Sources,
     nodes: Vec<Node>,
     peer_proxies: BTreeMap<u64, PeerProxy>,
@@ -154,6 +173,7 @@ impl Cluster {
             nodes: 3,
             store: Store::File,
             peer_proxies: false,
+            tls: false,
             change: Vec::new(),
         }
     }
@@ -161,6 +181,16 @@ impl Cluster {
     /// The HTTP client of this cluster.
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The CA of a cluster with [`Builder::tls`].
+    pub fn authority(&self) -> Result<&Authority> {
+        self.authority.as_ref().context("this cluster has no TLS")
+    }
+
+    /// The file with that CA's certificate.
+    pub fn ca_file(&self) -> PathBuf {
+        tls::ca_file(&self.folder)
     }
 
     /// The folder of this cluster: data directories, store, logs.
@@ -289,6 +319,10 @@ impl Cluster {
             args: Vec::new(),
             env: self.store_proxy.as_ref().map(|proxy| proxy.environment(id)).unwrap_or_default(),
         };
+        if let Some(authority) = &self.authority {
+            settings.set_tls(&authority.issue()?)?;
+            settings.set_peer_tls(&authority.issue()?, &authority.pem())?;
+        }
         for change in &self.change {
             change(&mut settings);
         }

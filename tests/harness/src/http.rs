@@ -7,13 +7,18 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// How many redirects are followed before it counts as a loop.
 pub const MAX_HOPS: usize = 5;
@@ -38,18 +43,29 @@ impl Default for Client {
 impl Client {
     /// A client with no connection yet.
     pub fn new() -> Client {
-        Client::pooled(false)
+        Client::pooled(tcp(), false)
     }
 
     /// A client that speaks HTTP/2: whatever it asks of a node at the same time goes over one connection.
     pub fn http2() -> Client {
-        Client::pooled(true)
+        Client::pooled(tcp(), true)
     }
 
-    fn pooled(http2: bool) -> Client {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(Duration::from_secs(5)));
+    /// A client that also speaks HTTPS, and trusts only the CA certificate in `pem`.
+    pub fn trusting(pem: &str, http2: bool) -> Result<Client> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(pem.as_bytes())?)?;
+        let mut config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        config.alpn_protocols = vec![if http2 { "h2" } else { "http/1.1" }.into()];
+        let mut tcp = tcp();
+        tcp.enforce_http(false);
+        Ok(Client::pooled(HttpsConnector::from((tcp, config)), http2))
+    }
+
+    fn pooled(connector: impl Connect + Clone + Send + Sync + 'static, http2: bool) -> Client {
         let pool = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
             // Shorter than any node keeps one: a request that comes as its node closes it gets no answer.
             .pool_idle_timeout(Duration::from_secs(1))
@@ -141,6 +157,13 @@ impl Client {
             offset = next;
         }
     }
+}
+
+fn tcp() -> HttpConnector {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(Duration::from_secs(5)));
+    connector
 }
 
 fn appended(answer: Answer) -> Result<Answer> {

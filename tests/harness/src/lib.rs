@@ -34,6 +34,7 @@ pub mod s3;
 mod scale;
 pub mod sse;
 pub mod streams;
+pub mod tls;
 pub mod tools;
 pub mod wait;
 mod watchdog;

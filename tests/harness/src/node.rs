@@ -80,6 +80,7 @@ pub struct Node {
     binary: PathBuf,
     log: PathBuf,
     secret: PathBuf,
+    ca_file: PathBuf,
     settings: Mutex<Settings>,
     running: Mutex<Option<Running>>,
     client: Client,
@@ -108,6 +109,7 @@ impl Node {
             binary,
             log,
             secret,
+            ca_file: crate::tls::ca_file(folder),
             settings: Mutex::new(settings),
             running: Mutex::new(None),
             client,
@@ -133,7 +135,8 @@ impl Node {
 
     /// The base URL for clients.
     pub fn base(&self) -> String {
-        format!("http://127.0.0.1:{}", held(&self.settings).port)
+        let settings = held(&self.settings);
+        settings.base(settings.port)
     }
 
     /// The URL of a stream at this node.
@@ -143,14 +146,15 @@ impl Node {
 
     /// Its admin listener.
     pub fn admin(&self) -> Admin {
-        Admin::new(self.client.clone(), format!("http://127.0.0.1:{}", held(&self.settings).admin_port))
+        let settings = held(&self.settings);
+        Admin::new(self.client.clone(), settings.base(settings.admin_port))
     }
 
     /// Runs a command of the binary against its admin listener and waits for its end.
     pub async fn operate(&self, args: &[&str]) -> Result<Output> {
-        let port = held(&self.settings).admin_port;
         let mut command = tokio::process::Command::new(&self.binary);
-        command.args(args).args(["--admin", &format!("http://127.0.0.1:{port}")]).kill_on_drop(true);
+        command.args(args).args(["--admin", self.admin().base()]).kill_on_drop(true);
+        command.envs(self.ca_file.exists().then_some(("SSL_CERT_FILE", &self.ca_file)));
         let output = tokio::time::timeout(COMMAND, command.output()).await;
         Ok(output.with_context(|| format!("{args:?} goes on after {COMMAND:?}"))??)
     }

@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", ""),
     ("protocol", ""),
     ("api", "protocol"),
+    ("tls", "raft"),
     ("archive", "raft store"),
     ("stream", "policy protocol raft store"),
     ("recovery", "archive raft store stream"),
@@ -18,9 +19,9 @@ const LAYERS: &[(&str, &str)] = &[
     ("subscriptions", "peer protocol raft stream"),
     ("control", "peer policy raft store stream"),
     ("http", "peer policy protocol raft stream subscriptions"),
-    ("admin", "api control http peer policy protocol raft store stream subscriptions"),
-    ("server", "admin api archive control http peer policy protocol raft store stream subscriptions"),
-    ("cli", "api policy protocol recovery server store"),
+    ("admin", "api control http peer policy protocol raft store stream subscriptions tls"),
+    ("server", "admin api archive control http peer policy protocol raft store stream subscriptions tls"),
+    ("cli", "api policy protocol recovery server store tls"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
 

@@ -26,6 +26,7 @@ mod restore;
 mod retention;
 mod slow_clients;
 mod stale_views;
+mod tls;
 mod transfers;
 mod versions;
 mod wal;

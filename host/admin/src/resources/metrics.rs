@@ -23,6 +23,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     balance(&mut text, &state);
     policies(&mut text, &state);
     per_policy(&mut text, &state);
+    super::tls_metrics::write(&mut text, &state.certificates);
     let (gauges, counters): (Vec<_>, Vec<_>) = state
         .frontend
         .counters()
@@ -235,7 +236,7 @@ fn help(field: &str) -> String {
 }
 
 #[derive(Default)]
-struct Text(String);
+pub(super) struct Text(String);
 
 impl Text {
     fn gauge(&mut self, name: &str, help: &str, series: &[(&str, u64)]) {
@@ -246,7 +247,7 @@ impl Text {
         self.family(name, help, "counter", series);
     }
 
-    fn family(&mut self, name: &str, help: &str, kind: &str, series: &[(&str, u64)]) {
+    pub(super) fn family(&mut self, name: &str, help: &str, kind: &str, series: &[(&str, u64)]) {
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (labels, value) in series {
             let _ = match labels.is_empty() {

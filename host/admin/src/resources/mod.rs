@@ -20,5 +20,6 @@ pub mod shadow;
 pub mod simulation;
 pub mod streams;
 pub mod subscriptions;
+mod tls_metrics;
 pub mod transfers;
 pub mod upgrade;

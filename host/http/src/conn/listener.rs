@@ -11,7 +11,10 @@ use crate::counters::Gauge;
 use crate::error::Problem;
 use crate::memory::LOW_MEMORY;
 use headwater_env::{BoxFuture, Connection, Env, Listener, count};
+use headwater_node_protocol::headers::mark_https;
 use headwater_node_protocol::limits::{self, CLIENT_TIMEOUT, MAX_HEAD};
+use http::Request;
+use hyper::body::Incoming;
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
@@ -131,7 +134,13 @@ async fn serve(
         let counters = counters.clone();
         move || count(&counters.ambiguous_heads)
     });
-    let requests = |request| frontend.handle(request);
+    let https = frontend.shared.extra.https;
+    let requests = |mut request: Request<Incoming>| {
+        if https {
+            mark_https(request.headers_mut());
+        }
+        frontend.handle(request)
+    };
     let handlers = Handlers { requests, refusals: Problem::unreadable };
     let (env, stop) = (&frontend.shared.env, frontend.shared.stop.subscribe());
     match connection::serve(Box::new(guarded), &builder, env, timeouts, stop, (open, place), handlers).await {
@@ -180,11 +189,11 @@ async fn reject_all(listener: Arc<dyn Listener>, env: Env) -> Infallible {
 mod tests {
     use super::*;
     use crate::body::Body;
-    use ::http::{Request, Response};
+    use ::http::Response;
     use bytes::Bytes;
     use headwater_env::sim::World;
     use http_body_util::{BodyExt, Full, StreamBody};
-    use hyper::body::{Frame, Incoming};
+    use hyper::body::Frame;
     use hyper::client::conn::http2::{self, SendRequest};
     use hyper_util::rt::{TokioExecutor, TokioIo};
 

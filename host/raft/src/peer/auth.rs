@@ -1,6 +1,6 @@
 //! Peer authentication. Each request carries the protocol version, the cluster id and a token derived from
 //! the cluster secret. It names its target member, to detect reused addresses, and its sending process, to
-//! fence replaced ones. Traffic is not encrypted: the operator must secure the peer network.
+//! fence replaced ones. Only peer TLS keeps the token and the traffic confidential.
 
 use crate::dir::ClusterId;
 use crate::format_version::FormatVersion;
@@ -24,8 +24,8 @@ pub(crate) const SECRET_MISMATCH: &str = "cluster secret mismatch";
 pub(crate) struct Auth {
     cluster: ClusterId,
     token: String,
-    /// Accepted, but never sent.
-    equivalent_token: String,
+    /// Includes `token`. The others are never sent.
+    accepted_tokens: Vec<String>,
     me: u64,
     /// `me` and the number of this process.
     from: String,
@@ -52,11 +52,18 @@ impl Auth {
         Auth {
             cluster,
             token: token(cluster, secret),
-            equivalent_token: token(cluster, &equivalent_secret(secret)),
+            accepted_tokens: equivalent_tokens(cluster, secret).into(),
             me,
             from: format!("{me}.{process}"),
             format: FormatVersion::default(),
         }
+    }
+
+    /// Also accepts `secret`, while the cluster secret is rotated.
+    pub(crate) fn with_secondary_secret(mut self, secret: Option<&[u8]>) -> Auth {
+        let cluster = self.cluster;
+        self.accepted_tokens.extend(secret.into_iter().flat_map(|secret| equivalent_tokens(cluster, secret)));
+        self
     }
 
     /// Shares the format version with the rest of a member.
@@ -115,8 +122,7 @@ impl Auth {
             }
         }
         let token = token.unwrap_or_default();
-        let matches = |expected: &str| token.as_bytes().ct_eq(expected.as_bytes());
-        if !bool::from(matches(&self.token) | matches(&self.equivalent_token)) {
+        if !self.accepted_tokens.iter().any(|expected| token.as_bytes().ct_eq(expected.as_bytes()).into()) {
             return reject(StatusCode::UNAUTHORIZED, SECRET_MISMATCH.to_owned());
         }
         let current = self.format.current();
@@ -152,6 +158,10 @@ pub fn equivalent_secret(secret: &[u8]) -> Vec<u8> {
         Some(rest) => rest.to_vec(),
         None => [mark, secret].concat(),
     }
+}
+
+fn equivalent_tokens(cluster: ClusterId, secret: &[u8]) -> [String; 2] {
+    [token(cluster, secret), token(cluster, &equivalent_secret(secret))]
 }
 
 fn token(cluster: ClusterId, secret: &[u8]) -> String {

@@ -262,7 +262,7 @@ fn full(bytes: Bytes) -> Body {
     Full::new(bytes).map_err(|never| -> BoxError { match never {} }).boxed_unsync()
 }
 
-fn reject(status: StatusCode, text: String) -> Response<Body> {
+pub(super) fn reject(status: StatusCode, text: String) -> Response<Body> {
     let mut response = Response::new(full(text.into()));
     *response.status_mut() = status;
     response.headers_mut().insert(REJECTED_HEADER, http::HeaderValue::from_static("1"));

@@ -25,8 +25,8 @@ pub struct ServeArgs {
     /// Listen address for client traffic.
     #[arg(long, env = "HEADWATER_LISTEN", value_name = "ADDR", default_value = "127.0.0.1:4437", value_parser = listen)]
     pub listen: SocketAddr,
-    /// Base URL advertised to clients. Defaults to the listen address. Nodes serve plain HTTP, so an https://
-    /// URL requires a TLS-terminating proxy.
+    /// Base URL advertised to clients. Defaults to the listen address. An https:// URL requires --tls-cert or
+    /// a TLS-terminating proxy.
     #[arg(long, env = "HEADWATER_ADVERTISE", value_name = "URL", value_parser = advertised)]
     pub advertise: Option<String>,
     /// Listen address for the admin API.
