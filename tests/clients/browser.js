@@ -3,24 +3,13 @@
 //
 // Arguments: URL of that node, path of a stream that does not exist yet. Prints what the page saw as lines
 // of JSON; a line on stdin ends the writing.
-import { chromium } from "playwright-core"
-import { execFileSync } from "node:child_process"
 import { once } from "node:events"
 import { readFile } from "node:fs/promises"
 import { createServer } from "node:http"
+import { launch } from "./chromium.js"
 import { end } from "./end.js"
 
 const [node, path] = process.argv.slice(2)
-
-function browser() {
-  if (process.env.HEADWATER_CHROMIUM) return process.env.HEADWATER_CHROMIUM
-  try {
-    return execFileSync("sh", ["-c", "command -v chromium || command -v chromium-browser"]).toString().trim()
-  } catch {
-    console.error("there is no chromium on the PATH: run `tests/run install`, or name one in HEADWATER_CHROMIUM")
-    process.exit(1)
-  }
-}
 
 // The page's own server. Below /door it sends everything on to the node, as a balancer before a cluster may.
 const scripts = {
@@ -41,9 +30,7 @@ server.listen(0, "127.0.0.1")
 await once(server, "listening")
 const origin = `http://127.0.0.1:${server.address().port}`
 
-// Without these Chromium looks for hosts of its maker at every start.
-const quiet = ["background-networking", "component-update", "sync", "gpu", "quic"].map((it) => `--disable-${it}`)
-const chrome = await chromium.launch({ executablePath: browser(), args: ["--no-first-run", ...quiet] })
+const chrome = await launch()
 const page = await chrome.newPage()
 await page.exposeFunction("say", (line) => console.log(JSON.stringify(line)))
 page.on("pageerror", (error) => console.error(String(error)))

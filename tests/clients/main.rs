@@ -9,6 +9,7 @@
     reason = "the tests stand around the nodes: they own real files, processes and sockets"
 )]
 
+mod access;
 mod browser;
 mod common;
 mod cors;

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
 
 /// Runs curl, which must succeed; what it printed.
-async fn curl(arguments: &[&str], input: &str) -> Result<String> {
+pub async fn curl(arguments: &[&str], input: &str) -> Result<String> {
     let mut child = tokio::process::Command::new("curl")
         .args(["--silent", "--show-error", "--fail-with-body", "--location", "--max-time", "30"])
         .args(arguments)

@@ -383,7 +383,15 @@ fn rte_14_every_answer_to_clients_is_described_and_a_page_may_read_it() {
         cover_subscriptions_without_a_quorum(&mut coverage, forwards).await?;
         // A relay breaks at some of them; so many subscriptions that there is no room take too long.
         // The simulation validates responses with `Headwater-No-Quorum`.
-        let elsewhere = [" 502", " headwater-no-quorum", "{subscription} 429", "{subscription}/streams 429"];
+        // It also validates the paths that need `--auth required`.
+        let elsewhere = [
+            " 502",
+            " headwater-no-quorum",
+            "{subscription} 429",
+            "{subscription}/streams 429",
+            "__ds/streams",
+            "__ds/signed-urls",
+        ];
         let missing = coverage.missing(Description::clients(), &elsewhere);
         ensure!(missing.is_empty(), "documented but never returned: {missing:#?}");
         Ok(())
@@ -419,10 +427,11 @@ fn the_descriptions_are_openapi() {
 /// Fills in the parameters of an admin path.
 fn filled(path: &str) -> String {
     let path = path.replace("{node}", "1").replace("{listener}", "admin").replace("{pin}", "1");
+    let path = path.replace("{token}", "0000000000000001");
     path.replace("{stream}", "described/moves").replace("{policy}", "highest-id")
 }
 
-/// Every operation's response to a wrong token, and during startup.
+/// Every operation's response to a wrong or read-only token, and during startup.
 async fn cover_auth_and_startup(coverage: &mut AdminCoverage) -> Result<()> {
     let token = "a token of this test";
     let cluster = headwater_harness::cluster!()
@@ -431,6 +440,9 @@ async fn cover_auth_and_startup(coverage: &mut AdminCoverage) -> Result<()> {
             let file = settings.data.with_extension("token");
             std::fs::write(&file, token).expect("write the token");
             settings.args.extend(["--admin-token-file".to_owned(), file.display().to_string()]);
+            let file = settings.data.with_extension("read-token");
+            std::fs::write(&file, "read-only").expect("write the token");
+            settings.args.extend(["--admin-read-token-file".to_owned(), file.display().to_string()]);
             // Nothing listens there, so the node never finishes starting.
             settings.join = vec![format!("http://127.0.0.1:{}", ports::reserve())];
         })
@@ -440,12 +452,16 @@ async fn cover_auth_and_startup(coverage: &mut AdminCoverage) -> Result<()> {
     node.spawn()?;
     eventually("the admin listener", || async { node.admin().get("/health").await.map(|_| ()) }).await?;
     for fact in coverage.description.facts() {
-        let Some((call, status @ ("401" | "503"))) = fact.rsplit_once(' ') else { continue };
+        let Some((call, status @ ("401" | "403" | "503"))) = fact.rsplit_once(' ') else { continue };
         let (method, path) = call.split_once(' ').context("a method and a path")?;
         if path == "/health" {
             continue;
         }
-        let bearer = format!("Bearer {}", if status == "401" { "nonsense" } else { token });
+        let bearer = match status {
+            "401" => "Bearer nonsense".to_owned(),
+            "403" => "Bearer read-only".to_owned(),
+            _ => format!("Bearer {token}"),
+        };
         let response =
             node.admin().ask(method, &filled(path), |it| it.header("authorization", &bearer)).await?;
         coverage.record(method, &filled(path), response.expect(status.parse()?)?)?;
@@ -512,6 +528,7 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
         cover_streams(&mut coverage, &cluster).await?;
         cover_policies(&mut coverage, node).await?;
         cover_pins(&mut coverage, node).await?;
+        cover_tokens(&mut coverage, node).await?;
         cover_nodes(&mut coverage, &cluster).await?;
         let huge = Bytes::from(vec![b' '; 9 << 20]);
         for fact in coverage.description.facts() {
@@ -586,6 +603,9 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     ensure!(status["cluster_version"] == 14 && status["nodes"][1]["error"].is_string(), "{status}");
     coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
     coverage.call(cluster.node(1), 409, "POST", "/admin/rebalance/auto", json!({ "enabled": true })).await?;
+    let request = json!({ "prefixes": ["/"], "allow": ["read"] });
+    coverage.call(cluster.node(1), 409, "POST", "/admin/tokens", request).await?;
+    coverage.call(cluster.node(1), 409, "DELETE", &filled("/admin/tokens/{token}"), Value::Null).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
         ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
@@ -699,6 +719,29 @@ async fn cover_pins(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
     for (method, status) in [("POST", 200), ("DELETE", 200), ("POST", 404), ("DELETE", 200)] {
         coverage.call(node, status, method, &path, Value::Null).await?;
         coverage.call(node, 400, method, "/admin/pins/nonsense", Value::Null).await?;
+    }
+    Ok(())
+}
+
+async fn cover_tokens(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    let valid =
+        json!({ "prefixes": ["/a/"], "allow": ["read"], "name": "reader", "expires": "1d", "byte_rate": 9 });
+    for (key, value) in [
+        ("prefixes", json!(["a"])),
+        ("allow", json!(["write"])),
+        ("name", json!("a\nb")),
+        ("expires", json!("0s")),
+        ("byte_rate", json!(0)),
+    ] {
+        let mut invalid = valid.clone();
+        invalid[key] = value;
+        coverage.call(node, 400, "POST", "/admin/tokens", invalid).await?;
+    }
+    let token = coverage.call(node, 200, "POST", "/admin/tokens", valid).await?;
+    coverage.call(node, 200, "GET", "/admin/tokens", Value::Null).await?;
+    let path = format!("/admin/tokens/{}", token["id"].as_str().context("no id")?);
+    for (status, path) in [(200, &*path), (404, &*path), (400, "/admin/tokens/nonsense")] {
+        coverage.call(node, status, "DELETE", path, Value::Null).await?;
     }
     Ok(())
 }

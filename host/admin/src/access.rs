@@ -3,7 +3,7 @@
 
 use crate::Problem;
 use headwater_node_protocol::fields;
-use http::{HeaderMap, HeaderName, StatusCode, header};
+use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
@@ -28,6 +28,25 @@ pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
             reject("requests from web pages require a bearer token: set --admin-token-file")
         }
         None => Ok(()),
+    }
+}
+
+/// Admits a GET with the read-only token. Any other credential fails with `unauthorized`.
+pub fn check_reader(
+    token: Option<&str>,
+    method: &Method,
+    headers: &HeaderMap,
+    unauthorized: Problem,
+) -> Result<(), Problem> {
+    if token.is_none() || check(token, headers).is_err() {
+        return Err(unauthorized);
+    }
+    match *method {
+        Method::GET => Ok(()),
+        _ => Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "this token is read-only: use the one in --admin-token-file",
+        )),
     }
 }
 

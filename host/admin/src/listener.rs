@@ -25,8 +25,21 @@ impl Admin {
     /// Creates the API. If `token` is set, requests must present it as a bearer token.
     pub fn new(env: Env, token: Option<String>, client_timeout: Duration) -> Admin {
         Admin {
-            state: RouterState { env, token: token.map(Arc::from), client_timeout, node: Arc::default() },
+            state: RouterState {
+                env,
+                token: token.map(Arc::from),
+                read_token: None,
+                client_timeout,
+                node: Arc::default(),
+            },
         }
+    }
+
+    /// Also accepts `token`, for GET requests only.
+    #[doc(hidden)]
+    pub fn with_read_token(mut self, token: Option<String>) -> Admin {
+        self.state.read_token = token.map(Arc::from);
+        self
     }
 
     /// Attaches the node. Until then, everything except `/health` is unavailable.

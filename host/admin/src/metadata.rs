@@ -60,7 +60,9 @@ pub fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Outcome, P
 
 fn status(rejection: &Rejection) -> StatusCode {
     match rejection {
-        Rejection::NoStream(_) | Rejection::NoPolicy(_) | Rejection::NoPin(_) => StatusCode::NOT_FOUND,
+        Rejection::NoStream(_) | Rejection::NoPolicy(_) | Rejection::NoPin(_) | Rejection::NoToken(_) => {
+            StatusCode::NOT_FOUND
+        }
         Rejection::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
         // This concerns the proposer's own session, so a retry can succeed.
         Rejection::NotRegistered { .. } => StatusCode::SERVICE_UNAVAILABLE,

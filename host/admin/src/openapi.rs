@@ -48,6 +48,7 @@ macro_rules! path_parameter {
 
 path_parameter!(NodeParam, "node", u64::schema(), "Node id.");
 path_parameter!(PinParam, "pin", String::schema(), "Pin id.");
+path_parameter!(TokenParam, "token", String::schema(), "Token id.");
 path_parameter!(ListenerParam, "listener", one_of(&["clients", "admin"]), "The listener to describe.");
 path_parameter!(
     PolicyParam,
@@ -85,6 +86,7 @@ error_responses! {
     400 BadRequest [] "The request is invalid.",
     401 Unauthorized ["WWW-Authenticate"]
         "The bearer token is missing or wrong, or a web page called a listener that has no token.",
+    403 Forbidden [] "The bearer token is read-only.",
     404 NotFound [] "The resource named in `detail` does not exist.",
     409 Conflict [] "The request conflicts with the state of the cluster.",
     413 TooLarge [] "The request body is too large.",
@@ -96,6 +98,9 @@ error_responses! {
 pub fn render(operations: OpenApi) -> String {
     let mut document = Preamble::openapi().merge_from(operations);
     for item in document.paths.paths.values_mut() {
+        for change in [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten() {
+            change.responses.responses.extend(Forbidden::responses());
+        }
         let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
         for operation in operations.into_iter().flatten() {
             add_common_responses(operation);

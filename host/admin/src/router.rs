@@ -1,6 +1,6 @@
 //! Builds the axum router from a route table.
 //!
-//! Requests are checked in this order: authorization (401), startup (503), path (404), method (405).
+//! Requests are checked in this order: authorization (401, 403), startup (503), path (404), method (405).
 
 use crate::extract::StreamName;
 use crate::state::RouterState;
@@ -72,7 +72,9 @@ impl RouteTable {
 }
 
 async fn admit(State(state): State<RouterState>, request: Request) -> Result<Request, Problem> {
-    access::check(state.token.as_deref(), request.headers())?;
+    access::check(state.token.as_deref(), request.headers()).or_else(|problem| {
+        access::check_reader(state.read_token.as_deref(), request.method(), request.headers(), problem)
+    })?;
     state.node()?;
     Ok(request)
 }

@@ -4,8 +4,8 @@ use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
     activation, balance, cluster, explain, health, metrics, nodes, pins, placements, policies,
-    policy_failures, rebalance, removal, retention, shadow, simulation, streams, subscriptions, transfers,
-    upgrade,
+    policy_failures, rebalance, removal, retention, shadow, simulation, streams, subscriptions, tokens,
+    transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -44,6 +44,8 @@ pub fn table() -> RouteTable {
             routes!(placements::list),
             routes!(pins::acquire),
             routes!(pins::renew, pins::release),
+            routes!(tokens::list, tokens::create),
+            routes!(tokens::revoke),
             routes!(document),
         ],
         stream: routes!(streams::get),
@@ -95,6 +97,7 @@ mod tests {
         let router = table().into_router(&RouterState {
             env: Env::real(),
             token: Some("secret".into()),
+            read_token: None,
             client_timeout: Duration::from_secs(1),
             node: Default::default(),
         });

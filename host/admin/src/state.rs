@@ -59,6 +59,8 @@ pub trait AdminSource {
 pub struct RouterState {
     pub env: Env,
     pub token: Option<Arc<str>>,
+    /// Permits only GET.
+    pub read_token: Option<Arc<str>>,
     pub client_timeout: Duration,
     /// Empty until Raft has started.
     pub node: Arc<ArcSwapOption<AdminState>>,

@@ -28,6 +28,7 @@ pub mod simulation;
 pub mod streams;
 mod string_enum;
 pub mod subscriptions;
+pub mod tokens;
 pub mod transfers;
 pub mod upgrade;
 pub mod values;

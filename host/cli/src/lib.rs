@@ -26,6 +26,7 @@ mod serve;
 mod shutdown;
 mod store;
 mod stream;
+mod token;
 mod transport;
 mod upgrade;
 mod verify;
@@ -55,6 +56,8 @@ enum Command {
     Stream(stream::StreamCommand),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
+    /// Create, list and revoke the access tokens of stream clients.
+    Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
     Upgrade(upgrade::UpgradeArgs),
     /// Rebuild a lost cluster from its store or from a backup.
@@ -103,6 +106,7 @@ async fn run(command: Command) -> Exit {
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
         Command::Stream(command) => stream::run(command, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
+        Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),
         Command::Backup(args) => backup::run(args, env).boxed_local(),

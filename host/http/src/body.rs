@@ -4,11 +4,13 @@
 //! wrong node. An unread body is drained up to a limit: closing immediately would reset the connection and
 //! could discard the response.
 
+use crate::access::Credential;
 use crate::memory::Pressure;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use headwater_env::{Env, add, count};
+use headwater_node_auth::Denial;
 use headwater_node_protocol::limits::PACE;
 use http::{Version, header, request};
 use http_body::{Body as _, Frame, SizeHint};
@@ -85,6 +87,9 @@ pub enum UploadError {
     /// The upload memory budget is exhausted.
     #[error("upload memory limit reached; retry later")]
     Busy,
+    /// The credential ended during the upload.
+    #[error(transparent)]
+    Denied(Denial),
 }
 
 /// A request body and the request's deadline.
@@ -97,6 +102,8 @@ pub struct Upload {
     /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
     deadline: Duration,
     shared: Arc<Shared>,
+    /// Set once the request is authorized, unless it needs no credential.
+    pub credential: Option<Credential>,
 }
 
 enum State {
@@ -117,7 +124,7 @@ impl Upload {
     ) -> Upload {
         let held_back = head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
-        Upload { place: State::Wire(incoming), held_back, http2, deadline, shared }
+        Upload { place: State::Wire(incoming), held_back, http2, deadline, shared, credential: None }
     }
 
     /// The request's monotonic deadline.
@@ -146,13 +153,24 @@ impl Upload {
             let read = read_whole(incoming, &self.shared, self.deadline).await;
             self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
             let (bytes, permit, waited) = read?;
+            let length = bytes.len();
             self.deadline += waited;
             self.place = State::Memory(bytes, permit);
+            self.account(length, waited)?;
         }
         match &self.place {
             State::Memory(bytes, _) => Ok(bytes.clone()),
             State::Wire(_) | State::Gone => Ok(Bytes::new()),
         }
+    }
+
+    /// Counts a body that was read. A slow upload must not outlive its credential.
+    fn account(&self, bytes: usize, waited: Duration) -> Result<(), UploadError> {
+        let (Some(credential), Some(auth)) = (&self.credential, &self.shared.auth) else { return Ok(()) };
+        if credential.is_metered {
+            auth.charge(&credential.grant, bytes);
+        }
+        if waited.is_zero() { Ok(()) } else { auth.check(&credential.grant).map_err(UploadError::Denied) }
     }
 
     /// Drains an unread HTTP/2 body before the response is sent. An early response is legal, but some clients
@@ -169,7 +187,17 @@ impl Upload {
     /// Takes the body for forwarding.
     pub fn take(&mut self) -> UnsyncBoxBody<Bytes, BoxError> {
         match std::mem::replace(&mut self.place, State::Gone) {
-            State::Wire(incoming) => incoming.map_err(Into::into).boxed_unsync(),
+            State::Wire(incoming) => match (&self.credential, self.shared.auth.clone()) {
+                (Some(credential), Some(auth)) => {
+                    let grant = credential.grant.clone();
+                    let charge = move |frame: Frame<Bytes>| {
+                        auth.charge(&grant, frame.data_ref().map_or(0, Bytes::len));
+                        frame
+                    };
+                    incoming.map_frame(charge).map_err(Into::into).boxed_unsync()
+                }
+                _ => incoming.map_err(Into::into).boxed_unsync(),
+            },
             State::Memory(bytes, _permit) => Body::Full(bytes).boxed_unsync(),
             State::Gone => Body::Empty.boxed_unsync(),
         }

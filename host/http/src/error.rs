@@ -7,6 +7,7 @@ use crate::body::{Body, UploadError};
 use crate::conn::rejection;
 use crate::response;
 use bytes::Bytes;
+use headwater_node_auth::Denial;
 use headwater_node_protocol::headers::{BadHeader, names};
 use headwater_node_protocol::limits::MAX_TARGET;
 use headwater_node_protocol::name::BadName;
@@ -29,12 +30,13 @@ pub struct Problem {
     code: &'static str,
     detail: Cow<'static, str>,
     headers: Vec<(HeaderName, HeaderValue)>,
+    denial: Option<Box<Denial>>,
 }
 
 impl Problem {
     /// A problem without special headers.
     pub fn new(status: StatusCode, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
-        Problem { status, code, detail: detail.into(), headers: Vec::new() }
+        Problem { status, code, detail: detail.into(), headers: Vec::new(), denial: None }
     }
 
     fn bad(code: &'static str, error: impl ToString) -> Problem {
@@ -98,6 +100,13 @@ impl Problem {
         let detail = format!("method {method} is not allowed; use GET, HEAD, POST, PUT, DELETE or OPTIONS");
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail)
             .with(header::ALLOW, response::ALLOWED_METHODS)
+    }
+
+    /// A method other than the one that a reserved path supports.
+    pub(crate) fn only_method(allowed: &Method) -> Problem {
+        let value = HeaderValue::try_from(allowed.as_str()).expect("a method is a header value");
+        Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", format!("use {allowed}"))
+            .with(header::ALLOW, value)
     }
 
     /// An expectation other than `100-continue`.
@@ -208,6 +217,11 @@ impl Problem {
         self.headers.push((names::NO_QUORUM, crate::quorum::header_value(error)));
     }
 
+    /// Why access control denied the request, if it did.
+    pub(crate) fn denial(&self) -> Option<&Denial> {
+        self.denial.as_deref()
+    }
+
     /// Whether the same request may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_GATEWAY)
@@ -231,6 +245,29 @@ impl Problem {
         response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
         response.headers_mut().extend(self.headers);
         response
+    }
+}
+
+impl From<Denial> for Problem {
+    fn from(denial: Denial) -> Problem {
+        let text = denial.to_string();
+        let unauthorized = |code, challenge| {
+            Problem::new(StatusCode::UNAUTHORIZED, code, text.clone())
+                .with(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
+        };
+        let problem = match &denial {
+            Denial::Missing => unauthorized("token-missing", "Bearer"),
+            Denial::Invalid(_) => unauthorized("token-invalid", r#"Bearer error="invalid_token""#),
+            Denial::Expired => unauthorized("token-expired", r#"Bearer error="invalid_token""#),
+            Denial::Forbidden(_) => Problem::new(StatusCode::FORBIDDEN, "forbidden", text),
+            Denial::RateLimited(wait) => Problem {
+                status: StatusCode::TOO_MANY_REQUESTS,
+                code: "rate-limited",
+                ..Problem::unavailable(text, *wait)
+            },
+            Denial::Unavailable(_) => Problem::unavailable(text, RETRY_AFTER),
+        };
+        Problem { denial: Some(Box::new(denial)), ..problem }
     }
 }
 
@@ -278,6 +315,7 @@ impl From<UploadError> for Problem {
             UploadError::Stalled => Problem::new(StatusCode::REQUEST_TIMEOUT, "stalled", text),
             UploadError::Broken(_) => Problem::bad("broken-body", text),
             UploadError::Busy => Problem::unavailable(text, Duration::from_secs(1)),
+            UploadError::Denied(denial) => denial.into(),
         }
     }
 }

@@ -1,27 +1,29 @@
 //! The entry point of every request.
 
+use crate::access::{self, Credential, Gate};
 use crate::body::{Body, Upload};
 use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::{live, subscriptions};
+use crate::handlers::{live, reserved, subscriptions};
 use crate::memory::Pressure;
-use crate::request::{Sender, check_target, is_event_source, parse_head};
+use crate::request::{Sender, check_target, is_event_source, loggable_target, parse_head};
 use crate::response;
 use crate::route::{PolicyInput, Router};
 use crate::settings::{ExtraOptions, Options};
 use crate::shared::Shared;
-use crate::spelling;
+use crate::{cors, spelling};
 use arc_swap::ArcSwapOption;
 use headwater_env::{BoxFuture, Env, boxed, count};
 use headwater_metadata::{NodeId, canonical_name};
+use headwater_node_auth::{Authenticator, Denial, Permission};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
 use headwater_node_protocol::headers::{self, names};
-use headwater_node_protocol::limits::{MAX_NAME, REQUEST_TIMEOUT};
-use headwater_node_protocol::name::{self, BadName};
+use headwater_node_protocol::limits::REQUEST_TIMEOUT;
+use headwater_node_protocol::name;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
-use headwater_policy::Policies;
+use headwater_policy::{Operation, Policies};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -63,12 +65,12 @@ pub struct Frontend {
 impl Frontend {
     /// Creates a frontend that responds 503 until [`set_streams`](Self::set_streams) is called.
     pub fn new(parts: Parts) -> Frontend {
-        Frontend::with_options(parts, ExtraOptions::default())
+        Frontend::with_options(parts, ExtraOptions::default(), None)
     }
 
     /// Like [`Frontend::new`], with the settings that [`Options`] lacks.
     #[doc(hidden)]
-    pub fn with_options(parts: Parts, extra: ExtraOptions) -> Frontend {
+    pub fn with_options(parts: Parts, extra: ExtraOptions, auth: Option<Arc<Authenticator>>) -> Frontend {
         let Parts { node, log, peers, policies, horizon, subscriptions, env, options } = parts;
         let uploads = Arc::new(Semaphore::new(extra.memory.uploads));
         let compression = Compression::new(env.clone(), extra.memory.compression);
@@ -83,6 +85,7 @@ impl Frontend {
             env,
             options,
             extra,
+            auth,
             streams: ArcSwapOption::empty(),
             uploads,
             pressure: (Pressure::Normal as u8).into(),
@@ -120,6 +123,12 @@ impl Frontend {
     /// The current counter values.
     pub fn counters(&self) -> CounterSnapshot {
         self.shared.counters.snapshot()
+    }
+
+    /// The authentication counters, which are zero with `--auth none`.
+    #[doc(hidden)]
+    pub fn auth_counters(&self) -> headwater_node_auth::CounterSnapshot {
+        self.shared.auth.as_ref().map(|auth| auth.counters()).unwrap_or_default()
     }
 
     /// Handles a client request.
@@ -160,14 +169,18 @@ impl Frontend {
             "request",
             id = id.to_str().unwrap_or_default(),
             method = %head.method,
-            target = ?head.uri.to_string(),
+            target = ?loggable_target(&head.uri),
             relayed = sender == Sender::Peer,
         );
         let handler = self.dispatch(sender, &head, &id, &mut upload).instrument(span);
         // Proposals carry the request id to the leader's log.
         let result = headwater_raft::as_request(id.clone(), handler).await;
         let mut response = result.unwrap_or_else(|problem| {
-            if problem.is_retryable() && is_event_source(&head) {
+            if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
+                auth.record(denial);
+            }
+            let is_limited = matches!(problem.denial(), Some(Denial::RateLimited(_)));
+            if (problem.is_retryable() || is_limited) && is_event_source(&head) {
                 count(&self.shared.counters.put_off);
                 return live::reconnect(self.shared.retry());
             }
@@ -184,8 +197,16 @@ impl Frontend {
         if is_sse && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
+        if let Some(auth) = &self.shared.auth
+            && let Some(credential) = upload.credential.take().filter(|_| head.method == Method::GET)
+        {
+            access::protect(auth, &self.shared.env.clock, credential, &mut response);
+        }
         response::restrict_caching(&head.headers, &mut response);
         response::finish(&mut response, id);
+        if let Some(allowed) = self.shared.extra.cors_origins.as_ref().filter(|_| sender == Sender::Client) {
+            cors::restrict(allowed, &head.headers, response.headers_mut());
+        }
         upload.finish().await;
         response
     }
@@ -215,27 +236,37 @@ impl Frontend {
         // A stream created at version 14 may have another spelling, which must not evade a rule.
         let path = &*canonical_name(head.uri.path());
         let name = match path == head.uri.path() {
-            true => path.into(),
-            false => spelling::effective_name(&self.shared.log.view(), head.uri.path())?,
+            true => Some(path.into()),
+            false => spelling::effective_name(&self.shared.log.view(), head.uri.path()).ok(),
         };
         let input = PolicyInput { shared: &self.shared, sender, remote: self.remote, head, path };
-        if let Some(canonical) = subscriptions::path::split(&name) {
+        if let Some(canonical) = name.as_deref().and_then(subscriptions::path::split) {
             // An exact root or link wins, so keep the client's spelling where it means the same.
             let sent = subscriptions::path::split(head.uri.path());
-            let (root, rest) =
-                sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
-            // The root is a prefix of every name that a subscription follows.
-            if root.len() > MAX_NAME {
-                return Err(BadName::TooLong.into());
-            }
-            boxed(|| input.admit_reserved(upload.deadline())).await?;
-            let reserved = subscriptions::Reserved { shared: &self.shared, head, root };
-            return boxed(|| reserved.handle(rest, upload)).await;
+            let parts = sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
+            return boxed(|| reserved::handle(&self.shared, input, parts, upload)).await;
         }
+        // First, because whether a path is ambiguous depends on the streams that exist.
+        if let Some(auth) = &self.shared.auth {
+            let grant = Gate { auth, sender, head }.stream(path).await?;
+            upload.credential = grant.map(|grant| Credential { grant, is_metered: sender == Sender::Client });
+        }
+        let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
         let request = parse_head(head)?;
-        name::check(&name)?;
-        let mut result =
-            Router { shared: &self.shared, input, head, id, upload, request, placed_by: None }.run().await;
+        name::check(name)?;
+        let mut ended = None;
+        if let (Some(auth), Some(Credential { grant, .. })) = (&self.shared.auth, &upload.credential) {
+            // A public source is no exception, because a fork keeps its source's data and name in use.
+            if let Some(fork) = &request.fork {
+                grant.require(Permission::Read, &canonical_name(&fork.source))?;
+            }
+            ended = (request.operation == Operation::Tail).then(|| auth.clone().ended(grant.clone()));
+        }
+        let mut router = Router { shared: &self.shared, input, head, id, upload, request, placed_by: None };
+        let mut result = match ended {
+            None => router.run().await,
+            Some(ended) => boxed(|| access::until(ended, router.run())).await,
+        };
         self.shared.report_no_quorum(&mut result);
         result
     }

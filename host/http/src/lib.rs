@@ -1,14 +1,17 @@
 //! The client listener. A request passes through these modules in order:
 //!
 //! 1. `conn` accepts the connection and enforces its timeouts.
-//! 2. `frontend` assigns a request id and a deadline, and `request` parses the headers.
+//! 2. `frontend` assigns a request id and a deadline, `access` checks the credential, and `request` parses the
+//!    headers.
 //! 3. `route` decides whether to serve, redirect or forward it.
 //! 4. `handlers` runs the stream or subscription operation.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 
+mod access;
 mod body;
 mod compression;
 mod conn;
+mod cors;
 mod counters;
 mod error;
 mod frontend;
@@ -29,6 +32,7 @@ pub use body::{Body, BoxError};
 pub use conn::listener::{listen, not_yet};
 pub use conn::rejection as refusal;
 pub use conn::{connection, rejection};
+pub use cors::parse_origin;
 pub use counters::{CounterSnapshot, Counters};
 pub use frontend::{Frontend, Parts, starting};
 pub use memory::{MemoryOptions, Pressure};

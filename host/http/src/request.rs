@@ -6,7 +6,7 @@ use headwater_node_protocol::limits::MAX_TARGET;
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::{fields, name};
 use headwater_policy::Operation;
-use http::{Method, header, request};
+use http::{Method, Uri, header, request};
 
 /// Who sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,15 @@ pub struct StreamRequest {
 pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
     if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
+}
+
+/// The path and the protocol's own parameters. Any other part of a URI may be a credential.
+pub fn loggable_target(uri: &Uri) -> String {
+    let is_known =
+        |pair: &&str| ["offset=", "live=", "cursor=", "max-bytes="].iter().any(|key| pair.starts_with(key));
+    // A client may have appended a second query.
+    let known: Vec<_> = uri.query().unwrap_or_default().split(['&', '?']).filter(is_known).collect();
+    if known.is_empty() { uri.path().to_owned() } else { format!("{}?{}", uri.path(), known.join("&")) }
 }
 
 /// Parses and validates a stream request.

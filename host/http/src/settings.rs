@@ -33,6 +33,8 @@ pub struct ExtraOptions {
     pub memory: MemoryOptions,
     /// Whether the listener uses TLS.
     pub https: bool,
+    /// The origins whose pages may read responses. `None` allows all.
+    pub cors_origins: Option<Vec<String>>,
 }
 
 impl Default for ExtraOptions {
@@ -42,6 +44,7 @@ impl Default for ExtraOptions {
             trusted_proxies: Vec::new(),
             memory: MemoryOptions::default(),
             https: false,
+            cors_origins: None,
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::settings::{ExtraOptions, Options};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
 use headwater_metadata::NodeId;
+use headwater_node_auth::Authenticator;
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
@@ -31,6 +32,8 @@ pub struct Shared {
     pub env: Env,
     pub options: Options,
     pub extra: ExtraOptions,
+    /// `None` with `--auth none`.
+    pub auth: Option<Arc<Authenticator>>,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
     /// Memory budget of request bodies, in bytes.

@@ -27,7 +27,8 @@ pub fn canonical_name(name: &str) -> Cow<'_, str> {
 }
 
 /// Like [`canonical_name`], but the last segment and the last escape may be incomplete.
-pub(crate) fn canonical_prefix(prefix: &str) -> String {
+#[doc(hidden)]
+pub fn canonical_prefix(prefix: &str) -> String {
     let (parent, last) = prefix.split_at(prefix.rfind('/').map_or(0, |at| at + 1));
     let (last, partial) =
         last.split_at(last.rfind('%').filter(|at| at + 3 > last.len()).unwrap_or(last.len()));
@@ -35,7 +36,8 @@ pub(crate) fn canonical_prefix(prefix: &str) -> String {
 }
 
 /// Whether a path has a `.` or `..` segment, in any spelling.
-pub(crate) fn has_dot_segment(path: &str) -> bool {
+#[doc(hidden)]
+pub fn has_dot_segment(path: &str) -> bool {
     normalize_escapes(path).split('/').any(is_dot_segment)
 }
 

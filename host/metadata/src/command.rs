@@ -3,6 +3,7 @@
 //! Commands other than `CreateStream` identify a stream by id and epoch, never by name, so that a delayed
 //! duplicate cannot affect a successor. Timestamps are carried in the command.
 
+use crate::access::{AccessCommand, MAX_TOKENS, TokenId};
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::decision::{Config, Decision, Settings, Trigger};
@@ -363,6 +364,8 @@ pub enum Command {
         /// The new runs. Those that do not cover two or more current runs exactly are skipped.
         runs: Vec<(StreamId, StreamEpoch, Run)>,
     },
+    /// Changes the access tokens or the keys of signed URLs.
+    Access(AccessCommand),
 }
 
 /// What a new stream is.
@@ -674,6 +677,15 @@ pub enum Rejection {
     /// An automatic rollback would lift the policy's constraints.
     #[error("automatic rollback is not allowed with `--on-failure refuse`")]
     RollbackNotAllowed,
+    /// The token is not stored.
+    #[error("token {0} does not exist or is already revoked")]
+    NoToken(TokenId),
+    /// Another token has this id.
+    #[error("token id {0} is taken: retry")]
+    TokenTaken(TokenId),
+    /// The table of tokens is full.
+    #[error("cannot store more than {MAX_TOKENS} tokens: revoke some, or use JWTs")]
+    TooManyTokens,
 }
 
 /// What the state knows of a session.

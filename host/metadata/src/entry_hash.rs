@@ -216,6 +216,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if !is_default(&state.auto_rebalance) {
         fencing.add(hash("auto rebalance", &state.auto_rebalance));
     }
+    if state.revocations > 0 {
+        fencing.add(hash("revocations", &state.revocations));
+    }
     fencing.add(state.deployment.hash());
     Sums { fencing, placement: hash("active", &state.active) }
 }

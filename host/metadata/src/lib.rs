@@ -11,7 +11,10 @@
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription.rs`, `subscribe.rs`, `follow.rs`: subscription types, commands and indexes
+//! - `access.rs`: access tokens and the keys of signed URLs
 
+#[doc(hidden)]
+pub mod access;
 #[doc(hidden)]
 pub mod addresses;
 mod apply;
@@ -57,7 +60,7 @@ pub use archive::ArchiveFloor;
 #[doc(hidden)]
 pub use auto_rebalance::AutoRebalance;
 #[doc(hidden)]
-pub use canonical::canonical_name;
+pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
 pub use command::*;
 pub use digest::{Digests, sha256};
 pub use model::*;

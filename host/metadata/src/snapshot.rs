@@ -4,6 +4,7 @@
 
 mod streams;
 
+use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
@@ -81,6 +82,9 @@ pub fn encode(state: &State) -> Vec<u8> {
             archive_floor: state.archive_floor,
             auto_rebalance: state.auto_rebalance,
             first_v15_stream: state.first_v15_stream,
+            tokens: state.tokens.map().clone().into_iter().collect(),
+            revocations: state.revocations,
+            url_keys: state.url_keys.map().clone().into_iter().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -182,6 +186,9 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.pins = image.added.pins.into_iter().collect();
     state.removed = image.added.removed.into_iter().collect();
     state.addresses = image.added.addresses.into_iter().collect();
+    state.tokens = image.added.tokens.into_iter().collect();
+    state.revocations = image.added.revocations;
+    state.url_keys = image.added.url_keys.into_iter().collect();
     state
 }
 
@@ -243,6 +250,9 @@ extension! {
         13 => history: Vec<(StreamId, Arc<[Event]>)>,
         14 => addresses: Vec<(NodeId, Addresses)>,
         15 => auto_rebalance: AutoRebalance,
+        16 => tokens: Vec<(TokenId, Arc<Token>)>,
+        17 => revocations: u64,
+        18 => url_keys: Vec<(u64, UrlKey)>,
     }
 }
 

@@ -3,6 +3,7 @@
 //! The mutators here keep derived data in sync: ownership indexes, names, object references and digests. The
 //! rules are in `apply/` and the queries in `view.rs`.
 
+use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
@@ -59,6 +60,9 @@ pub struct State {
     pub(crate) pins: Table<u64, Pin>,
     pub(crate) archive_floor: ArchiveFloor,
     pub(crate) auto_rebalance: AutoRebalance,
+    pub(crate) tokens: Table<TokenId, Arc<Token>>,
+    pub(crate) revocations: u64,
+    pub(crate) url_keys: Table<u64, UrlKey>,
     pub(crate) derived: Derived,
 }
 
@@ -159,6 +163,9 @@ impl State {
             pins: Table::new(),
             archive_floor: ArchiveFloor::default(),
             auto_rebalance: AutoRebalance::default(),
+            tokens: Table::new(),
+            revocations: 0,
+            url_keys: Table::new(),
             derived: Derived::default(),
         }
     }
@@ -188,6 +195,8 @@ impl State {
         sums.add(self.subscriptions.sums());
         sums.add(self.signing_keys.sums());
         sums.add(self.pins.sums());
+        sums.add(self.tokens.sums());
+        sums.add(self.url_keys.sums());
         sums
     }
 

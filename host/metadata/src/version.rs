@@ -87,7 +87,7 @@ impl Command {
             | Subscribe(_)
             | ResetPlacement
             | Leave => V14,
-            SetAutoRebalance(_) => V15,
+            SetAutoRebalance(_) | Access(_) => V15,
             Advertise { .. } | Merge { .. } => V15,
             ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,

@@ -80,6 +80,11 @@ impl PeerClient {
         self.broadcast(FixedPath(rpc::POLICY_FAILURES), || Some(self.local.policy_failures())).await
     }
 
+    /// See [`PeerService::catch_up`]. The local node is assumed to be up to date.
+    pub async fn catch_up(&self) -> PerNode<()> {
+        self.broadcast(FixedPath(rpc::CATCH_UP), || Some(())).await
+    }
+
     /// The busiest streams of all nodes that respond.
     pub async fn busiest(&self) -> BTreeMap<StreamId, Busy> {
         self.broadcast(Rpc::Busiest, || self.local.busiest())

@@ -22,6 +22,7 @@ const ALL_HELD: &str = "/held";
 // `Rpc` is public and exhaustive, so further RPCs are identified by their path alone.
 pub(crate) const BALANCE: &str = "/balance";
 pub(crate) const POLICY_FAILURES: &str = "/policy-failures";
+pub(crate) const CATCH_UP: &str = "/catch-up";
 
 /// The HTTP method of RPCs. The frontend never forwards it, so clients cannot send one.
 pub fn method() -> Method {

@@ -1,6 +1,6 @@
 //! The server side of node RPCs.
 
-use crate::rpc::{BALANCE, POLICY_FAILURES, Rpc, read_body, response, unsupported};
+use crate::rpc::{BALANCE, CATCH_UP, POLICY_FAILURES, Rpc, read_body, response, unsupported};
 use crate::{BalanceReport, ForwardBody, Watermarks};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
@@ -30,6 +30,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn blocked_transfers(&self) -> BTreeMap<String, u64>;
     /// Policy violations and the state of automatic rebalancing. Empty except on the leader.
     fn balance(&self) -> BalanceReport;
+    /// Waits until the local view has everything that is committed. `None` if that fails.
+    fn catch_up(&self) -> BoxFuture<'_, Option<()>>;
 
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
@@ -44,6 +46,7 @@ pub async fn serve(
     let Some(rpc) = Rpc::parse(request.uri().path()) else {
         return match request.uri().path() {
             BALANCE => response(Some(service.balance())),
+            CATCH_UP => response(service.catch_up().await),
             POLICY_FAILURES => response(Some(service.policy_failures())),
             _ => unsupported(),
         };

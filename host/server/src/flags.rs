@@ -2,6 +2,7 @@
 //! would break their users. Add new flags here.
 
 use crate::addresses;
+use crate::auth_flags::AuthFlags;
 use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
 use crate::memory::{self, MemoryLimit};
 use crate::peer_rtt::raft_heartbeat;
@@ -56,6 +57,9 @@ pub struct ExtraFlags {
     #[arg(long, env = "HEADWATER_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',', value_parser = addresses::network)]
     #[serde(serialize_with = "as_strings")]
     trusted_proxy: Vec<IpNet>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub(crate) access: AuthFlags,
 }
 
 impl ExtraFlags {
@@ -76,6 +80,7 @@ impl ExtraFlags {
         if self.secondary_secret_file.is_some() && config.cluster_secret_file.is_none() {
             return Err(ConfigError("--secondary-secret-file requires --cluster-secret-file".to_owned()));
         }
+        self.access.check(config)?;
         if self.wal_interval > Some(MAX_WAL_INTERVAL) {
             return Err(ConfigError(format!(
                 "--wal-interval must be at most {}",
@@ -98,6 +103,7 @@ impl ExtraFlags {
             max_catch_up: self.max_catch_up,
             trusted_proxies: self.trusted_proxy.clone(),
             memory: memory::frontend_options(self.memory_limit.budget()),
+            cors_origins: self.access.cors_origins(),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod archive;
+mod auth_flags;
 mod bootstrap;
 pub mod config;
 mod flags;
@@ -40,6 +41,7 @@ use headwater_metadata::{Command, Digest, Epoch, NodeInfo};
 use headwater_node_admin::Admin;
 use headwater_node_api::{Exit, Phase};
 use headwater_node_archive::{Archive, archiver};
+use headwater_node_auth::Authenticator;
 use headwater_node_control::{Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::Watermarks;
@@ -161,6 +163,20 @@ impl Node {
         tls.warn_of_plaintext(&config);
         let peer_env = tls.peer_env(&env);
         let token = config.admin_token_file.as_deref().map(|file| read_file(&env, file)).transpose()?;
+        let read_token =
+            flags.access.admin_read_token_file.as_deref().map(|file| read_file(&env, file)).transpose()?;
+        if read_token.is_some() && read_token == token {
+            return Err(
+                ConfigError("--admin-read-token-file must not contain the admin token".to_owned()).into()
+            );
+        }
+        flags.access.warn_if_open(&config);
+        let auth = match flags.access.options() {
+            Some(options) => {
+                Some(options.load(&env).await.map_err(|error| ConfigError(format!("{error:#}")))?)
+            }
+            None => None,
+        };
         let mut dir = DataDir::open(&peer_env, &config.data, config.node)?;
         let client: Arc<dyn Listener> = tls.secure(listen(&env, config.listen, "--listen").await?).into();
         let address = tls.advertise(&config, client.local())?;
@@ -169,7 +185,7 @@ impl Node {
         // Respond 503 during startup, which may wait for the store and for other nodes.
         let mut startup_listener = JoinSet::new();
         startup_listener.spawn(headwater_node_http::not_yet(client.clone(), env.clone()));
-        let admin = Admin::new(env.clone(), token, config.client_timeout);
+        let admin = Admin::new(env.clone(), token, config.client_timeout).with_read_token(read_token);
         let admin_listener = tls.secure(listen(&env, config.admin, "--admin").await?);
         let serve_admin = if flags.tls.is_https() { Admin::serve_https } else { Admin::serve };
         tasks.spawn(critical("admin-listener", serve_admin(admin.clone(), admin_listener)));
@@ -247,7 +263,12 @@ impl Node {
         };
         let subscriptions =
             Subscriptions::with_secondary_secret(subscription_parts, secondary_secret.as_deref());
-        let frontend = frontend(&config, &flags, &env, &metadata, &policies, watermarks, &subscriptions);
+        let auth = auth.map(|loaded| Authenticator::new(env.clone(), Arc::new(metadata.clone()), loaded));
+        if let Some(auth) = &auth {
+            tasks.spawn(critical("authenticator", auth.clone().run()));
+        }
+        let frontend = frontend_parts(&config, &env, &metadata, &policies, watermarks, &subscriptions);
+        let frontend = Frontend::with_options(frontend, flags.frontend(), auth);
         if let MemoryLimit::Bytes(limit) = flags.memory_limit {
             tasks.spawn(critical("memory-monitor", memory::monitor(env.clone(), limit, frontend.clone())));
         }
@@ -435,15 +456,14 @@ fn policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
     Policies::new(options).map_err(|e| NodeError::Policies(e.to_string()))
 }
 
-fn frontend(
+fn frontend_parts(
     config: &ServeConfig,
-    flags: &ExtraFlags,
     env: &Env,
     metadata: &Metadata,
     policies: &Arc<Policies>,
     watermarks: Arc<Watermarks>,
     subscriptions: &Subscriptions,
-) -> Frontend {
+) -> headwater_node_http::Parts {
     let options = headwater_node_http::Options {
         routing: config.routing,
         max_connections: max_connections(config),
@@ -452,7 +472,7 @@ fn frontend(
         long_poll: config.long_poll,
         sse_life: config.sse_life,
     };
-    let parts = headwater_node_http::Parts {
+    headwater_node_http::Parts {
         node: config.node,
         log: Arc::new(metadata.clone()),
         peers: Arc::new(metadata.clone()),
@@ -461,8 +481,7 @@ fn frontend(
         subscriptions: subscriptions.clone(),
         env: env.clone(),
         options,
-    };
-    Frontend::with_options(parts, flags.frontend())
+    }
 }
 
 /// Reserves file descriptors for storage, so that client connections cannot exhaust them.

@@ -56,6 +56,10 @@ impl PeerService for LocalService {
         self.movement.balance()
     }
 
+    fn catch_up(&self) -> BoxFuture<'_, Option<()>> {
+        Box::pin(async { self.metadata.get()?.barrier().await.ok() })
+    }
+
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {
         self.streams.load_full().map(|streams| headwater_node_subscriptions::ends(&streams, interest))
     }

@@ -239,6 +239,7 @@ impl Inner {
         stream: &Arc<Stream>,
         body: String,
     ) -> Result<(), EventError> {
+        // The owner asks for no credential, because this request has no `Headwater-Time-Left`.
         let request = Request::post(&*stream.name)
             .header(header::CONTENT_TYPE, &*stream.content_type)
             .body(Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync())

@@ -373,6 +373,14 @@ impl Subscriptions {
         Ok(matches!(response, Subscribed::Woken { .. }))
     }
 
+    /// Whether, by the local view, `token` was issued to a worker of this subscription. It may have expired.
+    #[doc(hidden)]
+    pub fn is_worker_token(&self, root: &str, name: &str, token: &str) -> bool {
+        let view = self.inner.log.view();
+        let subscription = view.subscription_by_name(root, name);
+        subscription.is_some_and(|found| self.inner.keys.verify(&view, token, found.id, 0).is_ok())
+    }
+
     /// The public keys that verify webhooks.
     pub async fn keys(&self) -> Result<Value, RequestError> {
         self.inner.barrier().await?;

@@ -3,6 +3,7 @@
 //! By default each scenario runs once, on the file WAL. `tests/run long` runs it with several seeds on both
 //! WAL formats. `HEADWATER_SEED` sets the first seed.
 
+mod access;
 mod archive;
 mod balance;
 mod clocks;

@@ -34,6 +34,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
         text.gauge(&format!("headwater_http_{name}"), &help(name), &[("", value)]);
     }
     text.counters("headwater_http", counters);
+    text.counters("headwater_auth", state.frontend.auth_counters().all());
     text.counters("headwater_store", state.store.counters().snapshot().all());
     text.counters("headwater_moves", state.controller.movement.counters.snapshot().all());
     text.counters("headwater_subscriptions", state.subscriptions.counters().all());

@@ -21,5 +21,6 @@ pub mod simulation;
 pub mod streams;
 pub mod subscriptions;
 mod tls_metrics;
+pub mod tokens;
 pub mod transfers;
 pub mod upgrade;

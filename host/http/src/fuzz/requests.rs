@@ -3,12 +3,12 @@
 use crate::body::Body;
 use crate::conn::framing::Guarded;
 use crate::error::Problem;
-use crate::handlers::data;
 use crate::handlers::subscriptions::body;
 use crate::handlers::subscriptions::path::{self, Action, Resource};
+use crate::handlers::{data, listing, signed_url};
 use crate::request::{check_target, parse_head};
 use crate::response;
-use headwater_node_protocol::headers;
+use headwater_node_protocol::{fields, headers};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -44,10 +44,17 @@ async fn exchange(input: &[u8]) {
 /// What the frontend does before it knows the stream, and what it would echo.
 async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
+    let query = head.uri.query().unwrap_or_default();
+    let _ = listing::Query::parse(query);
+    for credential in [query, fields::bearer(&head.headers).unwrap_or_default()] {
+        headwater_node_auth::signature::fuzz(credential);
+    }
     if let Some((root, rest)) = path::split(head.uri.path()) {
         assert!(root.starts_with('/') && root.ends_with('/') && head.uri.path().ends_with(rest));
         if let Ok(body) = body.collect().await {
-            parse_reserved(root, rest, &head.method, &body.to_bytes());
+            let body = body.to_bytes();
+            let _ = signed_url::parse(&body);
+            parse_reserved(root, rest, &head.method, &body);
         }
         let mut response = response::empty(StatusCode::OK);
         response::finish(&mut response, HeaderValue::from_static("1"));

@@ -3,6 +3,9 @@
 pub mod data;
 pub mod feed;
 mod follow;
+pub mod listing;
 pub mod live;
+pub mod reserved;
+pub mod signed_url;
 pub mod stream;
 pub mod subscriptions;

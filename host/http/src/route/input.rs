@@ -3,6 +3,7 @@
 use super::client;
 use crate::request::Sender;
 use crate::shared::Shared;
+use headwater_node_auth::signature;
 use headwater_policy::RequestSource;
 use http::{header, request};
 use std::borrow::Cow;
@@ -39,11 +40,19 @@ impl RequestSource for PolicyInput<'_> {
 
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {
         let values = self.head.headers.get_all(name).into_iter();
-        values.map(|value| String::from_utf8_lossy(value.as_bytes())).reduce(|mut all, next| {
+        let has_signatures = self.shared.auth.is_some();
+        let values =
+            values.map(|value| if has_signatures { unsigned(value.as_bytes()) } else { value.as_bytes() });
+        values.map(String::from_utf8_lossy).reduce(|mut all, next| {
             all.to_mut().extend([", ", &*next]);
             all
         })
     }
+}
+
+/// Cuts a header value at a URL signature, which `Referer` or a proxy's copy of the URL may contain.
+fn unsigned(value: &[u8]) -> &[u8] {
+    memchr::memmem::find(value, signature::PARAMETER.as_bytes()).map_or(value, |at| &value[..at])
 }
 
 /// The requested host in lower case, without user information, trailing dot or port.
@@ -64,6 +73,11 @@ fn host(head: &request::Parts) -> Cow<'_, str> {
 mod tests {
     use super::*;
     use http::Request;
+
+    #[test]
+    fn a_policy_sees_no_signature() {
+        assert_eq!(unsigned(b"https://a.example/s?signature=1.2.t3.4&live=sse"), b"https://a.example/s?");
+    }
 
     #[test]
     fn the_host_is_normalized_and_has_no_credentials() {

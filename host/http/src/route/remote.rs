@@ -12,7 +12,10 @@ use headwater_metadata::version::V15;
 use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, HeaderName, Response, header};
+
+/// With the value `1`, the client resends `Authorization` when it follows a redirect.
+const FOLLOW_REDIRECTS: HeaderName = HeaderName::from_static("headwater-follow-redirects");
 
 impl Router<'_> {
     pub(super) async fn send(
@@ -38,7 +41,9 @@ impl Router<'_> {
         add(&counters.told_first, u64::from(announced));
         let policy = self.placed_by.or(route.policy);
         let address = self.redirect_address(view, &route.action, owner);
-        let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload) || is_event_source(head);
+        let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
+            || is_event_source(head)
+            || self.may_lose_access(view);
         let target = spelling::redirect_target(view, &head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
             count(&counters.forwards);
@@ -60,6 +65,17 @@ impl Router<'_> {
         count(&counters.redirects);
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// Whether the request would be denied after a redirect, on which clients drop `Authorization` and browsers
+    /// replace `Origin` with `null`.
+    fn may_lose_access(&self, view: &View) -> bool {
+        let headers = &self.head.headers;
+        // While authentication is being turned on, the owner may require a token although this node does not.
+        let uses_tokens = self.shared.auth.is_some() || view.has_tokens();
+        let resends = || headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "1");
+        (uses_tokens && headers.contains_key(header::AUTHORIZATION) && !resends())
+            || (self.shared.extra.cors_origins.is_some() && headers.contains_key(header::ORIGIN))
     }
 
     /// The base URL to redirect to, or `None` to forward.

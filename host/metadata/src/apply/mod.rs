@@ -5,6 +5,7 @@
 //!
 //! A command is fully validated before it mutates the state, so a rejected command changes nothing.
 
+mod access;
 mod addresses;
 mod archive;
 mod auto_rebalance;
@@ -262,6 +263,7 @@ impl Apply<'_> {
             ReadmitNode { node } => self.readmit_node(*node),
             PruneSessions { sessions } => self.prune_sessions(sessions),
             Advertise { addresses } => self.advertise(addresses),
+            Access(command) => self.access(command),
             Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),
         }

@@ -59,7 +59,7 @@ fn variant_names_and_positions_are_pinned() {
          ActivatePolicy LimitFaults RollBackPolicy ShadowPolicy RemovePolicy Report RefusePolicy \
          ResetPlacement Leave Subscribe GiveUp KeepLog PruneArchive Pin RemoveNode ReadmitNode \
          PruneSessions ActivateConfigured ShadowConfigured PlaceDecided OpenChecked TransferChecked \
-         Advertise SetAutoRebalance Merge",
+         Advertise SetAutoRebalance Merge Access",
     );
     check_variants::<Piece>("Run Checkpoint");
     check_variants::<Outcome>("Applied Redundant Rejected");
@@ -70,7 +70,7 @@ fn variant_names_and_positions_are_pinned() {
          NoCandidate NotContiguous NotFlushed ForeignObject MalformedRun UnlinkedObject Eof ForkPoint \
          NotCommitted Damaged NotDamaged NotRetired StillOpen NotCovering NoPolicy PolicyInUse TooLarge \
          Subscription PolicyNamed NeedsVersion OutdatedNode NoPin NodeRemoved LastNode StaleDecision \
-         RollbackNotAllowed",
+         RollbackNotAllowed NoToken TokenTaken TooManyTokens",
     );
     check_variants::<SessionState>("Unknown Registered Retired");
     check_variants::<Ownership>("Unplaced Placed Opened Closed Refused");
@@ -87,6 +87,7 @@ fn variant_names_and_positions_are_pinned() {
     );
     check_variants::<Delivery>("Webhook WakeStream");
     check_variants::<Origin>("Node Url");
+    check_variants::<crate::access::AccessCommand>("CreateToken RevokeToken AddUrlKey");
     check_variants::<PinCommand>("Acquire Renew Release Expire");
     check_variants::<Subscribe>("Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey");
     check_variants::<Subscribed>("Subscription Woken Idle Done");

@@ -3,6 +3,7 @@
 //! `Cluster` proposes like real nodes and checks every invariant after each step. There is one file per group
 //! of rules, plus `attacks.rs` for adversarial interleavings and `properties.rs` for random sequences.
 
+mod access;
 mod addresses;
 mod attacks;
 mod backups;

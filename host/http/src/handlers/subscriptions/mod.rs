@@ -11,6 +11,7 @@ use crate::response;
 use crate::shared::Shared;
 use body::{Invalid, SubscriptionSpec};
 use headwater_metadata::*;
+use headwater_node_auth::Permission;
 use headwater_node_protocol::{fields, headers, time};
 use headwater_node_subscriptions::{AckRequest, BadToken, Refused, shown};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
@@ -133,6 +134,9 @@ impl Reserved<'_> {
             response.headers_mut().insert(header::ALLOW, allowed);
             return Ok(response);
         }
+        if !self.is_authentic_worker(&resource).await? {
+            return Ok(Error::from(Refused::Token(BadToken::Invalid)).into_response());
+        }
         let body = match *method {
             Method::PUT | Method::POST => upload.read().await?,
             _ => bytes::Bytes::new(),
@@ -143,10 +147,38 @@ impl Reserved<'_> {
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
             false => {
+                self.authorize_wake_stream(upload, &body)?;
                 self.shared.with_deadline(upload.deadline(), self.serve_archived(resource, &body)).await?
             }
         };
         Ok(result.unwrap_or_else(Error::into_response))
+    }
+
+    /// With `--auth required`, checks a worker's token before its request can cost a read barrier or reveal
+    /// whether the subscription exists. True for other requests.
+    async fn is_authentic_worker(&self, resource: &Resource) -> Result<bool, Problem> {
+        let (Some(auth), Resource::Action(id, Action::Callback | Action::Ack | Action::Release)) =
+            (&self.shared.auth, resource)
+        else {
+            return Ok(true);
+        };
+        let Some(token) = fields::bearer(&self.head.headers) else { return Ok(false) };
+        let is_valid = || self.shared.subscriptions.is_worker_token(self.root, id, token);
+        if !is_valid() {
+            auth.confirm().await?;
+        }
+        Ok(is_valid())
+    }
+
+    /// A pull-wake subscription appends to its wake stream, so its creator must be allowed to.
+    fn authorize_wake_stream(&self, upload: &Upload, body: &[u8]) -> Result<(), Problem> {
+        if let Some(credential) = upload.credential.as_ref().filter(|_| self.head.method == Method::PUT)
+            && let Ok(SubscriptionSpec { delivery: Delivery::WakeStream(path), .. }) =
+                body::subscription(self.root, body)
+        {
+            credential.grant.require(Permission::Append, &canonical_name(&format!("{}{path}", self.root)))?;
+        }
+        Ok(())
     }
 
     async fn serve(&self, resource: Resource, body: &[u8]) -> HandlerResult {
@@ -288,7 +320,7 @@ impl Reserved<'_> {
     }
 }
 
-fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
+pub(super) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
     let mut response = response::empty(status);
     *response.body_mut() = Body::Full(body.to_string().into());
     let headers = response.headers_mut();

@@ -1,0 +1,123 @@
+//! Creates, lists and revokes the access tokens of stream clients.
+
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::{LocalNode, PathParam};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{BadRequest, Conflict, NotFound, TokenParam};
+use headwater_metadata::Command;
+use headwater_metadata::access::{self as model, AccessCommand, RateLimits, TokenId};
+use headwater_node_api::tokens::{Revocation, Token, TokenList, TokenRequest};
+use headwater_node_api::values::duration;
+use headwater_node_auth::{Permission, Scope, token};
+use headwater_node_protocol::time;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+const MAX_NAME_BYTES: usize = 256;
+const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
+
+/// Create an access token
+///
+/// The response is the only place where the secret appears. The token works at once on every node that runs with
+/// `--auth required`. Requires cluster version 15.
+#[utoipa::path(
+    post,
+    path = "/admin/tokens",
+    operation_id = "createToken",
+    request_body = TokenRequest,
+    responses((status = 200, body = Token, description = "The token, with its secret."), Conflict),
+)]
+pub async fn create(
+    LocalNode(state): LocalNode,
+    Json(request): Json<TokenRequest>,
+) -> Result<Json<Token>, Problem> {
+    let scope = Scope::parse(&request.prefixes, &request.allow).map_err(Problem::bad)?;
+    if request
+        .name
+        .as_ref()
+        .is_some_and(|name| name.len() > MAX_NAME_BYTES || name.contains(char::is_control))
+    {
+        let detail =
+            format!("invalid name: expected up to {MAX_NAME_BYTES} bytes without control characters");
+        return Err(Problem::bad(detail));
+    }
+    let limits = RateLimits {
+        requests: rate(request.request_rate, "request")?,
+        bytes: rate(request.byte_rate, "byte")?,
+    };
+    let now_ms = state.env.now_ms();
+    let lifetime_ms = request.expires.as_deref().map(lifetime_ms).transpose().map_err(Problem::bad)?;
+    let (id, text, token) =
+        token::generate(&state.env, request.name, scope, limits, lifetime_ms.map(|ms| now_ms + ms));
+    let description = describe(id, &token, now_ms);
+    propose(&state, Command::Access(AccessCommand::CreateToken(id, Arc::new(token)))).await?;
+    tracing::info!(%id, prefixes = ?description.prefixes, allow = ?description.allow, "created an access token");
+    Ok(Json(Token { token: Some(text), ..description }))
+}
+
+fn rate(rate: Option<u64>, kind: &str) -> Result<Option<NonZeroU64>, Problem> {
+    let zero = || Problem::bad(format!("invalid {kind} rate 0: omit it to use the nodes' default"));
+    rate.map(|rate| NonZeroU64::new(rate).ok_or_else(zero)).transpose()
+}
+
+fn lifetime_ms(text: &str) -> Result<u64, String> {
+    let valid = Some(duration(text)?).filter(|it| (1..=MAX_LIFETIME_SECS).contains(&it.as_secs()));
+    valid
+        .map(|it| it.as_millis() as u64)
+        .ok_or_else(|| format!("invalid lifetime `{text}`: expected 1s to 100y"))
+}
+
+/// List access tokens
+#[utoipa::path(
+    get,
+    path = "/admin/tokens",
+    operation_id = "tokens",
+    responses((status = 200, body = TokenList, description = "The tokens, without their secrets.")),
+)]
+pub async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
+    let (view, now_ms) = (latest_view(&state).await, state.env.now_ms());
+    let mut tokens: Vec<_> = view.tokens().collect();
+    tokens.sort_by_key(|(_, token)| token.created_ms);
+    Json(TokenList { tokens: tokens.into_iter().map(|(id, token)| describe(id, token, now_ms)).collect() })
+}
+
+/// Revoke an access token
+///
+/// Also ends its live reads and invalidates the URLs that it signed. Requires cluster version 15.
+#[utoipa::path(
+    delete,
+    path = "/admin/tokens/{token}",
+    operation_id = "revokeToken",
+    params(TokenParam),
+    responses(
+        (status = 200, body = Revocation, description = "The revocation is in effect and archived."),
+        BadRequest, NotFound, Conflict,
+    ),
+)]
+pub async fn revoke(
+    LocalNode(state): LocalNode,
+    PathParam(id): PathParam,
+) -> Result<Json<Revocation>, Problem> {
+    let id: TokenId = id.parse().map_err(Problem::bad)?;
+    propose(&state, Command::Access(AccessCommand::RevokeToken(id))).await?;
+    tracing::info!(%id, "revoked an access token");
+    let nodes = state.peers.catch_up().await.into_iter();
+    let unconfirmed_nodes = nodes.filter(|(_, result)| result.is_err()).map(|(node, _)| node.0).collect();
+    Ok(Json(Revocation { id: id.to_string(), unconfirmed_nodes }))
+}
+
+fn describe(id: TokenId, token: &model::Token, now_ms: u64) -> Token {
+    Token {
+        id: id.to_string(),
+        token: None,
+        name: token.name.clone(),
+        prefixes: token.prefixes.clone(),
+        allow: Permission::from_bits(token.permissions).map(|permission| permission.to_string()).collect(),
+        created_at: time::format(token.created_ms),
+        expires_at: token.expires_ms.map(time::format),
+        expired: token.expires_ms.is_some_and(|at| at <= now_ms),
+        request_rate: token.limits.requests.map(NonZeroU64::get),
+        byte_rate: token.limits.bytes.map(NonZeroU64::get),
+    }
+}

@@ -1,0 +1,340 @@
+//! Turns credentials into grants, and tells when a grant ends.
+
+use crate::cache::{Cache, is_equal};
+use crate::freshness::{Freshness, STALE};
+use crate::grant::{Denial, Grant, Holder};
+use crate::jwks::{Jwks, JwksSource};
+use crate::jwt::{self, JwtOptions};
+use crate::rate::{Limiter, Limiters};
+use crate::scope::{Permission, Prefix, Scope};
+use crate::signature::{Claims, SIGNING_MS, VERIFYING_MS};
+use crate::{CounterSnapshot, Counters, token};
+use headwater_env::{BoxFuture, Env, count};
+use headwater_metadata::access::{AccessCommand, RateLimits, Token, TokenId, UrlKey};
+use headwater_metadata::{Command, Outcome, Rejection, sha256};
+use headwater_node_stream::Log;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often a node looks for a reason to end live reads.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(250);
+/// A live read checks its grant at least this often, in case the wall clock was stepped.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+const JWKS_INTERVAL: Duration = Duration::from_secs(300);
+/// Unknown keys and failures cause at most one load per this time.
+const JWKS_MIN_INTERVAL: Duration = Duration::from_secs(5);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+
+const BAD_SIGNATURE: Denial = Denial::invalid("the signature is not valid for this stream");
+const NO_URL_KEY: Denial = Denial::Unavailable("cannot store the key that signs URLs; retry later");
+
+/// The settings of `--auth required`.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Streams that anyone may read.
+    pub public: Vec<Prefix>,
+    /// The issuer of JWTs, if any.
+    pub jwt: Option<JwtOptions>,
+    /// The limits of credentials that have none of their own.
+    pub limits: RateLimits,
+    /// How long stored tokens are accepted without contact with the leader.
+    pub max_staleness: Duration,
+}
+
+/// Settings whose files have been read.
+pub struct Loaded {
+    options: Options,
+    jwks: Option<Jwks>,
+}
+
+impl Options {
+    /// Fails if the key set is a file that cannot be loaded. An issuer that is down does not prevent a start.
+    pub async fn load(self, env: &Env) -> anyhow::Result<Loaded> {
+        let jwks = self.jwt.as_ref().map(|jwt| Jwks::new(env.clone(), jwt.jwks.clone()));
+        if let (Some(jwks), Some(JwtOptions { jwks: JwksSource::File(_), .. })) = (&jwks, &self.jwt) {
+            jwks.refresh(Duration::ZERO).await?;
+        }
+        Ok(Loaded { options: self, jwks })
+    }
+}
+
+/// Checks the credentials that reach one node.
+pub struct Authenticator {
+    env: Env,
+    log: Arc<dyn Log>,
+    options: Options,
+    jwks: Option<Jwks>,
+    freshness: Freshness,
+    cache: Cache,
+    limiters: Limiters,
+    /// Signalled when grants may have ended.
+    changed: watch::Sender<()>,
+    counters: Counters,
+}
+
+impl Authenticator {
+    /// Stored tokens are accepted only while [`Authenticator::run`] runs.
+    pub fn new(env: Env, log: Arc<dyn Log>, Loaded { options, jwks }: Loaded) -> Arc<Authenticator> {
+        Arc::new(Authenticator {
+            freshness: Freshness::new(env.clone(), options.max_staleness),
+            env,
+            log,
+            options,
+            jwks,
+            cache: Cache::default(),
+            limiters: Limiters::default(),
+            changed: watch::Sender::new(()),
+            counters: Counters::default(),
+        })
+    }
+
+    /// Runs the background work. Never returns.
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let confirm = self.freshness.run(&*self.log, &self.counters.confirmations);
+            tokio::join!(confirm, self.monitor(), self.follow_issuer(), self.prune());
+        })
+    }
+
+    /// The current counter values.
+    pub fn counters(&self) -> CounterSnapshot {
+        self.counters.snapshot()
+    }
+
+    /// Counts a request that was denied.
+    pub fn record(&self, denial: &Denial) {
+        count(match denial {
+            Denial::Missing | Denial::Invalid(_) | Denial::Expired => &self.counters.unauthenticated,
+            Denial::Forbidden(_) => &self.counters.forbidden,
+            Denial::RateLimited(_) => &self.counters.rate_limited,
+            Denial::Unavailable(_) => &self.counters.unavailable,
+        });
+    }
+
+    /// Whether anyone may read the stream with this canonical name.
+    pub fn is_public(&self, name: &str) -> bool {
+        self.options.public.iter().any(|prefix| prefix.covers(name))
+    }
+
+    /// The grant of a bearer token that was verified before and is still valid. This is the path of an append.
+    pub fn cached(&self, bearer: &[u8]) -> Option<Arc<Grant>> {
+        self.cache.get(bearer).filter(|grant| self.check(grant).is_ok())
+    }
+
+    /// Verifies a stored token or a JWT.
+    pub fn verify_bearer<'a>(
+        self: &'a Arc<Self>,
+        text: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Grant>, Denial>> {
+        Box::pin(async move {
+            count(&self.counters.verifications);
+            let grant = match &self.options.jwt {
+                Some(options) if !text.starts_with(token::MARKER) => self.verify_jwt(text, options).await?,
+                _ => self.verify_token(text).await?,
+            };
+            self.check(&grant)?;
+            let grant = Arc::new(grant);
+            self.cache.insert(text.as_bytes(), grant.clone());
+            Ok(grant)
+        })
+    }
+
+    async fn verify_token(&self, text: &str) -> Result<Grant, Denial> {
+        let id = token::id(text).ok_or(Denial::UNKNOWN)?;
+        let stored = self.stored(id).await?;
+        if !is_equal(&stored.hash.0, &sha256(text.as_bytes()).0) {
+            return Err(Denial::UNKNOWN);
+        }
+        let (holder, expires_ms) = (Holder::Token(id), stored.expires_ms.unwrap_or(u64::MAX));
+        let limiter = self.limiter(holder, stored.limits);
+        Ok(Grant { holder, scope: token::scope(&stored), expires_ms, key: None, limiter })
+    }
+
+    /// Looks up a token in a fresh view. One that is missing may have been created a moment ago.
+    async fn stored(&self, id: TokenId) -> Result<Arc<Token>, Denial> {
+        if !self.freshness.is_fresh() || self.log.view().token(id).is_none() {
+            self.freshness.confirm().await?;
+        }
+        self.log.view().token(id).cloned().ok_or(Denial::UNKNOWN)
+    }
+
+    async fn verify_jwt(self: &Arc<Self>, text: &str, options: &JwtOptions) -> Result<Grant, Denial> {
+        let keys = || self.jwks.as_ref().map(|jwks| jwks.keys.load_full()).unwrap_or_default();
+        let tried = keys();
+        let mut result = jwt::verify(text, &tried, options, self.env.now_ms());
+        if result.as_ref().err() == Some(&jwt::UNKNOWN_KEY) {
+            // The issuer may have added a key. Spawned, so that a client cannot cancel the load by disconnecting.
+            let this = self.clone();
+            let _ = tokio::spawn(async move { this.refresh_keys(JWKS_MIN_INTERVAL).await }).await;
+            let current = keys();
+            if current.is_empty() {
+                return Err(Denial::Unavailable(
+                    "cannot check the JWT: the issuer's keys are not loaded yet",
+                ));
+            }
+            if !Arc::ptr_eq(&current, &tried) {
+                result = jwt::verify(text, &current, options, self.env.now_ms());
+            }
+        }
+        result.map(|grant| Grant { limiter: self.limiter(grant.holder, RateLimits::default()), ..grant })
+    }
+
+    /// Verifies the signature of a URL for reading the stream with this canonical name.
+    pub fn verify_url<'a>(
+        &'a self,
+        name: &'a str,
+        text: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Grant>, Denial>> {
+        Box::pin(async move {
+            count(&self.counters.verifications);
+            let claims = Claims::parse(text).ok_or(BAD_SIGNATURE)?;
+            if claims.expires_ms <= self.env.now_ms() {
+                return Err(Denial::Expired);
+            }
+            if claims.key > self.log.view().last_url_key() {
+                self.freshness.confirm().await?;
+            }
+            let key = self.log.view().url_key(claims.key).cloned();
+            let key = key.filter(|key| claims.verify(key, name, text)).ok_or(BAD_SIGNATURE)?;
+            let limits = match claims.holder {
+                Holder::Token(id) => self.stored(id).await?.limits,
+                Holder::Subject(_) => RateLimits::default(),
+            };
+            let grant = Grant {
+                holder: claims.holder,
+                scope: Scope {
+                    prefixes: vec![Prefix(name.to_owned())],
+                    permissions: Permission::Read as u32,
+                },
+                expires_ms: claims.expires_ms.min(key.created_ms.saturating_add(VERIFYING_MS)),
+                key: None,
+                limiter: self.limiter(claims.holder, limits),
+            };
+            self.check(&grant).map(|()| Arc::new(grant))
+        })
+    }
+
+    /// Signs a read URL that ends no later than `grant`. Returns the signature and its expiry.
+    pub async fn sign_url(&self, grant: &Grant, name: &str, life: Duration) -> Result<(String, u64), Denial> {
+        grant.require(Permission::Read, name)?;
+        let (number, key) = self.signing_key().await?;
+        let expires_ms = grant.expires_ms.min(self.env.now_ms().saturating_add(life.as_secs() * 1000));
+        Ok((Claims { key: number, expires_ms, holder: grant.holder }.sign(&key, name), expires_ms))
+    }
+
+    /// The newest URL key. The first request creates it, and the first request after a day replaces it.
+    async fn signing_key(&self) -> Result<(u64, UrlKey), Denial> {
+        let newest = || {
+            let view = self.log.view();
+            (view.last_url_key(), view.url_key(view.last_url_key()).cloned())
+        };
+        let (now_ms, (last, key)) = (self.env.now_ms(), newest());
+        if key.is_none_or(|key| now_ms.saturating_sub(key.created_ms) >= SIGNING_MS) {
+            let mut key = UrlKey { secret: [0; 32], created_ms: now_ms };
+            self.env.entropy.fill(&mut key.secret);
+            let outcome = self.log.propose(Command::Access(AccessCommand::AddUrlKey(last + 1, key))).await;
+            match outcome {
+                Ok(Outcome::Applied(_) | Outcome::Redundant(_)) => {}
+                Ok(Outcome::Rejected(Rejection::NeedsVersion(_))) => {
+                    return Err(Denial::Unavailable(
+                        "cannot sign URLs yet: run `headwater upgrade finalize`",
+                    ));
+                }
+                _ => return Err(NO_URL_KEY),
+            }
+        }
+        let (number, key) = newest();
+        Ok((number, key.ok_or(NO_URL_KEY)?))
+    }
+
+    /// Waits until the local view has everything that was committed before the call. Callers share barriers.
+    pub async fn confirm(&self) -> Result<(), Denial> {
+        self.freshness.confirm().await
+    }
+
+    /// Fails if a grant has expired or was revoked, or if this node would not know of a revocation.
+    pub fn check(&self, grant: &Grant) -> Result<(), Denial> {
+        if grant.expires_ms != u64::MAX && grant.expires_ms <= self.env.now_ms() {
+            return Err(Denial::Expired);
+        }
+        match grant.holder {
+            Holder::Token(_) if !self.freshness.is_fresh() => Err(STALE),
+            Holder::Token(id) if self.log.view().token(id).is_none() => Err(Denial::UNKNOWN),
+            _ if grant.key.as_ref().is_some_and(|key| key.strong_count() == 0) => Err(jwt::UNKNOWN_KEY),
+            _ => Ok(()),
+        }
+    }
+
+    /// Resolves when [`Authenticator::check`] starts to fail.
+    pub fn ended(self: Arc<Self>, grant: Arc<Grant>) -> BoxFuture<'static, Denial> {
+        Box::pin(async move {
+            let mut changed = self.changed.subscribe();
+            loop {
+                if let Err(denial) = self.check(&grant) {
+                    return denial;
+                }
+                let left = Duration::from_millis(grant.expires_ms.saturating_sub(self.env.now_ms()));
+                self.env.timeout(left.min(RECHECK_INTERVAL), changed.changed()).await;
+            }
+        })
+    }
+
+    /// Counts a request against the holder's limits.
+    pub fn admit(&self, grant: &Grant) -> Result<(), Denial> {
+        let Some(limiter) = &grant.limiter else { return Ok(()) };
+        limiter.admit(self.env.clock.monotonic()).map_err(Denial::RateLimited)
+    }
+
+    /// Counts body bytes against the holder's limit. Returns how long to pause before transferring more.
+    pub fn charge(&self, grant: &Grant, bytes: usize) -> Duration {
+        let limiter = grant.limiter.as_ref();
+        limiter.map_or(Duration::ZERO, |limiter| limiter.charge(bytes, self.env.clock.monotonic()))
+    }
+
+    fn limiter(&self, holder: Holder, own: RateLimits) -> Option<Arc<Limiter>> {
+        let default = self.options.limits;
+        let (requests, bytes) = (own.requests.or(default.requests), own.bytes.or(default.bytes));
+        self.limiters.get(holder, RateLimits { requests, bytes })
+    }
+
+    /// Wakes live reads only when something changed, so that idle readers cost nothing.
+    async fn monitor(&self) {
+        let mut previous = None;
+        loop {
+            let current = Some((self.freshness.is_fresh(), self.log.view().revocations()));
+            if std::mem::replace(&mut previous, current) != current {
+                self.changed.send_replace(());
+            }
+            self.env.clock.sleep(MONITOR_INTERVAL).await;
+        }
+    }
+
+    async fn follow_issuer(&self) {
+        let Some(jwks) = &self.jwks else { return };
+        loop {
+            let is_loaded = !jwks.keys.load().is_empty();
+            self.refresh_keys(if is_loaded { JWKS_INTERVAL } else { JWKS_MIN_INTERVAL }).await;
+            self.env.clock.sleep(JWKS_MIN_INTERVAL).await;
+        }
+    }
+
+    async fn refresh_keys(&self, min_age: Duration) {
+        let Some(jwks) = &self.jwks else { return };
+        match jwks.refresh(min_age).await {
+            Ok(false) => {}
+            Ok(true) => self.changed.send_replace(()),
+            Err(error) => {
+                count(&self.counters.jwks_failures);
+                tracing::warn!("{error:#}; keeping the previous keys, if any");
+            }
+        }
+    }
+
+    async fn prune(&self) {
+        loop {
+            self.env.clock.sleep(PRUNE_INTERVAL).await;
+            self.limiters.prune(self.env.clock.monotonic());
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Confirms that the local view is recent, with read barriers that all requests share.
+//!
+//! One task runs them, once a second and on demand. So a node that is cut off from the leader notices, and no
+//! number of unknown tokens causes more than 20 barriers per second.
+
+use crate::grant::Denial;
+use headwater_env::{Env, count};
+use headwater_node_stream::Log;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+/// How long a request waits for a barrier. Covers an election.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub const STALE: Denial = Denial::Unavailable(
+    "cannot check the token: this node cannot reach the metadata leader; retry, or use another node",
+);
+
+pub struct Freshness {
+    env: Env,
+    max_staleness: Duration,
+    /// In milliseconds of the boot clock, which counts time spent suspended.
+    fresh_until: AtomicU64,
+    /// The number of the last barrier that started.
+    started: AtomicU64,
+    /// The number of the last barrier that succeeded.
+    confirmed: watch::Sender<u64>,
+    wanted: Notify,
+}
+
+impl Freshness {
+    pub fn new(env: Env, max_staleness: Duration) -> Freshness {
+        let (fresh_until, started, wanted) = Default::default();
+        Freshness { env, max_staleness, fresh_until, started, confirmed: watch::Sender::new(0), wanted }
+    }
+
+    /// Whether views from now on have every revocation that is older than the maximum staleness.
+    pub fn is_fresh(&self) -> bool {
+        millis(self.env.clock.boot()) < self.fresh_until.load(SeqCst)
+    }
+
+    /// Waits until the local view has everything that was committed before the call.
+    pub async fn confirm(&self) -> Result<(), Denial> {
+        let (next, mut confirmed) = (self.started.load(SeqCst) + 1, self.confirmed.subscribe());
+        self.wanted.notify_one();
+        let wait = async { confirmed.wait_for(|number| *number >= next).await.is_ok() };
+        if self.env.timeout(CONFIRM_TIMEOUT, wait).await == Some(true) { Ok(()) } else { Err(STALE) }
+    }
+
+    pub async fn run(&self, log: &dyn Log, confirmations: &AtomicU64) {
+        let clock = &self.env.clock;
+        loop {
+            let (number, start) = (self.started.fetch_add(1, SeqCst) + 1, clock.boot());
+            let is_confirmed = log.barrier().await.is_ok();
+            if is_confirmed {
+                count(confirmations);
+                self.fresh_until.store(millis(start.saturating_add(self.max_staleness)), SeqCst);
+                self.confirmed.send_replace(number);
+            }
+            clock.sleep(MIN_PAUSE).await;
+            if is_confirmed {
+                self.env
+                    .timeout((start + INTERVAL).saturating_sub(clock.boot()), self.wanted.notified())
+                    .await;
+            }
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    duration.as_secs().saturating_mul(1000).saturating_add(duration.subsec_millis().into())
+}

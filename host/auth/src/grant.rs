@@ -1,0 +1,71 @@
+//! The results of checking a credential.
+
+use crate::jwks::Key;
+use crate::rate::Limiter;
+use crate::scope::{Permission, Scope};
+use headwater_metadata::access::TokenId;
+use std::borrow::Cow;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Whom a credential stands for. Rate limits apply per holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holder {
+    Token(TokenId),
+    /// A hash of a JWT's subject.
+    Subject(u64),
+}
+
+/// A verified credential.
+pub struct Grant {
+    pub(crate) holder: Holder,
+    pub(crate) scope: Scope,
+    /// Unix milliseconds. `u64::MAX` if it does not expire.
+    pub(crate) expires_ms: u64,
+    /// The key that signed a JWT. It is dropped when the issuer withdraws it.
+    pub(crate) key: Option<Weak<Key>>,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+}
+
+impl Grant {
+    /// What it permits.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// Fails unless it permits an operation on a canonical name.
+    pub fn require(&self, permission: Permission, name: &str) -> Result<(), Denial> {
+        if self.scope.allows(permission, name) { Ok(()) } else { Err(Denial::Forbidden(permission)) }
+    }
+}
+
+/// Why a request is denied. No message quotes the credential or depends on a stream's existence.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    /// There is no credential.
+    #[error("authentication is required: send `Authorization: Bearer TOKEN`")]
+    Missing,
+    /// The credential is malformed, unknown or revoked.
+    #[error("{0}")]
+    Invalid(Cow<'static, str>),
+    /// The credential has expired.
+    #[error("the credential has expired: obtain a new one")]
+    Expired,
+    /// The request is outside the credential's scope.
+    #[error("the token lacks the `{0}` permission for this path")]
+    Forbidden(Permission),
+    /// The holder must wait this long.
+    #[error("the token's rate limit on this node is exceeded; retry later")]
+    RateLimited(Duration),
+    /// The node cannot tell whether the credential is valid.
+    #[error("{0}")]
+    Unavailable(&'static str),
+}
+
+impl Denial {
+    pub(crate) const UNKNOWN: Denial = Denial::invalid("the token is invalid or was revoked");
+
+    pub(crate) const fn invalid(cause: &'static str) -> Denial {
+        Denial::Invalid(Cow::Borrowed(cause))
+    }
+}

@@ -1,0 +1,178 @@
+//! Loads and refreshes the public keys of the JWT issuer (RFC 7517).
+
+use anyhow::{Context, Result, ensure};
+use arc_swap::ArcSwap;
+use headwater_env::Env;
+use headwater_node_protocol::json::strip_bom;
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use url::{Host, Position, Url};
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Where the key set is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JwksSource {
+    /// A local file.
+    File(PathBuf),
+    /// An HTTPS URL, or an HTTP URL on loopback.
+    Url(Url),
+}
+
+impl FromStr for JwksSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<JwksSource, String> {
+        if !text.contains("://") {
+            return Ok(JwksSource::File(text.into()));
+        }
+        let url = Url::parse(text).map_err(|error| format!("invalid URL: {error}"))?;
+        let is_loopback = url.host().is_some_and(|host| match host {
+            Host::Domain(name) => name == "localhost",
+            Host::Ipv4(address) => address.is_loopback(),
+            Host::Ipv6(address) => address.is_loopback(),
+        });
+        let is_secure = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
+        if !is_secure || url.authority().contains('@') {
+            return Err(
+                "expected a path, or a URL without credentials: https://, or http:// on loopback".into()
+            );
+        }
+        Ok(JwksSource::Url(url))
+    }
+}
+
+/// Omits the query, which may hold an API key.
+impl fmt::Display for JwksSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            JwksSource::File(path) => write!(f, "{}", path.display()),
+            JwksSource::Url(url) => f.write_str(&url[..Position::AfterPath]),
+        }
+    }
+}
+
+impl Serialize for JwksSource {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// A public key of the issuer.
+pub struct Key {
+    jwk: Jwk,
+    pub decoding: DecodingKey,
+}
+
+impl Key {
+    /// `None` unless it is a public signature key of a supported type.
+    fn parse(value: serde_json::Value) -> Option<Key> {
+        let jwk: Jwk = serde_json::from_value(value).ok()?;
+        let decoding = DecodingKey::from_jwk(&jwk).ok()?;
+        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+        // Anyone who can read the set could sign with a symmetric key.
+        (signs && decoding.family() != AlgorithmFamily::Hmac).then_some(Key { jwk, decoding })
+    }
+
+    /// Whether it may have signed a JWT with this header.
+    pub fn matches(&self, header: &Header) -> bool {
+        let common = &self.jwk.common;
+        self.decoding.family() == header.alg.family()
+            && common.key_algorithm.is_none_or(|algorithm| algorithm == header.alg.into())
+            && (header.kid.is_none() || common.key_id.is_none() || header.kid == common.key_id)
+    }
+}
+
+/// The last key set that was loaded.
+pub struct Jwks {
+    env: Env,
+    source: JwksSource,
+    /// Empty until the first load.
+    pub keys: ArcSwap<Vec<Arc<Key>>>,
+    /// When the last attempt ended. Held during an attempt.
+    attempted: Mutex<Option<Duration>>,
+}
+
+impl Jwks {
+    pub fn new(env: Env, source: JwksSource) -> Jwks {
+        Jwks { env, source, keys: ArcSwap::default(), attempted: Mutex::default() }
+    }
+
+    /// Loads the keys unless that was attempted within `min_age`. Returns whether they changed. A failure keeps
+    /// the previous keys.
+    pub async fn refresh(&self, min_age: Duration) -> Result<bool> {
+        let mut attempted = self.attempted.lock().await;
+        if attempted.is_some_and(|at| self.env.clock.monotonic() < at + min_age) {
+            return Ok(false);
+        }
+        let loaded = self.env.timeout(FETCH_TIMEOUT, self.load()).await;
+        *attempted = Some(self.env.clock.monotonic());
+        let loaded = loaded.context("timed out").and_then(|loaded| loaded);
+        let loaded = loaded.with_context(|| format!("cannot load --jwks {}", self.source))?;
+        let old = self.keys.load_full();
+        if loaded.iter().map(|key| &key.jwk).eq(old.iter().map(|key| &key.jwk)) {
+            return Ok(false);
+        }
+        // Grants refer to their key, so one that stays must keep its identity.
+        let keep =
+            |key: Key| old.iter().find(|old| old.jwk == key.jwk).cloned().unwrap_or_else(|| key.into());
+        tracing::info!(source = %self.source, keys = loaded.len(), "loaded the JWT issuer's keys");
+        self.keys.store(Arc::new(loaded.into_iter().map(keep).collect()));
+        Ok(true)
+    }
+
+    async fn load(&self) -> Result<Vec<Key>> {
+        match &self.source {
+            JwksSource::Url(url) => parse(&crate::fetch::get(&self.env, url).await?),
+            JwksSource::File(path) => {
+                let (disk, path) = (self.env.disk.clone(), path.clone());
+                parse(&self.env.blocking(move || disk.read(&path)).await?)
+            }
+        }
+    }
+}
+
+fn parse(bytes: &[u8]) -> Result<Vec<Key>> {
+    #[derive(Deserialize)]
+    struct Set {
+        keys: Vec<serde_json::Value>,
+    }
+    let set: Set = serde_json::from_slice(strip_bom(bytes))
+        .context(r#"expected a JSON Web Key Set in UTF-8, such as {"keys": [...]}"#)?;
+    let keys: Vec<Key> = set.keys.into_iter().filter_map(Key::parse).collect();
+    ensure!(!keys.is_empty(), "it has no RSA, EC or Ed25519 signature key");
+    Ok(keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_come_only_over_a_trusted_channel() {
+        for good in ["keys.json", "https://id.example/keys", "http://127.0.0.1:1/", "http://[::1]/"] {
+            assert_eq!(good.parse::<JwksSource>().unwrap().to_string(), good);
+        }
+        for bad in ["http://id.example/", "ftp://localhost/", "https://a:b@id.example/", "https://"] {
+            assert!(bad.parse::<JwksSource>().is_err(), "{bad}");
+        }
+        let source: JwksSource = "https://id.example/keys?key=secret".parse().unwrap();
+        assert_eq!(source.to_string(), "https://id.example/keys");
+    }
+
+    #[test]
+    fn unusable_keys_are_skipped() {
+        let unusable =
+            r#"{"kty":"oct","k":"AAAA"},{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},{"kty":"new"},7"#;
+        assert!(parse(format!(r#"{{"keys":[{unusable}]}}"#).as_bytes()).is_err());
+        let set = format!("\u{feff}{{\"keys\":[{unusable},{}]}}", r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);
+        assert_eq!(parse(set.as_bytes()).unwrap().len(), 1);
+    }
+}

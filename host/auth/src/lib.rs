@@ -1,0 +1,46 @@
+//! Credentials of stream clients. See `docs/design/access.md`.
+//!
+//! - `authenticator`: turns a credential into a [`Grant`], and tells when the grant ends
+//! - `token`, `jwt`, `signature`: the three kinds of credential
+//! - `scope`: what a credential permits
+//! - `freshness`: bounds how old a node's knowledge of revocations is
+//! - `jwks`, `fetch`: the keys of the JWT issuer
+//! - `cache`, `rate`: verified credentials and rate limits
+
+mod authenticator;
+mod cache;
+mod fetch;
+mod freshness;
+mod grant;
+mod jwks;
+mod jwt;
+mod rate;
+mod scope;
+pub mod signature;
+pub mod token;
+
+pub use authenticator::{Authenticator, Loaded, Options};
+pub use grant::{Denial, Grant};
+pub use jwks::JwksSource;
+pub use jwt::JwtOptions;
+pub use scope::{Permission, Prefix, Scope};
+
+headwater_env::counters! {
+    /// Authentication counters of a node. Field names are metric names.
+    Counters, CounterSnapshot {
+        /// Credentials that were verified because they were not cached.
+        verifications,
+        /// Read barriers that confirmed the stored tokens.
+        confirmations,
+        /// Failed attempts to load the issuer's keys.
+        jwks_failures,
+        /// Requests without a valid credential.
+        unauthenticated,
+        /// Requests outside the scope of their credential.
+        forbidden,
+        /// Requests over a rate limit.
+        rate_limited,
+        /// Requests whose credential could not be checked.
+        unavailable,
+    }
+}

@@ -1,0 +1,113 @@
+//! Enforces `--auth required`. See `docs/design/access.md`.
+//!
+//! A decision depends only on the request and its credential, so a denial says nothing about a stream.
+
+mod response;
+
+pub use response::protect;
+
+use crate::error::Problem;
+use crate::handlers::subscriptions::path::{Action, Resource};
+use crate::request::Sender;
+use headwater_env::BoxFuture;
+use headwater_metadata::canonical_name;
+use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
+use headwater_node_protocol::fields;
+use headwater_node_protocol::headers::names;
+use http::{Method, header, request};
+use std::sync::Arc;
+
+/// Decides whether one request may proceed.
+pub struct Gate<'a> {
+    pub auth: &'a Arc<Authenticator>,
+    pub sender: Sender,
+    pub head: &'a request::Parts,
+}
+
+impl Gate<'_> {
+    /// Authorizes a request for the stream with this canonical name. Returns `None` if it needs no credential.
+    pub async fn stream(&self, name: &str) -> Result<Option<Arc<Grant>>, Denial> {
+        let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
+        if (is_read && self.auth.is_public(name)) || self.is_wake_event() {
+            return Ok(None);
+        }
+        let is_signed = is_read && !self.head.headers.contains_key(header::AUTHORIZATION);
+        let grant = match self.head.uri.query().filter(|_| is_signed).and_then(signature::find) {
+            Some(signature) => self.auth.verify_url(name, signature).await?,
+            None => self.bearer().await?,
+        };
+        self.admit(&grant)?;
+        let permission = match self.head.method {
+            Method::POST => Permission::Append,
+            Method::PUT => Permission::Create,
+            Method::DELETE => Permission::Delete,
+            // A writer needs the content type, and learns the tail from every append anyway.
+            Method::HEAD if grant.scope().allows(Permission::Append, name) => Permission::Append,
+            _ => Permission::Read,
+        };
+        grant.require(permission, name)?;
+        Ok(Some(grant))
+    }
+
+    /// Authorizes a request for `{root}__ds/{rest}`. Handlers check the streams that its query or body names.
+    pub async fn reserved(&self, root: &str, rest: &str) -> Result<Option<Arc<Grant>>, Denial> {
+        let resource = Resource::read(rest);
+        // The keys are public, and a worker's requests carry the token of its wake.
+        if let Some(Resource::Keys | Resource::Action(_, Action::Callback | Action::Ack | Action::Release)) =
+            resource
+        {
+            return Ok(None);
+        }
+        let grant = self.bearer().await?;
+        self.admit(&grant)?;
+        // A subscription can follow anything below its root, and shares its id with others of that root.
+        if resource.is_some() {
+            grant.require(Permission::Subscribe, &canonical_name(root))?;
+        }
+        Ok(Some(grant))
+    }
+
+    async fn bearer(&self) -> Result<Arc<Grant>, Denial> {
+        // Skips the validation of the header's text, which is slow for a JWT.
+        let value = self.head.headers.get(header::AUTHORIZATION).ok_or(Denial::Missing)?;
+        if let Some(grant) = value.as_bytes().strip_prefix(b"Bearer ").and_then(|it| self.auth.cached(it)) {
+            return Ok(grant);
+        }
+        let text = fields::bearer(&self.head.headers).ok_or(Denial::Missing)?;
+        match self.auth.cached(text.as_bytes()) {
+            Some(grant) => Ok(grant),
+            None => self.auth.verify_bearer(text).await,
+        }
+    }
+
+    /// A forwarded request was counted by the node that received it.
+    fn admit(&self, grant: &Grant) -> Result<(), Denial> {
+        if self.sender == Sender::Client { self.auth.admit(grant) } else { Ok(()) }
+    }
+
+    /// Whether a peer sends this append on its own behalf. Every forwarded request has a deadline.
+    fn is_wake_event(&self) -> bool {
+        self.sender == Sender::Peer
+            && self.head.method == Method::POST
+            && !self.head.headers.contains_key(names::TIME_LEFT)
+    }
+}
+
+/// The credential of a request in progress.
+pub struct Credential {
+    pub grant: Arc<Grant>,
+    /// Whether this node counts the request's bytes.
+    pub is_metered: bool,
+}
+
+/// Runs a live read until its grant ends.
+pub async fn until<T>(
+    ended: BoxFuture<'static, Denial>,
+    read: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    tokio::select! {
+        biased;
+        denial = ended => Err(denial.into()),
+        result = read => result,
+    }
+}

@@ -1,0 +1,81 @@
+//! `GET {root}/__ds/streams`: lists streams by prefix. Any node serves it.
+
+use super::subscriptions::json_response;
+use crate::body::Body;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::shared::Shared;
+use headwater_metadata::{canonical_name, canonical_prefix};
+use headwater_node_auth::{Denial, Grant, Permission};
+use headwater_node_protocol::time;
+use http::{Response, StatusCode};
+use serde_json::json;
+use std::time::Duration;
+
+/// What follows the reserved segment.
+pub const PATH: &str = "streams";
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: usize = 1000;
+
+#[derive(Debug, Default, PartialEq)]
+pub struct Query {
+    prefix: Option<String>,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+impl Query {
+    pub fn parse(text: &str) -> Result<Query, Problem> {
+        let invalid = |detail| Problem::new(StatusCode::BAD_REQUEST, "query", detail);
+        let mut query = Query::default();
+        for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
+            let is_repeated = match &*key {
+                "prefix" if value.is_empty() => false,
+                "prefix" if value.starts_with('/') => query.prefix.replace(value.into()).is_some(),
+                "prefix" => return Err(invalid("`prefix` must start with `/`")),
+                "after" => query.after.replace(value.into()).is_some(),
+                "limit" => {
+                    let limit = value.parse().ok().filter(|limit: &usize| *limit > 0);
+                    let limit = limit.ok_or_else(|| invalid("`limit` must be a positive integer"))?;
+                    query.limit.replace(limit.min(MAX_LIMIT)).is_some()
+                }
+                _ => return Err(invalid("unknown query parameter: expected `prefix`, `after` or `limit`")),
+            };
+            if is_repeated {
+                return Err(invalid("a query parameter is given more than once"));
+            }
+        }
+        Ok(query)
+    }
+}
+
+pub async fn list(
+    shared: &Shared,
+    grant: &Grant,
+    root: &str,
+    query: Query,
+    deadline: Duration,
+) -> Result<Response<Body>, Problem> {
+    let prefix = canonical_prefix(query.prefix.as_deref().unwrap_or(root));
+    if !grant.scope().allows_all(Permission::List, &prefix) {
+        return Err(Denial::Forbidden(Permission::List).into());
+    }
+    shared.read_barrier(deadline).await?;
+    let page = {
+        let view = shared.log.view();
+        // A name from cluster version 14 may begin with the prefix and lead out of it.
+        let mut streams = view
+            .streams_by_name(query.after.as_deref(), &prefix)
+            .filter(|stream| grant.scope().allows(Permission::List, &canonical_name(&stream.name)))
+            .fuse();
+        let page: Vec<_> = streams.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT)).collect();
+        let next = streams.next().and(page.last()).map(|last| &last.name);
+        let entries = page.iter().map(|stream| {
+            let created_at = time::format(stream.created_ms);
+            json!({ "name": stream.name, "content_type": stream.content_type, "created_at": created_at })
+        });
+        json!({ "streams": entries.collect::<Vec<_>>(), "next": next })
+    };
+    let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;
+    archived.map_err(|error| Problem::unavailable(error.to_string(), RETRY_AFTER))?;
+    Ok(json_response(StatusCode::OK, &page))
+}

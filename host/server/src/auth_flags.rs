@@ -1,0 +1,156 @@
+//! The `serve` flags for access control.
+
+use crate::config::{ConfigError, ServeConfig, duration, show_duration, size};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use headwater_metadata::access::RateLimits;
+use headwater_node_auth::{JwksSource, JwtOptions, Options, Prefix};
+use serde::{Serialize, Serializer};
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A view is confirmed once a second, and a confirmation may take as long again.
+const MIN_STALENESS: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum AuthMode {
+    /// Anyone who reaches the client listener may do anything.
+    None,
+    /// Requests need a token, a JWT or a signed URL.
+    Required,
+}
+
+/// Field names are the keys of `--dump-config`.
+#[derive(Args, Clone, Debug, Serialize)]
+pub struct AuthFlags {
+    /// Whether the client listener requires credentials. Use the same value on every node.
+    #[arg(long, env = "HEADWATER_AUTH", value_enum, default_value = "none")]
+    auth: AuthMode,
+    /// Path prefix whose streams anyone may read. Can be repeated.
+    #[arg(long, env = "HEADWATER_PUBLIC_PREFIX", value_name = "PATH", value_delimiter = ',')]
+    public_prefix: Vec<Prefix>,
+    /// URL or file of the JSON Web Key Set that verifies JWTs. Requires --jwt-issuer and --jwt-audience.
+    #[arg(long, env = "HEADWATER_JWKS", value_name = "URL|FILE")]
+    jwks: Option<JwksSource>,
+    /// The `iss` claim that JWTs must have.
+    #[arg(long, env = "HEADWATER_JWT_ISSUER", value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    jwt_issuer: Option<String>,
+    /// The `aud` claim that JWTs must have.
+    #[arg(long, env = "HEADWATER_JWT_AUDIENCE", value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    jwt_audience: Option<String>,
+    /// Requests per second on this node, for each JWT subject and each token without its own limit.
+    #[arg(long, env = "HEADWATER_TOKEN_REQUEST_RATE", value_name = "N")]
+    token_request_rate: Option<NonZeroU64>,
+    /// Body bytes per second on this node, for each JWT subject and each token without its own limit.
+    #[arg(long, env = "HEADWATER_TOKEN_BYTE_RATE", value_name = "SIZE", value_parser = positive_size)]
+    token_byte_rate: Option<NonZeroU64>,
+    /// How long this node accepts stored tokens without reaching the leader, at least 2s. A higher value keeps
+    /// open streams available without a quorum, and delays revocations on a node that is cut off.
+    #[arg(long, env = "HEADWATER_AUTH_MAX_STALENESS", value_name = "TIME", default_value = "4s", value_parser = duration)]
+    #[serde(serialize_with = "as_text")]
+    auth_max_staleness: Duration,
+    /// Origin of the web pages that may read responses, such as https://app.example. Can be repeated.
+    #[arg(long, env = "HEADWATER_CORS_ORIGIN", value_name = "ORIGIN", default_value = "*", value_delimiter = ',', value_parser = headwater_node_http::parse_origin)]
+    cors_origin: Vec<String>,
+    /// File containing a bearer token for GET requests to the admin API. Requires --admin-token-file.
+    #[arg(long, env = "HEADWATER_ADMIN_READ_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) admin_read_token_file: Option<PathBuf>,
+}
+
+impl AuthFlags {
+    pub(crate) fn check(&self, config: &ServeConfig) -> Result<(), ConfigError> {
+        let invalid = |message: &str| Err(ConfigError(message.to_owned()));
+        let jwt = [self.jwks.is_some(), self.jwt_issuer.is_some(), self.jwt_audience.is_some()];
+        if jwt.contains(&true) && jwt.contains(&false) {
+            return invalid("--jwks, --jwt-issuer and --jwt-audience must be set together");
+        }
+        let dependent = [
+            ("--jwks", self.jwks.is_some()),
+            ("--public-prefix", !self.public_prefix.is_empty()),
+            ("--token-request-rate", self.token_request_rate.is_some()),
+            ("--token-byte-rate", self.token_byte_rate.is_some()),
+        ];
+        if let Some((flag, _)) = dependent.iter().find(|(_, is_set)| *is_set && self.auth == AuthMode::None) {
+            return invalid(&format!("{flag} has no effect without --auth required"));
+        }
+        if self.auth_max_staleness < MIN_STALENESS {
+            return invalid(&format!(
+                "--auth-max-staleness must be at least {}",
+                show_duration(MIN_STALENESS)
+            ));
+        }
+        if self.cors_origin.len() > 1 && self.cors_origins().is_none() {
+            return invalid("--cors-origin `*` cannot be combined with other origins");
+        }
+        if self.admin_read_token_file.is_some() && config.admin_token_file.is_none() {
+            return invalid("--admin-read-token-file requires --admin-token-file");
+        }
+        Ok(())
+    }
+
+    /// `None` with `--auth none`.
+    pub(crate) fn options(&self) -> Option<Options> {
+        let jwt = || {
+            let (issuer, audience) = self.jwt_issuer.clone().zip(self.jwt_audience.clone())?;
+            Some(JwtOptions { jwks: self.jwks.clone()?, issuer, audience })
+        };
+        (self.auth == AuthMode::Required).then(|| Options {
+            public: self.public_prefix.clone(),
+            jwt: jwt(),
+            limits: RateLimits { requests: self.token_request_rate, bytes: self.token_byte_rate },
+            max_staleness: self.auth_max_staleness,
+        })
+    }
+
+    /// `None` if every origin is allowed.
+    pub(crate) fn cors_origins(&self) -> Option<Vec<String>> {
+        self.cors_origin.iter().all(|origin| origin != "*").then(|| self.cors_origin.clone())
+    }
+
+    pub(crate) fn warn_if_open(&self, config: &ServeConfig) {
+        if self.auth == AuthMode::None && !config.listen.ip().to_canonical().is_loopback() {
+            tracing::warn!(
+                listen = %config.listen,
+                "the client listener is not on loopback and has no authentication: anyone who reaches it can \
+                 read, write and delete every stream; set --auth required"
+            );
+        }
+    }
+}
+
+fn positive_size(text: &str) -> Result<NonZeroU64, String> {
+    NonZeroU64::new(size(text)?).ok_or_else(|| "must be greater than 0".to_owned())
+}
+
+fn as_text<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&show_duration(*duration))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ExtraFlags;
+    use crate::config::ServeConfig;
+    use headwater_metadata::NodeId;
+
+    #[test]
+    fn invalid_combinations_name_the_flag() {
+        let config = ServeConfig::local(NodeId(1), "/data", "memory://");
+        for flags in [
+            "--public-prefix /a/",
+            "--public-prefix a --auth required",
+            "--jwks keys.json --auth required",
+            "--jwks keys.json --jwt-issuer i --jwt-audience a",
+            "--token-request-rate 5",
+            "--token-byte-rate 0 --auth required",
+            "--auth-max-staleness 1s",
+            "--cors-origin *,https://app.example",
+            "--admin-read-token-file token",
+        ] {
+            let flags: Vec<_> = flags.split(' ').collect();
+            let error = ExtraFlags::parse(&flags).and_then(|flags| flags.check(&config)).unwrap_err();
+            assert!(error.0.contains(flags[0]), "{error}");
+        }
+    }
+}

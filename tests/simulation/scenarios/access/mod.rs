@@ -1,0 +1,121 @@
+//! Clusters with `--auth required`.
+
+mod jwt;
+mod revocation;
+mod routes;
+mod tenants;
+
+use super::helpers::{BINARY, NODES, url};
+use crate::harness::{Cluster, admin_url, machine, until};
+use anyhow::{Context, Result};
+use headwater_harness::Answer;
+use headwater_harness::openapi::{Description, Seen};
+use serde_json::{Value, json};
+use std::path::Path;
+
+const ALL: [&str; 6] = ["create", "append", "read", "delete", "list", "subscribe"];
+const ADMIN_TOKEN: &str = "operator";
+const READ_TOKEN: &str = "observer";
+/// Has all streams.
+const OWNER: u64 = 1;
+/// Has no slots.
+const ENTRY: u64 = 2;
+
+struct Token {
+    id: String,
+    text: String,
+}
+
+impl Cluster {
+    fn write_file(&self, node: u64, name: &str, contents: &str) -> Result<()> {
+        let disk = self.world.env(&machine(node)).disk;
+        disk.create_dir_all(Path::new("/etc"))?;
+        Ok(disk.write_atomic(&Path::new("/etc").join(name), contents.as_bytes())?)
+    }
+
+    fn write_admin_tokens(&self, node: u64) -> Result<()> {
+        self.write_file(node, "admin", ADMIN_TOKEN)?;
+        self.write_file(node, "read", READ_TOKEN)
+    }
+
+    /// Starts three nodes that require credentials on both listeners.
+    async fn start_secured(&mut self, flags: &[&'static str]) -> Result<()> {
+        self.flags = [&["--auth", "required", "--admin-read-token-file", "/etc/read"], flags].concat();
+        self.configure(|config| {
+            config.admin_token_file = Some("/etc/admin".into());
+            config.advertise = Some(url(config.node.0, ""));
+            config.slots = u32::from(config.node.0 == OWNER);
+            config.evict_after = std::time::Duration::from_secs(30);
+        });
+        NODES.into_iter().try_for_each(|node| self.write_admin_tokens(node))?;
+        self.bootstrap(3).await;
+        self.same_state().await;
+        Ok(())
+    }
+
+    /// Sends a request without following redirects. An empty token is left out.
+    async fn call_url(&self, token: &str, method: &str, url: String, body: &str) -> Result<Answer> {
+        let client = self.client();
+        let mut request = client.request(method, url).content_type(BINARY).body(body.to_owned());
+        if !token.is_empty() {
+            request = request.header("authorization", &format!("Bearer {token}"));
+        }
+        request.send().await
+    }
+
+    async fn call(&self, node: u64, token: &str, method: &str, target: &str, body: &str) -> Result<Answer> {
+        let response = self.call_url(token, method, url(node, target), body).await?;
+        let path = target.split('?').next().unwrap_or_default();
+        if let Some(rest @ ("streams" | "signed-urls")) = path.split_once("/__ds/").map(|(_, rest)| rest) {
+            Description::clients().judge(&Seen::of(method, &format!("/root/__ds/{rest}"), &response))?;
+        }
+        Ok(response)
+    }
+
+    async fn call_admin(
+        &self,
+        node: u64,
+        token: &str,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<Answer> {
+        self.call_url(token, method, format!("{}{path}", admin_url(node)), body).await
+    }
+
+    async fn create_token(&self, node: u64, request: Value) -> Result<Token> {
+        let response =
+            self.call_admin(node, ADMIN_TOKEN, "POST", "/admin/tokens", &request.to_string()).await?;
+        let token = response.expect(200)?.json()?;
+        let text = |key: &str| token[key].as_str().map(str::to_owned).context("incomplete token");
+        Ok(Token { id: text("id")?, text: text("token")? })
+    }
+
+    async fn token(&self, prefix: &str, allow: &[&str]) -> Result<Token> {
+        self.create_token(OWNER, json!({ "prefixes": [prefix], "allow": allow })).await
+    }
+
+    async fn revoke(&self, node: u64, token: &Token) -> Result<Answer> {
+        self.call_admin(node, ADMIN_TOKEN, "DELETE", &format!("/admin/tokens/{}", token.id), "").await
+    }
+
+    /// Opens streams with the content `first,`. Returns a token that may do anything.
+    async fn open_secured(&self, streams: &[&str]) -> Result<Token> {
+        let root = self.token("/", &ALL).await?;
+        for stream in streams {
+            self.call(OWNER, &root.text, "PUT", stream, "").await?.expect(201)?;
+            self.call(OWNER, &root.text, "POST", stream, "first,").await?.expect(204)?;
+            until(|| self.running().into_iter().all(|node| self.owner(node, stream) == Some(OWNER))).await;
+        }
+        Ok(root)
+    }
+
+    /// Returns the path and query of a signed URL.
+    async fn sign(&self, node: u64, token: &str, stream: &str, seconds: u64) -> Result<String> {
+        let request = json!({ "stream": stream, "expires_in": seconds }).to_string();
+        let signed =
+            self.call(node, token, "POST", "/__ds/signed-urls", &request).await?.expect(200)?.json()?;
+        let target = signed["url"].as_str().and_then(|signed| signed.strip_prefix(&url(node, "")));
+        Ok(target.with_context(|| format!("unexpected URL in {signed}"))?.to_owned())
+    }
+}

@@ -1,0 +1,323 @@
+//! Every route of both listeners with every kind of bad credential, and the spellings of a path.
+
+use super::super::helpers::{sleep_ms, url};
+use super::super::scenario;
+use super::{ADMIN_TOKEN, ALL, ENTRY, OWNER, READ_TOKEN};
+use crate::harness::{Cluster, until};
+use anyhow::{Context, Result, ensure};
+use headwater_harness::openapi::Description;
+use headwater_metadata::NodeId;
+use http_body_util::{BodyExt, Empty};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy)]
+enum Need {
+    Nothing,
+    /// Any of these permissions.
+    Permission(&'static [&'static str]),
+    /// The token of a subscription's wake.
+    WorkerToken,
+}
+
+const SUBSCRIBE: Need = Need::Permission(&["subscribe"]);
+const WEBHOOK: &str = r#"{"type":"webhook","pattern":"jobs/*","webhook":{"url":"https://worker.example/"}}"#;
+
+/// The route, what it needs, a body, and the status with a sufficient token.
+const CLIENT_ROUTES: &[(&str, Need, &str, u16)] = &[
+    ("OPTIONS /{stream}", Need::Nothing, "", 204),
+    ("PUT /{stream}", Need::Permission(&["create"]), "", 200),
+    ("POST /{stream}", Need::Permission(&["append"]), "x", 204),
+    ("GET /{stream}", Need::Permission(&["read"]), "", 200),
+    ("HEAD /{stream}", Need::Permission(&["read", "append"]), "", 200),
+    ("GET /{root}/__ds/streams", Need::Permission(&["list"]), "", 200),
+    ("POST /{root}/__ds/signed-urls", Need::Permission(&["read"]), r#"{"stream":"/a/s"}"#, 200),
+    ("GET /{root}/__ds/jwks.json", Need::Nothing, "", 200),
+    ("PUT /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, WEBHOOK, 201),
+    ("GET /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, "", 200),
+    ("POST /{root}/__ds/subscriptions/{subscription}/streams", SUBSCRIBE, r#"{"streams":["t"]}"#, 204),
+    ("DELETE /{root}/__ds/subscriptions/{subscription}/streams/{stream}", SUBSCRIBE, "", 204),
+    // A webhook subscription cannot be claimed.
+    ("POST /{root}/__ds/subscriptions/{subscription}/claim", SUBSCRIBE, r#"{"worker":"w"}"#, 400),
+    ("POST /{root}/__ds/subscriptions/{subscription}/callback", Need::WorkerToken, "{}", 401),
+    ("POST /{root}/__ds/subscriptions/{subscription}/ack", Need::WorkerToken, "{}", 401),
+    ("POST /{root}/__ds/subscriptions/{subscription}/release", Need::WorkerToken, "{}", 401),
+    ("DELETE /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, "", 204),
+    ("DELETE /{stream}", Need::Permission(&["delete"]), "", 204),
+];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Anyone,
+    Reader,
+    Operator,
+}
+
+const ADMIN_ROUTES: &[(&str, Role)] = &[
+    ("GET /admin/balance", Role::Reader),
+    ("GET /admin/cluster", Role::Reader),
+    ("GET /admin/explain", Role::Reader),
+    ("GET /admin/nodes", Role::Reader),
+    ("DELETE /admin/nodes/{node}", Role::Operator),
+    ("GET /admin/nodes/{node}", Role::Reader),
+    ("POST /admin/nodes/{node}", Role::Operator),
+    ("POST /admin/nodes/{node}/readmit", Role::Operator),
+    ("POST /admin/nodes/{node}/remove", Role::Operator),
+    ("GET /admin/openapi/{listener}", Role::Reader),
+    ("POST /admin/pins", Role::Operator),
+    ("DELETE /admin/pins/{pin}", Role::Operator),
+    ("POST /admin/pins/{pin}", Role::Operator),
+    ("GET /admin/placements", Role::Reader),
+    ("GET /admin/policies", Role::Reader),
+    ("POST /admin/policies/activate", Role::Operator),
+    ("POST /admin/policies/rollback", Role::Operator),
+    ("DELETE /admin/policies/shadow", Role::Operator),
+    ("GET /admin/policies/shadow", Role::Reader),
+    ("POST /admin/policies/shadow", Role::Operator),
+    ("DELETE /admin/policies/{policy}", Role::Operator),
+    ("PUT /admin/policies/{policy}", Role::Operator),
+    ("POST /admin/policies/{policy}/simulate", Role::Operator),
+    ("GET /admin/policy-failures", Role::Reader),
+    ("GET /admin/rebalance", Role::Reader),
+    ("POST /admin/rebalance", Role::Operator),
+    ("POST /admin/rebalance/auto", Role::Operator),
+    ("POST /admin/state", Role::Operator),
+    ("GET /admin/streams", Role::Reader),
+    ("GET /admin/streams/{stream}", Role::Reader),
+    ("POST /admin/streams/{stream}/accept-loss", Role::Operator),
+    ("POST /admin/streams/{stream}/retention", Role::Operator),
+    ("POST /admin/streams/{stream}/trim", Role::Operator),
+    ("GET /admin/subscriptions", Role::Reader),
+    ("GET /admin/tokens", Role::Reader),
+    ("POST /admin/tokens", Role::Operator),
+    ("DELETE /admin/tokens/{token}", Role::Operator),
+    ("DELETE /admin/transfer", Role::Operator),
+    ("POST /admin/transfer", Role::Operator),
+    ("GET /admin/upgrade", Role::Reader),
+    ("POST /admin/upgrade/finalize", Role::Operator),
+    ("GET /health", Role::Anyone),
+    ("GET /metrics", Role::Reader),
+    ("GET /ready", Role::Anyone),
+];
+
+/// Fails unless the table has exactly the routes of an OpenAPI document.
+fn check_complete<'a>(document: &Value, table: impl Iterator<Item = &'a str>) -> Result<()> {
+    let mut documented = BTreeSet::new();
+    for (path, item) in document["paths"].as_object().context("no paths")? {
+        let methods = item.as_object().context("no operations")?.keys().filter(|key| *key != "parameters");
+        documented.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
+    }
+    let table: BTreeSet<String> = table.map(str::to_owned).collect();
+    let differences: Vec<_> = documented.symmetric_difference(&table).collect();
+    ensure!(differences.is_empty(), "the table and the OpenAPI document differ in {differences:#?}");
+    Ok(())
+}
+
+/// The method and a path of a route.
+fn fill<'a>(route: &'a str, stream: &str) -> (&'a str, String) {
+    let (method, path) = route.split_once(' ').expect("a method and a path");
+    let path = path.replace("{stream}", stream).replace("{root}", "a").replace("{listener}", "admin");
+    (method, path.replace("{node}", "9").replace(['{', '}'], ""))
+}
+
+impl Cluster {
+    /// Credentials that no listener accepts, each with its kind.
+    async fn bad_credentials(&self) -> Result<Vec<(&'static str, String)>> {
+        let (valid, revoked) = (self.token("/", &ALL).await?, self.token("/", &ALL).await?);
+        let expired =
+            self.create_token(OWNER, json!({ "prefixes": ["/"], "allow": ALL, "expires": "2s" })).await?;
+        // Both nodes cache them while they are valid.
+        for token in [&valid, &revoked, &expired] {
+            for node in [OWNER, ENTRY] {
+                self.call(node, &token.text, "GET", "/__ds/streams", "").await?.expect(200)?;
+            }
+        }
+        self.revoke(OWNER, &revoked).await?.expect(200)?;
+        sleep_ms(2_000).await;
+        Ok(vec![
+            ("no", String::new()),
+            ("malformed", "nonsense".to_owned()),
+            ("unknown", valid.text.replace(&valid.id, "0123456789abcdef")),
+            ("wrong", expired.text.replace(&expired.id, &valid.id)),
+            ("expired", expired.text),
+            ("revoked", revoked.text),
+        ])
+    }
+
+    /// The owner's status for a request that a node without `--auth required` has forwarded.
+    async fn forwarded_status(&self, token: &str, method: &str, path: &str) -> Result<u16> {
+        let request = http::Request::builder().method(method).uri(path).header("headwater-time-left", "5000");
+        let request = request.header("authorization", format!("Bearer {token}"));
+        let request = request.body(Empty::new().map_err(|never| match never {}).boxed_unsync())?;
+        Ok(self.parts(ENTRY).metadata.forward(NodeId(OWNER), request).await?.status().as_u16())
+    }
+}
+
+#[test]
+fn every_client_route_checks_its_credential() {
+    scenario(async |cluster| {
+        check_complete(Description::clients().document(), CLIENT_ROUTES.iter().map(|route| route.0))?;
+        cluster.start_secured(&[]).await?;
+        let root = cluster.open_secured(&["/a/s"]).await?;
+        let mut invalid = cluster.bad_credentials().await?;
+        invalid.push(("admin", ADMIN_TOKEN.to_owned()));
+        let other_prefix = cluster.token("/b/", &ALL).await?;
+        for &(route, need, body, success) in CLIENT_ROUTES {
+            let ((method, path), (_, missing)) = (fill(route, "a/s"), fill(route, "a/missing"));
+            let mut cases: Vec<_> = invalid.iter().map(|(kind, token)| (*kind, token.clone(), 401)).collect();
+            let mut sufficient = root.text.clone();
+            match need {
+                Need::Nothing => (cases, sufficient) = (Vec::new(), String::new()),
+                Need::WorkerToken => {}
+                Need::Permission(any) => {
+                    let others: Vec<_> = ALL.into_iter().filter(|it| !any.contains(it)).collect();
+                    cases.push(("other prefix", other_prefix.text.clone(), 403));
+                    cases.push(("other permissions", cluster.token("/", &others).await?.text, 403));
+                    sufficient = cluster.token("/a/", &any[..1]).await?.text;
+                }
+            }
+            for (kind, token, status) in cases {
+                let what = || format!("{route} with {kind} token");
+                let denied = cluster
+                    .call(ENTRY, &token, method, &path, body)
+                    .await?
+                    .expect(status)
+                    .with_context(what)?;
+                let absent = cluster
+                    .call(OWNER, &token, method, &missing, body)
+                    .await?
+                    .expect(status)
+                    .with_context(what)?;
+                ensure!(
+                    denied.body == absent.body && denied.headers.keys().eq(absent.headers.keys()),
+                    what()
+                );
+                if !path.contains("__ds") {
+                    ensure!(cluster.forwarded_status(&token, method, &path).await? == status, what());
+                }
+            }
+            cluster.call(ENTRY, &sufficient, method, &path, body).await?.expect(success).context(route)?;
+        }
+        for (method, path) in
+            [("PATCH", "/a/s"), ("GET", "/"), ("GET", "/__ds/unknown"), ("GET", "/a?live=x")]
+        {
+            cluster.call(ENTRY, "", method, path, "").await?.expect(401)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn every_admin_route_checks_its_credential() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        let document =
+            cluster.call_admin(OWNER, READ_TOKEN, "GET", "/admin/openapi/admin", "").await?.json()?;
+        check_complete(&document, ADMIN_ROUTES.iter().map(|route| route.0))?;
+        let mut invalid = cluster.bad_credentials().await?;
+        invalid.push(("stream", cluster.token("/", &ALL).await?.text));
+        let undocumented = [("GET /admin/faults", Role::Reader), ("POST /admin/faults", Role::Operator)];
+        for &(route, role) in ADMIN_ROUTES.iter().chain(&undocumented) {
+            let (method, path) = fill(route, "a/s");
+            let status = async |token: &str| {
+                anyhow::Ok(cluster.call_admin(ENTRY, token, method, &path, "").await?.status.as_u16())
+            };
+            for (kind, token) in &invalid {
+                let expected = if role == Role::Anyone { 200 } else { 401 };
+                ensure!(status(token).await? == expected, "{route} with {kind} token");
+            }
+            let reader = status(READ_TOKEN).await?;
+            ensure!(reader != 401 && (reader == 403) == (role == Role::Operator), "{route}: {reader}");
+            ensure!(!matches!(status(ADMIN_TOKEN).await?, 401 | 403), "{route}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn no_spelling_escapes_a_scope() {
+    scenario(async |cluster| {
+        cluster.start_secured(&["--public-prefix", "/a/public/"]).await?;
+        cluster.open_secured(&["/a/s", "/a/public/s", "/b/s", "/ab"]).await?;
+        let token = cluster.token("/a", &ALL).await?.text;
+        let fork = async |target: &str, source: &str, token: &str| {
+            let client = cluster.client();
+            let request = client.put(url(ENTRY, target)).header("stream-forked-from", source);
+            request.header("authorization", &format!("Bearer {token}")).send().await
+        };
+        for outside in [
+            "/b/s",
+            "/b/missing",
+            "/ab",
+            "/A/s",
+            "//a/s",
+            "/a%2Fs",
+            "/a/../b/s",
+            "/a/%2e%2E/b/s",
+            "/a/public/../../b/s",
+            "/a//../../b/s",
+            "/a/./.././%62/s",
+        ] {
+            cluster.call(ENTRY, "", "GET", outside, "").await?.expect(401)?;
+            for method in ["GET", "PUT", "DELETE"] {
+                cluster.call(ENTRY, &token, method, outside, "").await?.expect(403)?;
+            }
+            fork("/a/fork", outside, &token).await?.expect(403)?;
+            let sign = json!({ "stream": outside }).to_string();
+            cluster.call(ENTRY, &token, "POST", "/__ds/signed-urls", &sign).await?.expect(403)?;
+            let list = format!("/a/__ds/streams?prefix={}", outside.replace('%', "%25"));
+            cluster.call(ENTRY, &token, "GET", &list, "").await?.expect(403)?;
+            let subscription = format!("{outside}/__ds/subscriptions/x");
+            cluster.call(ENTRY, &token, "PUT", &subscription, WEBHOOK).await?.expect(403)?;
+        }
+        for reserved in
+            ["/a/__ds/../../b/s", "/__ds/subscriptions/x", "/b/%5F_ds/subscriptions/x", "/__ds/streams"]
+        {
+            cluster.call(ENTRY, &token, "GET", reserved, "").await?.expect(403)?;
+        }
+        let pattern = WEBHOOK.replace("jobs/*", "../b/*");
+        cluster.call(ENTRY, &token, "PUT", "/a/__ds/subscriptions/x", &pattern).await?.expect(400)?;
+        for inside in ["/%61/s", "/b/../a/s"] {
+            ensure!(cluster.call(ENTRY, &token, "GET", inside, "").await?.expect(200)?.text() == "first,");
+        }
+        let creator = cluster.token("/a/", &["create"]).await?.text;
+        for source in ["/a/s", "/a/public/s"] {
+            fork("/a/fork", source, &creator).await?.expect(403)?;
+        }
+        fork("/a/fork", "/a/s", &token).await?.expect(201)?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_worker_is_woken_through_a_stream_on_another_node() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        let root = cluster.open_secured(&["/a/job", "/a/wakes"]).await?.text;
+        let transfer = json!({ "stream": "/a/wakes", "to": ENTRY }).to_string();
+        cluster
+            .call_admin(OWNER, ADMIN_TOKEN, "POST", "/admin/nodes/2", r#"{"slots":1}"#)
+            .await?
+            .expect(200)?;
+        cluster.call_admin(OWNER, ADMIN_TOKEN, "POST", "/admin/transfer", &transfer).await?.expect(202)?;
+        until(|| cluster.owner(OWNER, "/a/wakes") == Some(ENTRY)).await;
+
+        let path = "/a/__ds/subscriptions/w";
+        let body = json!({ "type": "pull-wake", "pattern": "job", "wake_stream": "wakes" }).to_string();
+        let subscriber = cluster.token("/a/", &["subscribe"]).await?.text;
+        cluster.call(3, &subscriber, "PUT", path, &body).await?.expect(403)?;
+        cluster.call(3, &root, "PUT", path, &body).await?.expect(201)?;
+        cluster.call(3, &root, "POST", "/a/job", "work").await?.expect(204)?;
+        until(|| cluster.parts(OWNER).subscriptions.counters().wake_events == 1).await;
+
+        let claim =
+            cluster.call(3, &subscriber, "POST", &format!("{path}/claim"), r#"{"worker":"w"}"#).await?;
+        let claim = claim.expect(200)?.json()?;
+        let worker = claim["token"].as_str().context("no token")?;
+        let ack = json!({ "wake_id": claim["wake_id"], "generation": claim["generation"] }).to_string();
+        cluster.call(ENTRY, worker, "POST", &format!("{path}/ack"), &ack).await?.expect(200)?;
+        cluster.call(ENTRY, worker, "POST", "/b/__ds/subscriptions/w/ack", &ack).await?.expect(401)?;
+        cluster.call(ENTRY, worker, "GET", "/a/job", "").await?.expect(401)?;
+        Ok(())
+    });
+}
