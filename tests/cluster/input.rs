@@ -70,6 +70,14 @@ fn read_piped_to_append_lines_copies_a_stream() {
         fs::write(dir.join("one"), "\u{feff}42")?;
         let read = sh("$HW append application/json/a --file one && $HW read application/json/a").await?;
         assert_eq!(read, messages + "42\n");
+
+        sh("$HW create bad --content-type application/json").await?;
+        let error =
+            sh(r"printf '1\n\n2\n3,4\n5\n' | $HW append bad --lines").await.err().context("accepted")?;
+        ensure!(error.to_string().contains("stopped before line 4: expected one JSON value"), "{error}");
+        assert_eq!(sh("$HW append bad --close && $HW read bad").await?, "1\n2\n");
+        let error = sh(r"printf '\n6\n' | $HW append bad --lines").await.err().context("accepted")?;
+        ensure!(error.to_string().contains("cannot append from line 2: "), "{error}");
         Ok(())
     });
 }

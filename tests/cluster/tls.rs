@@ -86,6 +86,31 @@ fn bench_uses_https() {
 }
 
 #[test]
+fn ca_file_replaces_the_system_roots_and_errors_name_the_remedy() {
+    run(async {
+        let (dir, other_dir) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let (certificate, other) = (Certificate::make(dir.path())?, Certificate::make(other_dir.path())?);
+        let server = Receiver::start_secure(json!({}), &certificate).await?;
+        server.answer(401, None);
+        let url = server.url();
+        for command in [["cluster", "--admin", &url], ["head", "--url", &url], ["bench", "--url", &url]] {
+            let name = &["/x"][..usize::from(command[0] == "head")];
+            for (ca, system, remedy) in [
+                (certificate.file(), other.file(), "--token-file"),
+                (other.file(), certificate.file(), "--ca-file"),
+                (dir.path().join("key.pem"), certificate.file(), "found no CA certificate"),
+            ] {
+                let arguments =
+                    [&command[..], name, &["--ca-file", ca.to_str().context("not UTF-8")?]].concat();
+                let error = headwater(&arguments, &system).await.err().context("succeeded")?;
+                ensure!(error.to_string().contains(remedy), "{arguments:?}: {error}");
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn plain_http_needs_no_ca_certificates() {
     run(async {
         let plain = Receiver::start(json!({})).await?;

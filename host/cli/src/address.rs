@@ -1,18 +1,7 @@
-//! Interprets the node addresses and stream URLs given on the command line.
+//! Interprets the stream names and URLs given on the command line.
 
-use crate::transport::parse_url;
 use anyhow::{Result, ensure};
 use std::net::SocketAddr;
-
-/// The base URL of a node, without a trailing slash. The scheme defaults to `http`.
-pub fn node_url(text: &str) -> Result<String> {
-    // A URL parser would take `4437` for an IPv4 address.
-    ensure!(text.parse::<u16>().is_err(), "`{text}` has no host: expected HOST:PORT");
-    let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    parse_url(&url)?;
-    ensure!(!url.contains(['?', '#']), "invalid node URL `{text}`: it has a query or fragment");
-    Ok(url.trim_end_matches('/').to_owned())
-}
 
 /// Resolves a stream's name or URL to a node and a name. A URL overrides `default_node`.
 pub fn locate_stream<'a>(text: &'a str, default_node: &'a str) -> Result<(&'a str, &'a str)> {
@@ -45,17 +34,6 @@ fn split_url(text: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_scheme_of_a_node_is_optional() {
-        for text in ["127.0.0.1:4437", "localhost:4437", "[::1]:4437", "node/prefix"] {
-            assert_eq!(node_url(text).unwrap(), format!("http://{text}"));
-        }
-        assert_eq!(node_url("https://node/").unwrap(), "https://node");
-        for text in ["", "4437", "ftp://node", "node:port", "http://node?a"] {
-            assert!(node_url(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_stream_url_selects_its_node() {

@@ -1,6 +1,6 @@
 //! `headwater backup`.
 
-use crate::client::{AdminArgs, AdminClient, decode};
+use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
 use crate::shutdown::stop_signal;
@@ -29,7 +29,7 @@ pub struct BackupArgs {
     #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
     store: Option<String>,
     #[command(flatten)]
-    admin: AdminArgs,
+    admin: AdminFlags,
 }
 
 /// A pin held through the admin API.
@@ -60,7 +60,7 @@ impl Pin for RemotePin {
 
 /// Runs a backup.
 pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
-    let client = AdminClient::new(env.clone(), &args.admin)?;
+    let client = args.admin.client(env.clone())?;
     let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
     let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;
     let pin = RemotePin { client, id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")? };
@@ -81,7 +81,7 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
         progress(&format!("cannot release the pin, which expires in about a minute: {error:#}"));
     }
     let summary = result?;
-    if args.admin.json {
+    if args.admin.json() {
         print_json(&serde_json::to_value(summary)?);
     } else {
         out!(

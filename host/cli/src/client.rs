@@ -1,11 +1,12 @@
 //! The admin API client. It never retries or follows redirects.
 
-use crate::address::node_url;
+use crate::credentials::CaArgs;
 use crate::output::format::sanitize;
-use crate::transport::{ErrorBody, Transport, parse_url};
+use crate::remedy;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::Args;
+use headwater_client::internal::{Connector, ErrorBody, Roots, Transport, node_url, parse_url};
 use headwater_env::Env;
 use headwater_node_server::secret;
 use http::{Method, Request, StatusCode, Uri, header};
@@ -39,6 +40,27 @@ pub struct AdminArgs {
     pub json: bool,
 }
 
+/// The flags of every admin command. [`AdminArgs`] has only public fields, so it cannot gain one.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AdminFlags {
+    #[command(flatten)]
+    pub args: AdminArgs,
+    #[command(flatten)]
+    pub ca: CaArgs,
+}
+
+impl AdminFlags {
+    /// Creates a client and reads the files that the flags name.
+    pub fn client(&self, env: Env) -> anyhow::Result<AdminClient> {
+        let roots = self.ca.roots(&env)?;
+        AdminClient::with_roots(env, &self.args, roots)
+    }
+
+    pub fn json(&self) -> bool {
+        self.args.json
+    }
+}
+
 /// A client for one node's admin API.
 pub struct AdminClient {
     env: Env,
@@ -63,13 +85,18 @@ impl Response {
             return Ok(self.body);
         }
         let problem = ErrorBody::deserialize(self.body).unwrap_or_default();
+        let remedy = match self.status {
+            StatusCode::UNAUTHORIZED => "; pass the admin token with --token-file FILE",
+            StatusCode::FORBIDDEN => "; pass a token that allows this with --token-file FILE",
+            _ => "",
+        };
         match problem.detail.or(problem.title) {
             // The wording of release 089f542.
             Some(message) if message.starts_with("the admin API has no ") => {
                 bail!("{}: the node runs an older release; upgrade the cluster first", sanitize(&message))
             }
-            Some(message) => bail!("{}", sanitize(&message)),
-            None => bail!("the admin API returned {}", self.status),
+            Some(message) => bail!("{}{remedy}", sanitize(&message)),
+            None => bail!("the admin API returned {}{remedy}", self.status),
         }
     }
 }
@@ -80,9 +107,14 @@ pub use Response as Answer;
 impl AdminClient {
     /// Creates a client and reads its token file, if any.
     pub fn new(env: Env, args: &AdminArgs) -> anyhow::Result<AdminClient> {
+        AdminClient::with_roots(env, args, Roots::default())
+    }
+
+    /// Like [`AdminClient::new`], trusting `roots` instead of the system's CAs.
+    pub(crate) fn with_roots(env: Env, args: &AdminArgs, roots: Roots) -> anyhow::Result<AdminClient> {
         let base = parse_url(&node_url(&args.url)?)?;
         let token = args.token_file.as_ref().map(|file| secret::read(&env, file)).transpose()?;
-        let transport = Transport::new(env.clone(), "--admin");
+        let transport = Transport::new(Connector::new(env.clone(), roots));
         Ok(AdminClient { env, transport, base, token, timeout: DEFAULT_TIMEOUT })
     }
 
@@ -137,7 +169,7 @@ impl AdminClient {
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = self.transport.send(request.body(body)?).await?;
+        let response = self.transport.send(request.body(body)?).await.map_err(|it| remedy::admin(&it))?;
         // Only the client listener sends CORS headers.
         if response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
             bail!("this is a client listener; pass the admin API with --admin URL (default port 4537)");
@@ -174,6 +206,7 @@ mod tests {
         for (head, body, message) in [
             ("409 Conflict", r#"{"title":"Conflict","detail":"busy\u001b"}"#, "busy\u{fffd}"),
             ("409 Conflict", r#"{"title":"Conflict"}"#, "Conflict"),
+            ("401 X", r#"{"detail":"no"}"#, "no; pass the admin token with --token-file FILE"),
             ("502 Bad Gateway", "<html>", "the admin API returned 502 Bad Gateway"),
             ("302 Found\r\nlocation: /login", "", "the admin API returned 302 Found"),
         ] {

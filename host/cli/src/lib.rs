@@ -12,6 +12,9 @@ mod backup;
 mod bench;
 pub mod client;
 mod cluster;
+mod completions;
+mod config_file;
+mod credentials;
 mod dev;
 mod local_cluster;
 pub mod logging;
@@ -21,17 +24,18 @@ mod mock;
 mod output;
 mod paths;
 mod policy;
+mod remedy;
 mod restore;
 mod serve;
 mod shutdown;
 mod store;
 mod stream;
 mod token;
-mod transport;
 mod upgrade;
 mod verify;
+mod version;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_env::Env;
 use headwater_node_api::Exit;
@@ -40,7 +44,7 @@ use std::process::ExitCode;
 /// Durable, append-only streams over HTTP. Placement and routing are a replaceable WebAssembly
 /// component.
 #[derive(Parser)]
-#[command(name = "headwater", version, propagate_version = true)]
+#[command(name = "headwater", version, long_version = version::LONG.as_str(), propagate_version = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -70,6 +74,8 @@ enum Command {
     Policy(policy::PolicyArgs),
     /// Benchmark a running cluster, or any other Durable Streams server.
     Bench(Box<bench::BenchArgs>),
+    /// Print a shell completion script.
+    Completions(completions::CompletionsArgs),
 }
 
 /// Runs the command line of this process.
@@ -77,7 +83,14 @@ pub fn main() -> ExitCode {
     if let Some(compiled) = headwater_policy::compiler() {
         return compiled;
     }
-    let cli = match Cli::try_parse() {
+    let arguments = match config_file::expand(&Env::real(), Cli::command, std::env::args_os().collect()) {
+        Ok(arguments) => arguments,
+        Err(e) => {
+            report(&e);
+            return Exit::Usage.into();
+        }
+    };
+    let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(e) => {
             let _ = e.print();
@@ -113,14 +126,19 @@ async fn run(command: Command) -> Exit {
         Command::Verify(args) => verify::run(args, env).boxed_local(),
         Command::Policy(args) => policy::run(args, env).boxed_local(),
         Command::Bench(args) => bench::run(*args, env).boxed_local(),
+        Command::Completions(args) => return completions::run(&args, Cli::command()),
     };
     running.await.unwrap_or_else(|e| {
-        // Errors can quote untrusted text, such as names in a component.
-        let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
-        note!("headwater: {}", format!("{e:#}").replace(is_unprintable, "\u{fffd}"));
+        report(&e);
         match e.downcast_ref::<headwater_node_server::config::ConfigError>() {
             Some(_) => Exit::Usage,
             None => Exit::Error,
         }
     })
+}
+
+fn report(error: &anyhow::Error) {
+    // Errors can quote untrusted text, such as names in a component.
+    let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
+    note!("headwater: {}", format!("{error:#}").replace(is_unprintable, "\u{fffd}"));
 }

@@ -190,6 +190,7 @@ impl LocalCluster {
         command.args(&self.serve_args);
         // Per-node settings must not be inherited by every node.
         for name in [
+            "CONFIG",
             "NODE_ID",
             "DATA",
             "STORE",

@@ -7,11 +7,11 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-pub const URL: &str = "http://node:4437";
+const URL: &str = "http://node:4437";
 
 pub struct MockServer {
     world: World,
-    pub listener: Box<dyn Listener>,
+    listener: Box<dyn Listener>,
 }
 
 impl MockServer {

@@ -1,10 +1,8 @@
 //! Builds request paths from the names given on the command line.
 
-use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
+use headwater_client::internal::escape_path;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Excludes `%`, because stream names are given as they appear in URLs.
-const PATH_ESCAPES: &AsciiSet =
-    &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'#').add(b'?');
 const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// The path of a stream: adds a missing leading slash and escapes characters that a path cannot contain.
@@ -12,11 +10,11 @@ pub fn stream(name: &str) -> String {
     let slash = if name.starts_with('/') { "" } else { "/" };
     let (mut path, mut rest) = (slash.to_owned(), name);
     while let Some((before, raw, after)) = split_at_raw(rest) {
-        path.extend(utf8_percent_encode(before, PATH_ESCAPES));
+        path.extend(escape_path(before));
         path.push(raw);
         rest = after;
     }
-    path.extend(utf8_percent_encode(rest, PATH_ESCAPES));
+    path.extend(escape_path(rest));
     path
 }
 

@@ -9,11 +9,15 @@ use headwater_node_api::Exit;
 use headwater_node_server::config::{ServeArgs, ServeConfig};
 use headwater_node_server::{ExtraFlags, Node, exit_if_removed};
 use serde::Serialize;
+use std::path::PathBuf;
 use std::pin::pin;
 
 /// Arguments of `headwater serve`.
 #[derive(Args)]
 pub struct ServeCommand {
+    /// TOML file whose keys are these flags, such as node-id = 1. Flags and variables take precedence.
+    #[arg(long, env = "HEADWATER_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
     #[command(flatten)]
     args: ServeArgs,
     #[command(flatten)]
@@ -30,7 +34,10 @@ struct Settings<'a> {
 }
 
 /// Runs a node until it is signalled or loses its session.
-pub async fn run(ServeCommand { args, mut flags }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
+pub async fn run(
+    ServeCommand { args, mut flags, config: _ }: ServeCommand,
+    env: Env,
+) -> anyhow::Result<Exit> {
     let (dump, with_stdin) = (args.dump_config, args.exit_with_stdin);
     let config = args.config()?;
     flags.check(&config)?;

@@ -1,6 +1,6 @@
 //! `headwater upgrade status` and `headwater upgrade finalize`.
 
-use crate::client::{AdminArgs, AdminClient, decode};
+use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, table};
 use anyhow::ensure;
@@ -21,7 +21,7 @@ pub struct UpgradeArgs {
     #[command(subcommand)]
     command: UpgradeCommand,
     #[command(flatten)]
-    admin: AdminArgs,
+    admin: AdminFlags,
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -36,7 +36,7 @@ enum UpgradeCommand {
 }
 
 pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyhow::Result<Exit> {
-    let client = AdminClient::new(env, &admin)?;
+    let client = admin.client(env)?;
     let body = match command {
         UpgradeCommand::Status => call(&client, Method::GET, "/admin/upgrade").await?,
         UpgradeCommand::Finalize => {
@@ -44,7 +44,7 @@ pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyho
         }
     };
     match command {
-        _ if admin.json => print_json(&body),
+        _ if admin.json() => print_json(&body),
         UpgradeCommand::Status => out!("{}", render_status(&decode(&body)?)),
         UpgradeCommand::Finalize => {
             let FinalizeResponse { cluster_version, archived_index } = decode(&body)?;

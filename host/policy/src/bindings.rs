@@ -9,7 +9,7 @@ use v2::routing as wit_routing;
 /// The WIT package of policies.
 pub(crate) const PACKAGE: &str = "headwater:policy";
 /// The supported versions of the package.
-pub(crate) const VERSIONS: [&str; 2] = ["0.2.0", "0.3.0"];
+pub const VERSIONS: [&str; 2] = ["0.2.0", "0.3.0"];
 
 /// Generates the bindings of one version, with conversions for the records that all versions share.
 macro_rules! bindings {

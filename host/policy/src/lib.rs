@@ -38,6 +38,8 @@ mod time_budget;
 mod trial;
 mod validation;
 
+#[doc(hidden)]
+pub use bindings::VERSIONS as INTERFACE_VERSIONS;
 pub use check::{CheckError, Description, Report, check};
 #[doc(hidden)]
 pub use code::limit_compiler_memory;

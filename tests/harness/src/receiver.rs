@@ -228,6 +228,8 @@ async fn take(
     script.calls.push(Call { body, signature: signature.unwrap_or_default().to_owned() });
     let mut answer = Response::new(Full::new(Bytes::from(script.body.to_string())));
     *answer.status_mut() = script.status;
+    // Lets it stand in for a node that accepts an append.
+    answer.headers_mut().insert("stream-next-offset", 0.into());
     if let Some(location) = script.location.as_ref().and_then(|it| it.parse().ok()) {
         answer.headers_mut().insert("location", location);
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 /// The host crates, lowest first, and the host crates that each may use besides [`FOUNDATION`].
 const LAYERS: &[(&str, &str)] = &[
+    ("client", ""),
     ("policy", ""),
     ("raft", ""),
     ("store", ""),
@@ -22,7 +23,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("http", "auth peer policy protocol raft stream subscriptions"),
     ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls"),
     ("server", "admin api archive auth control http peer policy protocol raft store stream subscriptions tls"),
-    ("cli", "api policy protocol recovery server store tls"),
+    ("cli", "api client policy protocol recovery server store tls"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
 

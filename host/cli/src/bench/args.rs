@@ -1,8 +1,10 @@
 //! Arguments of the benchmarks.
 
 use super::{archive, failover, readers, restore, routing};
+use crate::credentials::Credentials;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use headwater_client::internal::{node_url, parse_url};
 use headwater_node_api::values::duration;
 use http::{HeaderName, HeaderValue};
 use std::path::PathBuf;
@@ -17,7 +19,7 @@ pub struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
     /// URL under which to create streams, on any node or any other Durable Streams server.
-    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437", value_parser = crate::address::node_url)]
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437", value_parser = node_url)]
     pub url: String,
     /// Number of connections, each with one request in flight.
     #[arg(long, value_name = "N", default_value_t = 64)]
@@ -47,6 +49,8 @@ pub struct BenchArgs {
     /// Add a header to requests to the host and port of --url. Repeatable.
     #[arg(long, value_name = "NAME:VALUE", value_parser = header)]
     pub header: Vec<(HeaderName, HeaderValue)>,
+    #[command(flatten)]
+    pub(super) credentials: Credentials,
     /// Keep the benchmark's streams instead of deleting them.
     #[arg(long)]
     pub keep: bool,
@@ -72,7 +76,7 @@ impl BenchArgs {
             "--connections must be below {limit} with an open file limit of {open_files}; raise `ulimit -n`"
         );
         ensure!(
-            !crate::transport::parse_url(&self.url)?.authority().contains('@'),
+            !parse_url(&self.url)?.authority().contains('@'),
             "--url must not contain credentials; use --header 'Authorization: ...'"
         );
         Ok(())

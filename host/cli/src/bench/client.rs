@@ -1,22 +1,25 @@
 //! The HTTP client of one benchmark worker. It keeps one connection per node, sends one request at a time and
 //! never retries.
 
-use crate::transport::{Connector, check_redirect, parse_url};
-use anyhow::{Context, anyhow, bail};
+use crate::remedy;
+use anyhow::{Context, bail};
 use bytes::Bytes;
+use headwater_client::internal::{
+    Connector, FOLLOW_REDIRECTS, Roots, check_redirect, check_token_redirect, parse_url,
+};
 use headwater_env::Env;
-use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
-use tower::Service;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 5;
 /// How much of an error response is quoted.
 const MAX_ERROR_BYTES: usize = 300;
+const NEEDS_TOKEN: &str = "; pass a token that may create, append, read and delete with --token-file FILE";
 
 /// A response whose body has been read and discarded.
 #[derive(Debug)]
@@ -44,7 +47,8 @@ impl Response {
         }
         let Response { method, url, status, error, .. } = self;
         let separator = if error.is_empty() { "" } else { ": " };
-        bail!("{method} {url} returned {status}{separator}{}", String::from_utf8_lossy(&error).trim())
+        let remedy = if matches!(status.as_u16(), 401 | 403) { NEEDS_TOKEN } else { "" };
+        bail!("{method} {url} returned {status}{separator}{}{remedy}", String::from_utf8_lossy(&error).trim())
     }
 }
 
@@ -54,6 +58,9 @@ pub struct Connection {
     pub forwarded_for: Option<Ipv4Addr>,
     /// Extra headers, and the only server that receives them: they may be credentials.
     pub headers: Option<Arc<(Uri, HeaderMap)>>,
+    /// The `Authorization` value for every request. It limits which redirects are followed.
+    pub token: Option<HeaderValue>,
+    pub roots: Roots,
     env: Env,
     open: Vec<(Uri, SendRequest<Full<Bytes>>)>,
 }
@@ -61,7 +68,8 @@ pub struct Connection {
 impl Connection {
     /// Creates a client that connects on first use.
     pub fn new(env: &Env) -> Connection {
-        Connection { forwarded_for: None, headers: None, env: env.clone(), open: Vec::new() }
+        let (env, roots) = (env.clone(), Roots::default());
+        Connection { forwarded_for: None, headers: None, token: None, roots, env, open: Vec::new() }
     }
 
     /// Connects to a server ahead of the first request.
@@ -95,11 +103,7 @@ impl Connection {
         for _ in 0..=MAX_REDIRECTS {
             match self.send(method, &url, body.clone()).await? {
                 Reply::Response(response) => return Ok(response),
-                Reply::Redirect(_, location) => {
-                    let next = parse_url(&url)?.join(&location).context("invalid Location header")?;
-                    check_redirect(&url, next.as_str())?;
-                    url = next.into();
-                }
+                Reply::Redirect(_, next) => url = next,
             }
         }
         bail!("more than {MAX_REDIRECTS} redirects")
@@ -117,6 +121,9 @@ impl Connection {
         }
         if let Some(client) = self.forwarded_for {
             request = request.header("x-forwarded-for", client.to_string());
+        }
+        if let Some(token) = &self.token {
+            request = request.header(header::AUTHORIZATION, token).header(FOLLOW_REDIRECTS, 1);
         }
         let mut request = request.body(Full::new(body))?;
         if let Some((server, headers)) = self.headers.as_deref()
@@ -142,7 +149,12 @@ impl Connection {
         let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         if matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
             let location = text("location").context("redirect has no Location header")?;
-            return Ok(Reply::Redirect(status, location.to_owned()));
+            let next = parse_url(url)?.join(location).context("invalid Location header")?;
+            match self.token {
+                Some(_) => check_token_redirect(url, next.as_str(), response.headers())?,
+                None => check_redirect(url, next.as_str())?,
+            }
+            return Ok(Reply::Redirect(status, next.into()));
         }
         Ok(Reply::Response(Response {
             status,
@@ -163,8 +175,8 @@ impl Connection {
             }
             self.open.swap_remove(index);
         }
-        let socket =
-            Connector::new(self.env.clone()).call(uri.clone()).await.map_err(|error| anyhow!(error))?;
+        let socket = Connector::new(self.env.clone(), self.roots.clone()).connect(uri).await;
+        let socket = socket.map_err(|error| remedy::connection(&error))?;
         let (mut sender, driver) = handshake(Box::new(socket)).await?;
         tokio::spawn(driver);
         sender.ready().await?;

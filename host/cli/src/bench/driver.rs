@@ -5,8 +5,9 @@ use super::measurement::Measurement;
 use super::progress::Progress;
 use super::schedule::Schedule;
 use futures_util::future::join_all;
+use headwater_client::internal::Roots;
 use headwater_env::Env;
-use http::{HeaderMap, Uri};
+use http::{HeaderMap, HeaderValue, Uri};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -35,6 +36,9 @@ pub struct Driver {
     pub connections: usize,
     /// Extra headers, and the server that receives them.
     pub headers: Option<Arc<(Uri, HeaderMap)>>,
+    /// The `Authorization` value for the server and the nodes that it redirects to.
+    pub token: Option<HeaderValue>,
+    pub roots: Roots,
     /// Ends a run early. Requests in flight still finish, so that cleanup cannot overtake a create.
     pub stop: CancellationToken,
     /// The name under which progress is printed.
@@ -53,7 +57,15 @@ struct Run {
 impl Driver {
     /// Creates a driver that prints nothing.
     pub fn new(env: &Env, connections: usize) -> Driver {
-        Driver { env: env.clone(), connections, headers: None, stop: CancellationToken::new(), label: None }
+        Driver {
+            env: env.clone(),
+            connections,
+            headers: None,
+            token: None,
+            roots: Roots::default(),
+            stop: CancellationToken::new(),
+            label: None,
+        }
     }
 
     /// The same driver, printing its progress every second.
@@ -91,9 +103,17 @@ impl Driver {
         sum
     }
 
-    async fn connect(&self, servers: &[Uri]) -> Connection {
+    /// A client with this driver's headers and credentials.
+    pub fn connection(&self) -> Connection {
         let mut connection = Connection::new(&self.env);
         connection.headers.clone_from(&self.headers);
+        connection.token.clone_from(&self.token);
+        connection.roots = self.roots.clone();
+        connection
+    }
+
+    async fn connect(&self, servers: &[Uri]) -> Connection {
+        let mut connection = self.connection();
         for server in servers {
             // The first request reports a failure.
             let _ = self.stop.run_until_cancelled(connection.connect(server)).await;

@@ -4,7 +4,6 @@
 
 use super::args::BenchArgs;
 use super::baseline;
-use super::client::Connection;
 use super::driver::Driver;
 use super::measurement::Measurement;
 use super::report::Report;
@@ -14,9 +13,10 @@ use super::workload::{Append, CatchUp};
 use crate::output::format::{plural, sanitize};
 use crate::shutdown::stop_signal;
 use anyhow::{Context, anyhow, ensure};
+use headwater_client::internal::bearer;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use http::Uri;
+use http::{HeaderMap, Uri, header};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -42,10 +42,17 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
 /// Measures the server, then deletes the streams whatever the outcome.
 pub async fn benchmark(args: &BenchArgs, env: &Env, stop: &CancellationToken) -> anyhow::Result<Report> {
     let server: Uri = args.url.parse().context("invalid --url: percent-encode its path")?;
-    let connected = stop.run_until_cancelled(Connection::new(env).connect(&server)).await;
+    let headers: HeaderMap = args.header.iter().cloned().collect();
+    let token = args.credentials.token(env)?.filter(|_| !headers.contains_key(header::AUTHORIZATION));
+    let driver = Driver {
+        headers: Some(Arc::new((server.clone(), headers))),
+        token: token.as_deref().map(bearer).transpose()?,
+        roots: args.credentials.ca.roots(env)?,
+        stop: stop.clone(),
+        ..Driver::new(env, args.connections)
+    };
+    let connected = stop.run_until_cancelled(driver.connection().connect(&server)).await;
     connected.context("interrupted")?.map_err(|error| anyhow!("{error:#}; check --url"))?;
-    let headers = Some(Arc::new((server, args.header.iter().cloned().collect())));
-    let driver = Driver { headers, stop: stop.clone(), ..Driver::new(env, args.connections) };
     // One path segment, because the protocol does not require servers to support more.
     let prefix = format!("{}/bench-{:012x}-", args.url, env.entropy.u64() >> 16);
     note!("streams: {}*", sanitize(&prefix));

@@ -1,7 +1,7 @@
 //! Arguments of the cluster administration commands.
 
 use crate::address::stream_path;
-use crate::client::AdminArgs;
+use crate::client::AdminFlags;
 use clap::Subcommand;
 use headwater_node_api::values::{LabelList, duration, label_list, size};
 use std::time::Duration;
@@ -18,12 +18,12 @@ pub enum ClusterCommand {
     /// Show the cluster's leader, members, stream counts and active policy.
     Cluster {
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// List nodes with their state, slots, streams, load and labels.
     Nodes {
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Show a stream's owner, epoch and retained range.
     Stream {
@@ -34,7 +34,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Show who chose a stream's owner and why, its recent moves, and what the policy would decide now.
     Explain {
@@ -42,12 +42,12 @@ pub enum ClusterCommand {
         #[arg(value_parser = stream_path)]
         name: String,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// List subscriptions with their targets and delivery status.
     Subscriptions {
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Set a node's capacity weight. Existing streams are not transferred.
     Slots {
@@ -56,7 +56,7 @@ pub enum ClusterCommand {
         /// Capacity weight. A node with 0 slots is assigned no new streams.
         slots: u32,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Set or remove node labels, which policies can use for placement.
     ///
@@ -71,7 +71,7 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "K")]
         remove: Vec<String>,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Stop placing streams on a node and transfer its streams to other nodes.
     Drain {
@@ -81,14 +81,14 @@ pub enum ClusterCommand {
         #[arg(long)]
         wait: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Stop draining a node and cancel the drain's pending transfers.
     Undrain {
         /// Node ID.
         id: u64,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Evict a failed node. Other nodes recover its streams.
     Evict {
@@ -98,7 +98,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Drain a node, take its vote and keep it out of the cluster.
     ///
@@ -112,14 +112,14 @@ pub enum ClusterCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Let a removed node join the cluster again at its next start.
     Readmit {
         /// Node ID.
         id: u64,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Transfer a stream to another node.
     Transfer {
@@ -139,7 +139,7 @@ pub enum ClusterCommand {
         #[arg(long, conflicts_with_all = ["to", "wait", "force"])]
         cancel: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Set or show a stream's retention limits. Omitted limits are unchanged.
     Retain {
@@ -156,7 +156,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         forever: bool,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Delete a stream's oldest data now. Reads of trimmed offsets return 410 Gone.
     #[command(group(clap::ArgGroup::new("cutoff").required(true)))]
@@ -175,7 +175,7 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "SIZE", group = "cutoff", value_parser = size)]
         keep: Option<u64>,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Choose which node's metadata to keep when replicas have diverged without a majority.
     ///
@@ -187,7 +187,7 @@ pub enum ClusterCommand {
         /// node.
         id: u64,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
     /// Transfer the fewest streams needed to restore each node's share, by slots or by the active policy.
     Rebalance {
@@ -208,6 +208,6 @@ pub enum ClusterCommand {
         #[arg(requires = "auto", conflicts_with_all = ["dry_run", "status"])]
         cooldown: Option<Duration>,
         #[command(flatten)]
-        admin: AdminArgs,
+        admin: AdminFlags,
     },
 }

@@ -12,7 +12,7 @@ mod wait;
 
 pub use args::ClusterCommand;
 
-use crate::client::{AdminArgs, AdminClient};
+use crate::client::AdminFlags;
 use crate::output::show;
 use headwater_env::Env;
 use headwater_node_api::Exit;
@@ -22,18 +22,18 @@ use headwater_node_api::values::show_duration;
 
 /// Runs a cluster administration command.
 pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
-    let client = |admin: &AdminArgs| AdminClient::new(env.clone(), admin);
+    let client = |admin: &AdminFlags| admin.client(env.clone());
     match command {
-        ClusterCommand::Cluster { admin } => status::cluster(&client(&admin)?, admin.json).await?,
-        ClusterCommand::Nodes { admin } => status::nodes(&client(&admin)?, admin.json).await?,
+        ClusterCommand::Cluster { admin } => status::cluster(&client(&admin)?, admin.json()).await?,
+        ClusterCommand::Nodes { admin } => status::nodes(&client(&admin)?, admin.json()).await?,
         ClusterCommand::Subscriptions { admin } => {
-            status::subscriptions(&client(&admin)?, admin.json).await?
+            status::subscriptions(&client(&admin)?, admin.json()).await?
         }
         ClusterCommand::Slots { id, slots, admin } => {
-            show(&nodes::set_slots(&client(&admin)?, id, slots).await?, admin.json);
+            show(&nodes::set_slots(&client(&admin)?, id, slots).await?, admin.json());
         }
         ClusterCommand::Label { id, labels, remove, admin } => {
-            show(&nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?, admin.json);
+            show(&nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?, admin.json());
         }
         ClusterCommand::Drain { id, wait, admin } => {
             let client = client(&admin)?;
@@ -41,29 +41,29 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             if wait {
                 node = wait::for_drain(&client, &env, id).await?;
             }
-            show(&node, admin.json);
+            show(&node, admin.json());
         }
         ClusterCommand::Undrain { id, admin } => {
-            show(&nodes::set_draining(&client(&admin)?, id, false).await?, admin.json);
+            show(&nodes::set_draining(&client(&admin)?, id, false).await?, admin.json());
         }
         ClusterCommand::Evict { id, force, admin } => {
-            show(&nodes::evict(&client(&admin)?, id, force).await?, admin.json);
+            show(&nodes::evict(&client(&admin)?, id, force).await?, admin.json());
         }
         ClusterCommand::Remove { id, force, admin } => {
-            show(&removal::remove(&client(&admin)?, &env, id, force).await?, admin.json);
+            show(&removal::remove(&client(&admin)?, &env, id, force).await?, admin.json());
         }
         ClusterCommand::Readmit { id, admin } => {
-            show(&removal::readmit(&client(&admin)?, id).await?, admin.json);
+            show(&removal::readmit(&client(&admin)?, id).await?, admin.json());
         }
         ClusterCommand::KeepState { id, admin } => {
-            nodes::keep_state(&client(&admin)?, id, admin.json).await?
+            nodes::keep_state(&client(&admin)?, id, admin.json()).await?
         }
         ClusterCommand::Stream { name, accept_loss, admin } => {
             let client = client(&admin)?;
             if accept_loss {
                 streams::accept_loss(&client, &name).await?;
             }
-            show(&streams::get(&client, &name).await?, admin.json);
+            show(&streams::get(&client, &name).await?, admin.json());
         }
         ClusterCommand::Transfer { name, to: Some(to), wait, force, cancel: _, admin } => {
             let client = client(&admin)?;
@@ -71,30 +71,32 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             if wait {
                 stream = wait::for_transfer(&client, &env, &name, to).await?;
             }
-            show(&stream, admin.json);
+            show(&stream, admin.json());
         }
         ClusterCommand::Transfer { name, to: None, admin, .. } => {
-            show(&streams::cancel_transfer(&client(&admin)?, &name).await?, admin.json);
+            show(&streams::cancel_transfer(&client(&admin)?, &name).await?, admin.json());
         }
         ClusterCommand::Retain { name, age, bytes, forever, admin } => {
             let limits = RetentionRequest { age: age.map(show_duration), bytes };
-            show(&streams::retain(&client(&admin)?, &name, limits, forever).await?, admin.json);
+            show(&streams::retain(&client(&admin)?, &name, limits, forever).await?, admin.json());
         }
         ClusterCommand::Trim { name, before, older_than, keep, admin } => {
             let request = TrimRequest { before, older_than: older_than.map(show_duration), keep };
-            show(&streams::trim(&client(&admin)?, &name, &request).await?, admin.json);
+            show(&streams::trim(&client(&admin)?, &name, &request).await?, admin.json());
         }
-        ClusterCommand::Explain { name, admin } => explain::run(&client(&admin)?, &name, admin.json).await?,
+        ClusterCommand::Explain { name, admin } => {
+            explain::run(&client(&admin)?, &name, admin.json()).await?
+        }
         ClusterCommand::Rebalance { auto: Some(mode), budget, cooldown, admin, .. } => {
             let enabled = mode == args::Switch::On;
             let request = AutoRebalanceRequest { enabled, budget, cooldown: cooldown.map(show_duration) };
-            show(&client(&admin)?.submit("/admin/rebalance/auto", &request).await?, admin.json);
+            show(&client(&admin)?.submit("/admin/rebalance/auto", &request).await?, admin.json());
         }
         ClusterCommand::Rebalance { status: true, admin, .. } => {
-            balance::status(&client(&admin)?, admin.json).await?
+            balance::status(&client(&admin)?, admin.json()).await?
         }
         ClusterCommand::Rebalance { dry_run, admin, .. } => {
-            rebalance::run(&client(&admin)?, &env, dry_run, admin.json).await?;
+            rebalance::run(&client(&admin)?, &env, dry_run, admin.json()).await?;
         }
     }
     Ok(Exit::Done)

@@ -1,7 +1,7 @@
 //! Arguments of the policy commands.
 
 use super::{build, new, simulate, test};
-use crate::client::AdminArgs;
+use crate::client::AdminFlags;
 use clap::{Args, Subcommand};
 use headwater_node_api::policies::FailureMode;
 use std::num::NonZeroU32;
@@ -13,7 +13,7 @@ pub struct PolicyArgs {
     #[command(subcommand)]
     pub(super) command: PolicyCommand,
     #[command(flatten)]
-    pub(super) admin: AdminArgs,
+    pub(super) admin: AdminFlags,
 }
 
 #[derive(Subcommand, Clone, Debug)]

@@ -1,14 +1,12 @@
 //! `headwater append`.
 
-use super::client::{LONG_RETRY_TIMEOUT, StreamClient};
-use super::lines::{Batch, Batcher, json_text};
-use crate::paths;
+use super::lines::{Lines, json_text};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use headwater_node_protocol::headers::names;
+use headwater_client::{AppendOptions, ErrorKind, Producer, Stream};
 use headwater_node_protocol::limits::MAX_BODY;
 use headwater_node_protocol::media::is_json;
-use http::{HeaderName, Method, StatusCode, header};
+use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -42,79 +40,95 @@ async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin
 
 /// Appends each line exactly once. A pipe cannot be reread, so this retries as an idempotent producer.
 pub async fn append_lines(
-    client: &StreamClient,
-    name: &str,
+    stream: Stream,
     file: Option<PathBuf>,
     content_type: Option<String>,
 ) -> anyhow::Result<()> {
     let input = open(file).await?;
-    let path = paths::stream(name);
-    let content_type = match content_type {
-        Some(content_type) => content_type,
-        None => fetch_content_type(client, &path).await?,
+    let content_type = resolve_content_type(&stream, content_type).await?;
+    let lines = Lines::new(input, is_json(&content_type));
+    let producer = stream.with_content_type(content_type).producer().await?;
+    let mut pending = PendingLines::default();
+    let sent = tokio::select! {
+        sent = send_lines(lines, &producer, &mut pending) => sent,
+        _ = producer.failed() => Ok(()),
     };
-    let mut batches = Batcher::new(input, is_json(&content_type));
-    let mut sent = 0_u64;
-    while let Some(Batch { first_line, body }) = batches.next().await? {
-        let headers = [
-            (header::CONTENT_TYPE, content_type.clone()),
-            (names::PRODUCER_ID, format!("headwater-{}", client.id())),
-            (names::PRODUCER_EPOCH, "0".to_owned()),
-            (names::PRODUCER_SEQ, sent.to_string()),
-        ];
-        let appended = async {
-            client
-                .send_with_retries(Method::POST, &path, &headers, body.into(), LONG_RETRY_TIMEOUT)
-                .await?
-                .error_for_status()
-                .await
-        };
-        appended.await.with_context(|| format!("cannot append from line {first_line}"))?;
-        sent += 1;
+    // The lines before an invalid one are still stored.
+    let flushed = producer.flush().await;
+    flushed.with_context(|| format!("cannot append from line {}", pending.first(&producer)))?;
+    sent
+}
+
+/// The numbers of the lines that a producer has accepted but not stored. Skipped lines leave gaps.
+#[derive(Default)]
+struct PendingLines {
+    numbers: VecDeque<u64>,
+    stored: u64,
+}
+
+impl PendingLines {
+    /// Forgets the stored lines, and returns the number of the next.
+    fn first(&mut self, producer: &Producer) -> u64 {
+        let stored = producer.stored();
+        self.numbers.drain(..(stored - self.stored) as usize);
+        self.stored = stored;
+        self.numbers.front().copied().unwrap_or_default()
+    }
+}
+
+async fn send_lines(
+    mut lines: Lines<impl AsyncRead + Unpin>,
+    producer: &Producer,
+    pending: &mut PendingLines,
+) -> anyhow::Result<()> {
+    while let Some((number, record)) = lines.next().await? {
+        if let Err(error) = producer.send(record).await {
+            // A position refers to the record, which has only one line.
+            bail!("stopped before line {number}: {}", error.to_string().replace("at line 1 ", "at "));
+        }
+        pending.numbers.push_back(number);
+        pending.first(producer);
     }
     Ok(())
 }
 
 /// Appends one record. Uses no producer, because a script that calls this in a loop would reach their limit.
 pub async fn append(
-    client: &StreamClient,
-    name: &str,
+    mut stream: Stream,
     mut body: Bytes,
     content_type: Option<String>,
     seq: Option<String>,
     close: bool,
 ) -> anyhow::Result<()> {
-    let path = paths::stream(name);
-    if body.is_empty() && !close {
-        bail!("nothing to append: the input is empty");
-    }
-    let mut headers: Vec<(HeaderName, String)> = Vec::new();
     if !body.is_empty() {
-        let content_type = match content_type {
-            Some(content_type) => content_type,
-            None => fetch_content_type(client, &path).await?,
-        };
+        let content_type = resolve_content_type(&stream, content_type).await?;
         if is_json(&content_type) {
             body = body.slice_ref(json_text(&body)?);
         }
-        headers.push((header::CONTENT_TYPE, content_type));
+        stream = stream.with_content_type(content_type);
     }
-    headers.extend(seq.map(|seq| (names::SEQ, seq)));
-    if close {
-        headers.push((names::CLOSED, "true".to_owned()));
+    ensure!(close || !body.is_empty(), "nothing to append: the input is empty");
+    let mut options = AppendOptions::default().close(close);
+    if let Some(seq) = seq {
+        options = options.seq(seq);
     }
-    let response = client.send(Method::POST, &path, &headers, body).await?.error_for_status().await?;
-    note!("next offset {}", response.header(&names::NEXT_OFFSET).unwrap_or("unknown"));
+    let offset = stream.append_with(body, options).await?;
+    note!("next offset {offset}");
     Ok(())
 }
 
-async fn fetch_content_type(client: &StreamClient, path: &str) -> anyhow::Result<String> {
-    let response = client.head(path).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        bail!("the stream does not exist: create it first ({})", response.url);
+async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow::Result<String> {
+    if let Some(content_type) = given {
+        return Ok(content_type);
     }
-    let response = response.error_for_status().await?;
-    let content_type =
-        response.header(&header::CONTENT_TYPE).context("response has no Content-Type header")?;
-    Ok(content_type.to_owned())
+    match stream.head().await {
+        Ok(metadata) => Ok(metadata.content_type),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            bail!("the stream does not exist: create it first ({})", stream.url())
+        }
+        Err(error) if error.kind() == ErrorKind::Forbidden => {
+            Err(error).context("cannot look up the content type, which --content-type would skip")
+        }
+        Err(error) => Err(error.into()),
+    }
 }

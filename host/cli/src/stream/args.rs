@@ -1,6 +1,7 @@
 //! Arguments of the stream commands.
 
-use crate::client::AdminArgs;
+use super::list::ListArgs;
+use crate::credentials::Credentials;
 use clap::{Args, Subcommand};
 use headwater_node_api::values::duration;
 use std::path::PathBuf;
@@ -12,6 +13,8 @@ pub struct UrlArgs {
     /// URL or HOST:PORT of any node in the cluster.
     #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
     pub url: String,
+    #[command(flatten)]
+    pub credentials: Credentials,
 }
 
 /// Stream commands.
@@ -89,14 +92,8 @@ pub enum StreamCommand {
         #[command(flatten)]
         node: UrlArgs,
     },
-    /// List streams by name, through the admin API.
-    Ls {
-        /// List only names with this prefix.
-        #[arg(default_value = "", value_parser = crate::address::stream_path)]
-        prefix: String,
-        #[command(flatten)]
-        admin: AdminArgs,
-    },
+    /// List streams by name, through the admin API or with a stream token.
+    Ls(ListArgs),
     /// Delete a stream and its data.
     Delete {
         /// Stream name, or its full URL.

@@ -1,19 +1,16 @@
 //! `headwater create` and `headwater delete`.
 
-use super::client::StreamClient;
 use crate::paths;
 use anyhow::bail;
-use bytes::Bytes;
+use headwater_client::{Expiry, Stream};
 use headwater_env::Env;
-use headwater_node_protocol::headers::names;
 use headwater_node_protocol::time;
-use http::{Method, StatusCode, header};
 
 pub async fn create(
-    client: &StreamClient,
+    stream: &Stream,
     env: &Env,
     name: &str,
-    content_type: String,
+    content_type: &str,
     ttl: Option<u64>,
     expires_at: Option<String>,
 ) -> anyhow::Result<()> {
@@ -25,18 +22,14 @@ pub async fn create(
     {
         bail!("--expires-at {at} is in the past");
     }
-    let mut headers = vec![(header::CONTENT_TYPE, content_type)];
-    headers.extend(ttl.map(|seconds| (names::TTL, seconds.to_string())));
-    headers.extend(expires_at.map(|at| (names::EXPIRES_AT, at)));
-    let response = client.send(Method::PUT, &paths::stream(name), &headers, Bytes::new()).await?;
-    let response = response.error_for_status().await?;
-    let outcome = if response.status == StatusCode::CREATED { "created" } else { "already exists:" };
-    note!("{outcome} {}", paths::display(&response.url));
+    let expiry = ttl.map(Expiry::Ttl).or(expires_at.map(Expiry::At)).unwrap_or_default();
+    let outcome = if stream.create_with(content_type, expiry).await? { "created" } else { "already exists:" };
+    note!("{outcome} {}", paths::display(&stream.url()));
     Ok(())
 }
 
-pub async fn delete(client: &StreamClient, name: &str) -> anyhow::Result<()> {
-    let response = client.send(Method::DELETE, &paths::stream(name), &[], Bytes::new()).await?;
-    note!("deleted {}", paths::display(&response.error_for_status().await?.url));
+pub async fn delete(stream: &Stream) -> anyhow::Result<()> {
+    stream.delete().await?;
+    note!("deleted {}", paths::display(&stream.url()));
     Ok(())
 }

@@ -2,62 +2,48 @@
 
 mod append;
 mod args;
-mod client;
+mod connect;
 mod inspect;
 mod lifecycle;
 mod lines;
+mod list;
 mod read;
-mod response;
-mod retry;
 
 pub use args::StreamCommand;
 
 use crate::address::locate_stream;
-use crate::client::AdminClient;
+use crate::{paths, remedy};
 use args::UrlArgs;
-use client::StreamClient;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 
 /// Runs a stream command.
 pub async fn run(command: StreamCommand, env: Env) -> anyhow::Result<Exit> {
-    let locate = |name: String, node: UrlArgs| {
-        let (node, name) = locate_stream(&name, &node.url)?;
-        anyhow::Ok((StreamClient::new(env.clone(), node)?, name.to_owned()))
+    dispatch(command, env).await.map(|()| Exit::Done).map_err(remedy::stream)
+}
+
+async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
+    let open = |name: &str, node: &UrlArgs| {
+        let (url, name) = locate_stream(name, &node.url)?;
+        anyhow::Ok(connect::connect(&env, url, &node.credentials)?.stream_at(paths::stream(name)))
     };
     match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, node } => {
-            let (client, name) = locate(name, node)?;
-            lifecycle::create(&client, &env, &name, content_type, ttl, expires_at).await?;
+            let (stream, (_, name)) = (open(&name, &node)?, locate_stream(&name, &node.url)?);
+            lifecycle::create(&stream, &env, name, &content_type, ttl, expires_at).await
         }
         StreamCommand::Append { name, file, lines: true, content_type, node, .. } => {
-            let (client, name) = locate(name, node)?;
-            append::append_lines(&client, &name, file, content_type).await?;
+            append::append_lines(open(&name, &node)?, file, content_type).await
         }
         StreamCommand::Append { name, data, file, lines: false, content_type, seq, close, node } => {
-            let (client, name) = locate(name, node)?;
+            let stream = open(&name, &node)?;
             let record = append::read_record(data, file, close).await?;
-            append::append(&client, &name, record, content_type, seq, close).await?;
+            append::append(stream, record, content_type, seq, close).await
         }
-        StreamCommand::Read { name, offset, node } => {
-            let (client, name) = locate(name, node)?;
-            read::read(&client, &name, offset).await?;
-        }
-        StreamCommand::Tail { name, offset, node } => {
-            let (client, name) = locate(name, node)?;
-            read::tail(&client, &name, offset).await?;
-        }
-        StreamCommand::Head { name, json, node } => {
-            let (client, name) = locate(name, node)?;
-            inspect::head(&client, &name, json).await?;
-        }
-        StreamCommand::Ls { prefix, admin } => {
-            inspect::list(&AdminClient::new(env, &admin)?, &prefix, admin.json).await?;
-        }
-        StreamCommand::Delete { name, node } => {
-            let (client, name) = locate(name, node)?;
-            lifecycle::delete(&client, &name).await?;
-        }
+        StreamCommand::Read { name, offset, node } => read::read(&open(&name, &node)?, &offset).await,
+        StreamCommand::Tail { name, offset, node } => read::tail(&open(&name, &node)?, &offset).await,
+        StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
+        StreamCommand::Ls(args) => list::run(args, env).await,
+        StreamCommand::Delete { name, node } => lifecycle::delete(&open(&name, &node)?).await,
     }
-    Ok(Exit::Done)
 }

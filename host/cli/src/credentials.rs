@@ -1,0 +1,76 @@
+//! The flags that name trusted CAs and stream tokens.
+
+use anyhow::{Context, Result};
+use clap::Args;
+use headwater_client::internal::{Roots, bearer};
+use headwater_env::Env;
+use headwater_node_server::input::read_text;
+use std::path::{Path, PathBuf};
+
+/// Holds the token itself, so it has no flag: command lines are visible to other users.
+const TOKEN_VARIABLE: &str = "HEADWATER_TOKEN";
+
+/// The CAs to trust.
+#[derive(Args, Clone, Debug)]
+pub struct CaArgs {
+    /// PEM file with the CA certificates to trust for https:// URLs, instead of the system's.
+    #[arg(long, env = "HEADWATER_CA_FILE", value_name = "FILE", global = true)]
+    ca_file: Option<PathBuf>,
+}
+
+impl CaArgs {
+    pub fn roots(&self, env: &Env) -> Result<Roots> {
+        self.ca_file.as_deref().map_or_else(|| Ok(Roots::default()), |file| read_roots(env, file))
+    }
+}
+
+/// Reads a file of CA certificates.
+pub fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
+    Roots::from_pem(read_text(env, file)?.as_bytes())
+        .with_context(|| format!("cannot use {}", file.display()))
+}
+
+/// The flags for connecting to a client listener.
+#[derive(Args, Clone, Debug)]
+pub struct Credentials {
+    /// File containing the bearer token for streams. Defaults to the token in HEADWATER_TOKEN.
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub ca: CaArgs,
+}
+
+impl Credentials {
+    /// The stream token, if there is one.
+    pub fn token(&self, env: &Env) -> Result<Option<String>> {
+        let (token, source) = match (&self.token_file, token_variable()) {
+            (Some(file), _) => (read_text(env, file)?, file.display().to_string()),
+            (None, Some(token)) => (token, TOKEN_VARIABLE.to_owned()),
+            (None, None) => return Ok(None),
+        };
+        bearer(&token).with_context(|| format!("cannot use {source}"))?;
+        Ok(Some(token))
+    }
+}
+
+/// The value of `HEADWATER_TOKEN`, unless it is empty.
+pub fn token_variable() -> Option<String> {
+    let token = std::env::var_os(TOKEN_VARIABLE).filter(|token| !token.is_empty())?;
+    Some(token.to_string_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, CommandFactory};
+
+    #[test]
+    fn every_command_that_connects_takes_a_ca_and_a_token() {
+        fn check(command: &Command) -> usize {
+            let has = |flag| command.get_arguments().any(|arg| arg.get_long() == Some(flag));
+            let connects = has("url") || (has("admin") && command.get_name() != "serve");
+            assert!(!connects || (has("ca-file") && has("token-file")), "{}", command.get_name());
+            usize::from(connects) + command.get_subcommands().map(check).sum::<usize>()
+        }
+        assert!(check(&crate::Cli::command()) > 25);
+    }
+}

@@ -1,0 +1,158 @@
+//! The client and its settings.
+
+use crate::address::{node_url, stream_path};
+use crate::connector::Connector;
+use crate::owners::Owners;
+use crate::roots::Roots;
+use crate::session::{RetryObserver, Session};
+use crate::token::bearer;
+use crate::transport::Transport;
+use crate::{Error, Page, Result, Stream, list};
+use headwater_env::Env;
+use parking_lot::Mutex;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client for one cluster. Clones share their connections, token and known owners.
+#[derive(Clone)]
+pub struct Client {
+    session: Arc<Session>,
+}
+
+/// The settings of a [`Client`].
+#[must_use]
+pub struct Builder {
+    nodes: Vec<String>,
+    roots: Result<Roots>,
+    token: Option<String>,
+    retry_timeout: Duration,
+    reconnect_timeout: Duration,
+    on_retry: Option<RetryObserver>,
+    env: Option<Env>,
+    request_id: Option<u64>,
+}
+
+impl Client {
+    /// Creates a client with the default settings. It connects on first use.
+    pub fn new(url: impl Into<String>) -> Result<Client> {
+        Client::builder(url).build()
+    }
+
+    /// Starts with the URL of any node, or of a load balancer. The scheme defaults to `http`.
+    pub fn builder(url: impl Into<String>) -> Builder {
+        Builder {
+            nodes: vec![url.into()],
+            roots: Ok(Roots::default()),
+            token: None,
+            retry_timeout: Duration::from_secs(30),
+            reconnect_timeout: Duration::from_secs(600),
+            on_retry: None,
+            env: None,
+            request_id: None,
+        }
+    }
+
+    /// A handle to a stream, which need not exist yet.
+    ///
+    /// The name is a URL path, so `%` starts an escape. A missing leading slash is added, and characters that a
+    /// path cannot contain are escaped.
+    pub fn stream(&self, name: &str) -> Stream {
+        self.stream_at(stream_path(name))
+    }
+
+    /// A handle to the stream at a path that is sent byte for byte.
+    #[doc(hidden)]
+    pub fn stream_at(&self, path: String) -> Stream {
+        Stream::new(self.session.clone(), path)
+    }
+
+    /// Lists up to 1,000 streams whose names start with `prefix`. Pass [`Page::next`] as `after` to continue.
+    pub async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page> {
+        list::page(&self.session, &stream_path(prefix), after).await
+    }
+
+    /// Replaces the token, also for running tails and producers. Call it before a short-lived token expires.
+    pub fn set_token(&self, token: &str) -> Result<()> {
+        *self.session.token.lock() = Some(bearer(token)?);
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+impl Builder {
+    /// Adds another node of the cluster, to ask when the others fail.
+    pub fn node(mut self, url: impl Into<String>) -> Builder {
+        self.nodes.push(url.into());
+        self
+    }
+
+    /// Trusts only the CA certificates in this PEM text, instead of the system's.
+    pub fn ca_pem(self, pem: impl AsRef<[u8]>) -> Builder {
+        Builder { roots: Roots::from_pem(pem.as_ref()), ..self }
+    }
+
+    /// Sends a bearer token: a Headwater token or a JWT.
+    ///
+    /// The token follows a redirect to another origin only if a node issued it, and never from HTTPS or a
+    /// loopback address to plain HTTP on the network. The node is then asked to forward the request instead.
+    pub fn token(self, token: impl Into<String>) -> Builder {
+        Builder { token: Some(token.into()), ..self }
+    }
+
+    /// How long to retry a request after its first failure. The default is 30 s.
+    ///
+    /// A request fails sooner if the cluster has no quorum, or if `Retry-After` exceeds the remaining time.
+    pub fn retry_timeout(self, retry_timeout: Duration) -> Builder {
+        Builder { retry_timeout, ..self }
+    }
+
+    /// How long tails and producers retry, even without a quorum. The default is 10 minutes.
+    pub fn reconnect_timeout(self, reconnect_timeout: Duration) -> Builder {
+        Builder { reconnect_timeout, ..self }
+    }
+
+    /// Reports each new reason for retrying a request, with the time that is left. The function must not block.
+    pub fn on_retry(self, observer: impl Fn(&Error, Duration) + Send + Sync + 'static) -> Builder {
+        Builder { on_retry: Some(Box::new(observer)), ..self }
+    }
+
+    /// Replaces the clock, randomness and network.
+    #[doc(hidden)]
+    pub fn env(self, env: Env) -> Builder {
+        Builder { env: Some(env), ..self }
+    }
+
+    /// Trusts CAs that are already parsed.
+    #[doc(hidden)]
+    pub fn roots(self, roots: Roots) -> Builder {
+        Builder { roots: Ok(roots), ..self }
+    }
+
+    /// Gives all requests one ID, so that they can be traced through the nodes' logs together.
+    #[doc(hidden)]
+    pub fn request_id(self, id: u64) -> Builder {
+        Builder { request_id: Some(id), ..self }
+    }
+
+    /// Validates the settings and creates the client. It connects on first use.
+    pub fn build(self) -> Result<Client> {
+        let env = self.env.unwrap_or_else(Env::real);
+        let session = Session {
+            owners: Owners::new(self.nodes.iter().map(|url| node_url(url)).collect::<Result<_>>()?),
+            transport: Transport::pooled(Connector::new(env.clone(), self.roots?)),
+            token: Mutex::new(self.token.as_deref().map(bearer).transpose()?),
+            retry_timeout: self.retry_timeout,
+            reconnect_timeout: self.reconnect_timeout,
+            on_retry: self.on_retry,
+            request_id: self.request_id,
+            env,
+        };
+        Ok(Client { session: Arc::new(session) })
+    }
+}

@@ -1,0 +1,162 @@
+//! Opens connections through [`Env`], with TLS for `https` URLs.
+
+use crate::address::parse_url;
+use crate::roots::Roots;
+use crate::{Error, ErrorKind, Result};
+use headwater_env::{BoxFuture, Env};
+use http::Uri;
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::TokioIo;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{self, CertificateError};
+use tower::Service;
+
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Opens connections.
+#[derive(Clone)]
+pub struct Connector {
+    env: Env,
+    roots: Roots,
+    /// How long it took to establish the first connection.
+    first_connection: Arc<OnceLock<Duration>>,
+}
+
+impl Connector {
+    /// Creates a connector that trusts `roots`.
+    pub fn new(env: Env, roots: Roots) -> Connector {
+        Connector { env, roots, first_connection: Arc::default() }
+    }
+
+    /// Whether this connector or a clone of it has established a connection.
+    pub(crate) fn has_connected(&self) -> bool {
+        self.first_connection.get().is_some()
+    }
+
+    /// Connects to the server of a URL.
+    pub async fn connect(&self, uri: &Uri) -> Result<TokioIo<Socket>> {
+        // Unlike `Uri`, `Url` validates the port and knows each scheme's default.
+        let url = parse_url(&uri.to_string())?;
+        let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
+        let mut tls = None;
+        if url.scheme() == "https" {
+            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+                .map_err(|_| Error::input(format!("`{host}` is not a valid TLS server name")))?;
+            tls = Some((TlsConnector::from(self.roots.config()?), name));
+        }
+        let connect = async {
+            let tcp = self.env.net.connect(&format!("{host}:{port}")).await?;
+            io::Result::Ok(match tls {
+                Some((connector, name)) => Socket(Box::new(connector.connect(name, tcp).await?)),
+                None => Socket(tcp),
+            })
+        };
+        // A dead machine drops packets instead of refusing. The first connection calibrates for slow DNS.
+        let timeout = self.first_connection.get().map_or(FIRST_CONNECT_TIMEOUT, |it| *it + CONNECT_TIMEOUT);
+        let start = self.env.clock.monotonic();
+        let socket = self.env.timeout(timeout, connect).await;
+        let socket = socket.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
+        let socket = socket.map_err(|error| self.explain(&error))?;
+        self.first_connection.get_or_init(|| self.env.clock.monotonic() - start);
+        Ok(TokioIo::new(socket))
+    }
+
+    fn explain(&self, cause: &io::Error) -> Error {
+        let never_connected = !self.has_connected();
+        let error = match cause.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+            Some(cause) => explain_tls(cause),
+            None if never_connected && cause.kind() == io::ErrorKind::ConnectionRefused => {
+                Error::new(ErrorKind::Unreachable, "connection refused")
+            }
+            None => Error::new(ErrorKind::Unreachable, format!("the node is unreachable: {cause}")),
+        };
+        Error { io_kind: Some(cause.kind()), never_connected, ..error }
+    }
+}
+
+fn explain_tls(cause: &rustls::Error) -> Error {
+    use CertificateError::*;
+    let (kind, remedy) = match cause {
+        rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => (
+            ErrorKind::Tls,
+            "use a name that the certificate lists, in the URL and in the nodes' --advertise",
+        ),
+        rustls::Error::InvalidCertificate(
+            Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
+        ) => (ErrorKind::Tls, "renew the certificate, or correct this machine's clock"),
+        rustls::Error::InvalidCertificate(_) => {
+            (ErrorKind::UntrustedCertificate, "trust the CA that issued the server's certificate")
+        }
+        rustls::Error::InvalidMessage(_) => (ErrorKind::Tls, "if the server does not use TLS, use http://"),
+        _ => (ErrorKind::Tls, "check the server's TLS settings"),
+    };
+    Error::new(kind, cause.to_string()).hint(remedy)
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Socket>;
+    type Error = Error;
+    type Future = BoxFuture<'static, Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move { connector.connect(&uri).await })
+    }
+}
+
+/// Implements hyper-util's [`Connection`] for an [`Env`] connection.
+pub struct Socket(Box<dyn headwater_env::Connection>);
+
+impl Connection for Socket {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,115 @@
+//! The error type.
+
+use std::{fmt, io};
+
+/// The result of a client operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A failed operation, after any retries. Its message can quote the server, and never contains the token.
+#[derive(Clone, Debug)]
+pub struct Error {
+    pub(crate) kind: ErrorKind,
+    pub(crate) message: String,
+    pub(crate) status: Option<u16>,
+    pub(crate) earliest_offset: Option<String>,
+    pub(crate) io_kind: Option<io::ErrorKind>,
+    pub(crate) never_connected: bool,
+}
+
+/// The cause of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// An argument is invalid. Nothing was sent.
+    InvalidInput,
+    /// No connection could be established.
+    Unreachable,
+    /// The server's certificate is not from a trusted CA. See [`Builder::ca_pem`](crate::Builder::ca_pem).
+    UntrustedCertificate,
+    /// The TLS handshake failed for another reason, such as an expired certificate or a wrong name.
+    Tls,
+    /// The connection broke or timed out. A write may have taken effect.
+    Interrupted,
+    /// The server returned 5xx. A write may have taken effect.
+    Unavailable,
+    /// The token is missing, invalid, expired or revoked (401).
+    Unauthorized,
+    /// The token does not allow the operation on this stream (403).
+    Forbidden,
+    /// The stream does not exist (404).
+    NotFound,
+    /// The stream is closed to appends (409).
+    Closed,
+    /// The request conflicts with the stream's settings, offset or sequence numbers (409).
+    Conflict,
+    /// The stream was deleted, or the data at this offset was trimmed (410). See [`Error::earliest_offset`].
+    Gone,
+    /// A rate limit or the limit on producers was exceeded (429).
+    TooManyRequests,
+    /// Another producer has used this id with the same or a higher epoch.
+    Fenced,
+    /// The server rejected the request for another reason. See [`Error::status`].
+    Rejected,
+    /// The response is malformed, or is a redirect that is not safe to follow.
+    InvalidResponse,
+}
+
+impl Error {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
+        let message = message.into();
+        Error { kind, message, status: None, earliest_offset: None, io_kind: None, never_connected: false }
+    }
+
+    pub(crate) fn input(message: impl Into<String>) -> Error {
+        Error::new(ErrorKind::InvalidInput, message)
+    }
+
+    pub(crate) fn response(message: impl Into<String>) -> Error {
+        Error::new(ErrorKind::InvalidResponse, message)
+    }
+
+    /// Puts the operation in front of the message.
+    pub(crate) fn context(self, operation: impl fmt::Display) -> Error {
+        Error { message: format!("{operation}: {}", self.message), ..self }
+    }
+
+    /// Puts a remedy or a further cause behind the message.
+    pub(crate) fn hint(self, hint: &str) -> Error {
+        Error { message: format!("{}; {hint}", self.message), ..self }
+    }
+
+    /// The cause.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// The HTTP status, if the server returned an error.
+    pub fn status(&self) -> Option<u16> {
+        self.status
+    }
+
+    /// The offset from which a read can resume, if the requested data is [gone](ErrorKind::Gone).
+    pub fn earliest_offset(&self) -> Option<&str> {
+        self.earliest_offset.as_deref()
+    }
+
+    /// The kind of the underlying I/O error.
+    #[doc(hidden)]
+    pub fn io_kind(&self) -> Option<io::ErrorKind> {
+        self.io_kind
+    }
+
+    /// Whether the client's very first connection was refused.
+    #[doc(hidden)]
+    pub fn is_first_refusal(&self) -> bool {
+        self.never_connected && self.io_kind == Some(io::ErrorKind::ConnectionRefused)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}

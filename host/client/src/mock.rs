@@ -1,0 +1,76 @@
+//! Scripted HTTP servers on the simulated network.
+
+use crate::{Builder, Client};
+use headwater_env::sim::World;
+use headwater_env::{Env, Listener};
+use parking_lot::Mutex;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Closes the connection without a response.
+pub const BREAK: &str = "break";
+/// Keeps the connection open without a response.
+pub const HANG: &str = "hang";
+pub const STORED: &str = "200 OK\r\nstream-next-offset: 1";
+
+pub struct Network(World);
+
+/// The requests that a server has received, as text.
+#[derive(Clone, Default)]
+pub struct Requests(Arc<Mutex<Vec<String>>>);
+
+impl Requests {
+    pub fn all(&self) -> Vec<String> {
+        self.0.lock().clone()
+    }
+}
+
+impl Network {
+    pub fn new() -> Network {
+        Network(World::new(1))
+    }
+
+    pub fn env(&self) -> Env {
+        self.0.env("client")
+    }
+
+    /// A client of `http://a`.
+    pub fn client(&self) -> Builder {
+        Client::builder("http://a").env(self.env())
+    }
+
+    /// Serves one connection per script entry on port 80, and then refuses connections.
+    ///
+    /// An entry is a status with optional headers, and optionally an empty line and a body.
+    pub async fn serve(&self, host: &str, script: &[&str]) -> Requests {
+        let listener = self.0.env(host).net.bind(SocketAddr::from(([0, 0, 0, 0], 80))).await.unwrap();
+        let (script, requests) = (script.iter().map(|it| (*it).to_owned()).collect(), Requests::default());
+        tokio::spawn(play(listener, script, requests.clone()));
+        requests
+    }
+}
+
+async fn play(listener: Box<dyn Listener>, script: Vec<String>, requests: Requests) {
+    for entry in script {
+        let (mut connection, _) = listener.accept().await.unwrap();
+        let mut request = String::new();
+        while !request.ends_with("\r\n\r\n") {
+            request.push(connection.read_u8().await.unwrap().into());
+        }
+        let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        connection.read_exact(&mut body).await.unwrap();
+        requests.0.lock().push(request + str::from_utf8(&body).unwrap());
+        if entry == HANG {
+            tokio::spawn(async move { connection.read_u8().await });
+        } else if entry != BREAK {
+            let (head, body) = entry.split_once("\r\n\r\n").unwrap_or((&entry, ""));
+            let mut head = format!("HTTP/1.1 {head}\r\nconnection: close\r\n");
+            if !head.contains("content-length") {
+                head += &format!("content-length: {}\r\n", body.len());
+            }
+            connection.write_all(format!("{head}\r\n{body}").as_bytes()).await.unwrap();
+        }
+    }
+}

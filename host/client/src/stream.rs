@@ -1,0 +1,215 @@
+//! The operations on one stream.
+
+use crate::protocol::{CLOSED, EARLIEST, EXPECTED_OFFSET, EXPIRES_AT, MAX_BODY, SEQ, TTL};
+use crate::request::Request;
+use crate::session::Session;
+use crate::{Error, Producer, Reader, Result};
+use bytes::Bytes;
+use http::{Method, StatusCode, header};
+use parking_lot::Mutex;
+use std::fmt;
+use std::sync::Arc;
+
+/// A handle to a stream, from [`Client::stream`](crate::Client::stream). Cheap to clone.
+///
+/// An *offset* is an opaque token for a position in the stream. It can be stored and used later.
+#[derive(Clone)]
+pub struct Stream {
+    pub(crate) session: Arc<Session>,
+    pub(crate) path: Arc<str>,
+    content_type: Arc<Mutex<Option<String>>>,
+}
+
+/// When a stream is deleted automatically.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Expiry {
+    /// Never.
+    #[default]
+    Never,
+    /// After it has been idle for this many seconds.
+    Ttl(u64),
+    /// At an RFC 3339 time, such as `2030-01-31T12:00:00Z`.
+    At(String),
+}
+
+/// The result of [`Stream::head`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Metadata {
+    /// The content type. `application/json` streams hold messages, and all others hold bytes.
+    pub content_type: String,
+    /// The offset of the next append.
+    pub next_offset: String,
+    /// The first offset that can be read, if the stream was trimmed.
+    pub earliest_offset: Option<String>,
+    /// Whether the stream is closed to appends.
+    pub closed: bool,
+    /// When the stream is deleted automatically.
+    pub expiry: Expiry,
+}
+
+/// The conditions and effects of [`Stream::append_with`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct AppendOptions {
+    seq: Option<String>,
+    expected_offset: Option<String>,
+    close: bool,
+}
+
+impl AppendOptions {
+    /// Appends only if `seq` sorts after that of the previous append.
+    pub fn seq(self, seq: impl Into<String>) -> AppendOptions {
+        AppendOptions { seq: Some(seq.into()), ..self }
+    }
+
+    /// Appends only if the stream ends at `offset`.
+    pub fn expected_offset(self, offset: impl Into<String>) -> AppendOptions {
+        AppendOptions { expected_offset: Some(offset.into()), ..self }
+    }
+
+    /// Whether to close the stream in the same step.
+    pub fn close(self, close: bool) -> AppendOptions {
+        AppendOptions { close, ..self }
+    }
+}
+
+impl Stream {
+    pub(crate) fn new(session: Arc<Session>, path: String) -> Stream {
+        Stream { session, path: path.into(), content_type: Arc::default() }
+    }
+
+    /// Sets the content type for appends. Otherwise the first append looks it up, which a token must allow.
+    #[must_use]
+    pub fn with_content_type(self, content_type: impl Into<String>) -> Stream {
+        Stream { content_type: Arc::new(Mutex::new(Some(content_type.into()))), ..self }
+    }
+
+    /// The URL that the next request goes to: on the last known owner, or else on a configured node.
+    pub fn url(&self) -> String {
+        self.session.owners.route(&self.path).url
+    }
+
+    /// Creates the stream. Returns `false` if it already exists with the same settings.
+    pub async fn create(&self, content_type: &str) -> Result<bool> {
+        self.create_with(content_type, Expiry::Never).await
+    }
+
+    /// Like [`Stream::create`], with an expiry.
+    pub async fn create_with(&self, content_type: &str, expiry: Expiry) -> Result<bool> {
+        let mut request = Request::new(Method::PUT, &self.path);
+        request.header(header::CONTENT_TYPE, content_type)?;
+        match expiry {
+            Expiry::Never => {}
+            Expiry::Ttl(seconds) => request.header(TTL, &seconds.to_string())?,
+            Expiry::At(time) => request.header(EXPIRES_AT, &time)?,
+        }
+        let response = self.session.send(&request).await?;
+        *self.content_type.lock() = Some(content_type.to_owned());
+        Ok(response.status == StatusCode::CREATED)
+    }
+
+    /// Returns the stream's metadata.
+    pub async fn head(&self) -> Result<Metadata> {
+        let response = self.session.send(&Request::new(Method::HEAD, &self.path)).await?;
+        let ttl = response.header(&TTL).and_then(|seconds| seconds.parse().ok()).map(Expiry::Ttl);
+        let at = response.header(&EXPIRES_AT).map(|time| Expiry::At(time.to_owned()));
+        Ok(Metadata {
+            content_type: response.required_header(&header::CONTENT_TYPE)?.to_owned(),
+            next_offset: response.next_offset()?,
+            earliest_offset: response.header(&EARLIEST).map(str::to_owned),
+            closed: response.is_closed(),
+            expiry: ttl.or(at).unwrap_or_default(),
+        })
+    }
+
+    /// Appends up to 32 MiB, and returns the next offset once the data is durable. On a JSON stream, an array is
+    /// a batch of messages.
+    ///
+    /// After an [`Interrupted`](crate::ErrorKind::Interrupted) or [`Unavailable`](crate::ErrorKind::Unavailable)
+    /// error the data may have been stored. A [`Producer`] resolves that.
+    pub async fn append(&self, data: impl Into<Bytes>) -> Result<String> {
+        self.append_with(data, AppendOptions::default()).await
+    }
+
+    /// Like [`Stream::append`], with options. A condition that fails is a
+    /// [`Conflict`](crate::ErrorKind::Conflict).
+    pub async fn append_with(&self, data: impl Into<Bytes>, options: AppendOptions) -> Result<String> {
+        let mut request = Request::new(Method::POST, &self.path);
+        request.body = data.into();
+        check_size(&request.body)?;
+        if !request.body.is_empty() {
+            request.header(header::CONTENT_TYPE, &self.content_type().await?)?;
+        } else if options.close {
+            request.idempotent = options.seq.is_none() && options.expected_offset.is_none();
+        } else {
+            return Err(Error::input("nothing to append: the data is empty"));
+        }
+        let close = options.close.then(|| "true".to_owned());
+        for (name, value) in [(SEQ, options.seq), (EXPECTED_OFFSET, options.expected_offset), (CLOSED, close)]
+        {
+            if let Some(value) = value {
+                request.header(name, &value)?;
+            }
+        }
+        self.session.send(&request).await?.next_offset()
+    }
+
+    /// Closes the stream to appends for good, which ends its tails. Returns the final offset.
+    pub async fn close(&self) -> Result<String> {
+        self.append_with(Bytes::new(), AppendOptions::default().close(true)).await
+    }
+
+    /// Deletes the stream and its data.
+    pub async fn delete(&self) -> Result<()> {
+        self.session.send(&Request::new(Method::DELETE, &self.path)).await.map(drop)
+    }
+
+    /// Reads from [`START`](crate::START) or an earlier offset to the current end of the stream.
+    pub fn read(&self, offset: &str) -> Reader {
+        Reader::catch_up(self.clone(), offset)
+    }
+
+    /// Reads from [`START`](crate::START), [`NOW`](crate::NOW) or an earlier offset, and waits for new data
+    /// until the stream is closed. `NOW` is resolved before this returns.
+    pub async fn tail(&self, offset: &str) -> Result<Reader> {
+        Reader::live(self.clone(), offset).await
+    }
+
+    /// Starts a producer with a random id.
+    ///
+    /// A stream admits 10,000 producers per hour, so keep one for as long as there is data to send.
+    pub async fn producer(&self) -> Result<Producer> {
+        Ok(Producer::start(self.clone(), self.content_type().await?, None))
+    }
+
+    /// Starts a producer whose first append [fences](crate::ErrorKind::Fenced) those with the same id and a
+    /// lower epoch. Each start needs a higher epoch, below 2<sup>53</sup>, such as the time in milliseconds.
+    pub async fn named_producer(&self, id: &str, epoch: u64) -> Result<Producer> {
+        Ok(Producer::start(self.clone(), self.content_type().await?, Some((id.to_owned(), epoch))))
+    }
+
+    async fn content_type(&self) -> Result<String> {
+        let known = self.content_type.lock().clone();
+        if let Some(content_type) = known {
+            return Ok(content_type);
+        }
+        let content_type = self.head().await?.content_type;
+        *self.content_type.lock() = Some(content_type.clone());
+        Ok(content_type)
+    }
+}
+
+impl fmt::Debug for Stream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Stream").field(&self.path).finish()
+    }
+}
+
+pub fn check_size(record: &[u8]) -> Result<()> {
+    if record.len() > MAX_BODY {
+        return Err(Error::input(format!("the record exceeds the {} MiB limit", MAX_BODY >> 20)));
+    }
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! Sends single HTTP/1.1 requests.
+//!
+//! A stored name must be sent byte for byte. Clients built on `url::Url`, such as reqwest, rewrite
+//! `/a/../b` to `/b` and `/a\b` to `/a/b`, which can be other streams. hyper-util sends the path unchanged.
+
+use crate::connector::Connector;
+use crate::{Error, ErrorKind, Result};
+use bytes::Bytes;
+use http::uri::Scheme;
+use http::{Request, Response};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper_util::client::legacy::{self, Client};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use std::error::Error as _;
+use std::time::Duration;
+
+/// Below the idle timeouts of nodes and common proxies. A write that is sent just as the server closes the
+/// connection could not be retried safely.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends each request once. Does not follow redirects or use proxies.
+pub struct Transport {
+    client: Client<Connector, Full<Bytes>>,
+    connector: Connector,
+}
+
+impl Transport {
+    /// A transport that opens a new connection for each request.
+    pub fn new(connector: Connector) -> Transport {
+        let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector.clone());
+        Transport { client, connector }
+    }
+
+    /// A transport that reuses connections.
+    pub(crate) fn pooled(connector: Connector) -> Transport {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+        Transport { client: builder.build(connector.clone()), connector }
+    }
+
+    /// Whether any connection has been established, including its TLS handshake.
+    pub(crate) fn has_connected(&self) -> bool {
+        self.connector.has_connected()
+    }
+
+    /// Sends a request with an absolute URI, and returns once the response headers arrive.
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>> {
+        let is_plain = request.uri().scheme() == Some(&Scheme::HTTP);
+        self.client.request(request.map(Full::new)).await.map_err(|error| explain(&error, is_plain))
+    }
+}
+
+fn explain(error: &legacy::Error, is_plain: bool) -> Error {
+    let Some(cause) = error.source() else { return interrupted(error) };
+    if let Some(connect) = cause.downcast_ref::<Error>() {
+        return connect.clone();
+    }
+    if is_plain && cause.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+        return Error::response(cause.to_string()).hint("if the server uses TLS, use https://");
+    }
+    interrupted(cause)
+}
+
+/// The error of a broken connection, with the whole chain of causes.
+pub fn interrupted(error: &dyn std::error::Error) -> Error {
+    let (mut message, mut source) = (error.to_string(), error.source());
+    while let Some(cause) = source {
+        message = format!("{message}: {cause}");
+        source = cause.source();
+    }
+    Error::new(ErrorKind::Interrupted, message)
+}

@@ -1,0 +1,96 @@
+//! `serve --config`, shell completions and `--version`.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+fn headwater(dir: &Path, line: &str, variables: &[(&str, &str)]) -> Result<Output> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+    command.args(line.split_whitespace()).current_dir(dir).env_clear().envs(variables.iter().copied());
+    Ok(command.output()?)
+}
+
+fn dump(dir: &Path, flags: &str, variables: &[(&str, &str)]) -> Result<Value> {
+    let output = headwater(dir, &format!("serve --dump-config {flags}"), variables)?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(serde_json::from_slice(&output.stdout)?)
+}
+
+fn to_toml(value: &Value) -> String {
+    let Value::Object(table) = value else { return value.to_string() };
+    let entries = table.iter().map(|(key, value)| format!("{key} = {}", to_toml(value)));
+    format!("{{ {} }}", entries.collect::<Vec<_>>().join(", "))
+}
+
+#[test]
+fn flags_beat_variables_and_variables_beat_the_file() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = "node-id = 1\ndata = 'd'\nstore = './s'\nslots = 2\nvoters = 5\nmax-open = 7\nno-rejoin = true\n\
+                join = ['a:1', 'b:1']\nallow-loopback-webhooks = true\n";
+    fs::write(dir.path().join("node.toml"), file)?;
+    let variables = [
+        ("HEADWATER_CONFIG", "node.toml"),
+        ("HEADWATER_SLOTS", "3"),
+        ("HEADWATER_VOTERS", "7"),
+        ("HEADWATER_NO_REJOIN", "false"),
+    ];
+    let config = dump(dir.path(), "--slots 4 --join c:1", &variables)?;
+    let keys = ["slots", "voters", "max_open", "no_rejoin", "allow_loopback_webhooks", "join"];
+    assert_eq!(json!(keys.map(|key| &config[key])), json!([4, 7, 7, false, true, ["c:1"]]));
+    Ok(())
+}
+
+#[test]
+fn the_file_accepts_what_dump_config_prints() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let flags = "--node-id 7 --data d --store ./s --label zone=a,fallback=b,c --join a:1,b:1 --no-rejoin \
+                 --advertise-named internal=http://10.0.0.1:1 --trusted-proxy 10.0.0.0/8 --memory-limit 1GiB";
+    let config = dump(dir.path(), flags, &[])?;
+    let settings = config.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    let lines: Vec<_> = settings.map(|(key, value)| format!("{key} = {}", to_toml(value))).collect();
+    fs::write(dir.path().join("node.toml"), lines.join("\n"))?;
+    assert_eq!(dump(dir.path(), "--config node.toml", &[])?, config);
+    Ok(())
+}
+
+#[test]
+fn a_bad_file_is_a_usage_error() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    fs::write(dir.path().join("typo.toml"), "node-id = 1\nvoter = 3")?;
+    fs::write(dir.path().join("short.toml"), "node-id = 1\ndata = 'd'")?;
+    for (file, expected) in [
+        ("typo.toml", "invalid typo.toml: line 2: unknown key `voter`"),
+        ("short.toml", "--store"),
+        ("absent.toml", "cannot read absent.toml"),
+    ] {
+        let output = headwater(dir.path(), &format!("serve --dump-config --config {file}"), &[])?;
+        let error = String::from_utf8(output.stderr)?;
+        ensure!(output.status.code() == Some(2) && error.contains(expected), "{}: {error}", output.status);
+    }
+    Ok(())
+}
+
+#[test]
+fn bash_completes_commands_and_flags() -> Result<()> {
+    let script = r#"source <("$0" completions bash)
+        complete_line() { COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _headwater "$1" "${@: -1}" "${@: -2:1}"; }
+        complete_line headwater comp; echo "${COMPREPLY[@]}"
+        complete_line headwater policy list --ca; echo "${COMPREPLY[@]}""#;
+    let output = Command::new("bash").args(["-c", script, env!("CARGO_BIN_EXE_headwater")]).output()?;
+    assert_eq!(String::from_utf8(output.stdout)?, "completions\n--ca-file\n");
+    Ok(())
+}
+
+#[test]
+fn only_the_long_version_lists_formats() -> Result<()> {
+    let version = |flag| anyhow::Ok(String::from_utf8(headwater(Path::new("/"), flag, &[])?.stdout)?);
+    let (short, long) = (version("-V")?, version("--version")?);
+    assert_eq!(short, format!("headwater {}\n", env!("CARGO_PKG_VERSION")));
+    ensure!(
+        long.starts_with(&format!("{short}cluster versions: 14 to ")) && long.contains("0.2.0, "),
+        "{long}"
+    );
+    Ok(())
+}
