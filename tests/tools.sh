@@ -46,6 +46,15 @@ install_node_modules() {
     cp tests/package-lock.json tests/node_modules/installed
 }
 
+install_azurite() {
+    cmp -s tests/azurite/package-lock.json "$TOOLS/azurite/installed" && return
+    echo "installing tests/azurite/package-lock.json"
+    mkdir -p "$TOOLS/azurite"
+    cp tests/azurite/package{,-lock}.json "$TOOLS/azurite"
+    npm ci --prefix "$TOOLS/azurite" --ignore-scripts --no-audit --no-fund --loglevel=error --fetch-retries=5
+    cp tests/azurite/package-lock.json "$TOOLS/azurite/installed"
+}
+
 # Debian has no MinIO package. Without MinIO, its tests fail and the others still run.
 install_minio() {
     local conda
@@ -100,6 +109,7 @@ install_test_tools() {
     python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
     install_venv "$TOOLS/python" tests/requirements.txt
     install_node_modules
+    install_azurite
     install_nginx
     install_minio
 }
@@ -108,6 +118,7 @@ install_test_tools() {
 test_tools_installed() {
     has cargo-nextest && has chromium && has nginx &&
         [[ -x $TOOLS/minio/bin/minio ]] &&
+        cmp -s tests/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
         cmp -s tests/package-lock.json tests/node_modules/installed
 }

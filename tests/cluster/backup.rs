@@ -17,10 +17,9 @@ async fn headwater(code: i32, args: &[&str], env: &BTreeMap<String, String>) -> 
 }
 
 /// Backs up `source` into the store of `target`, and starts `target` from it.
-async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, String>) -> Result<()> {
-    let admin = source.node(1).admin();
-    let (stdout, _) =
-        headwater(0, &["backup", "--to", target.store_url(), "--admin", admin.base()], env).await?;
+pub async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, String>) -> Result<()> {
+    let (admin, store) = (source.node(1).admin(), target.node(1).settings().store);
+    let (stdout, _) = headwater(0, &["backup", "--to", &store, "--admin", admin.base()], env).await?;
     ensure!(stdout.starts_with("backed up 2 streams"), "{stdout}");
     headwater_harness::eventually("the log line", || async {
         ensure!(source.node(1).log().contains("released the pin"), "the pin was not released");
@@ -28,7 +27,7 @@ async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, Stri
     })
     .await?;
     source.kill_all().await?;
-    let (stdout, _) = headwater(0, &["verify", "--store", target.store_url()], env).await?;
+    let (stdout, _) = headwater(0, &["verify", "--store", &store], env).await?;
     ensure!(stdout.starts_with("backup of 20") && stdout.contains("no damage"), "{stdout}");
     let restored = target.node(1).restore(&["--yes"], "").await?;
     ensure!(restored.status.success(), "{restored:?}");

@@ -7,6 +7,7 @@
     reason = "the tests stand around the nodes: they own real files, processes and sockets"
 )]
 
+mod azure;
 mod backup;
 mod bench;
 mod client;

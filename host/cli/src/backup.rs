@@ -14,15 +14,17 @@ use headwater_node_recovery::backup::{self, Pin};
 use headwater_store::Store;
 use http::{Method, StatusCode};
 
-/// Prefix of the `AWS_*` variables that apply only to the destination.
+/// Prefix of the store variables that apply only to the destination.
 const DESTINATION_PREFIX: &str = "HEADWATER_BACKUP_";
 
 /// Arguments of `headwater backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// Destination: file:///path or s3://bucket/prefix. Must be empty or hold a backup of this cluster.
+    /// Destination: file:///path, or an s3://, az:// or gs:// URL. Must be empty or hold a backup of this
+    /// cluster.
     ///
-    /// If any HEADWATER_BACKUP_AWS_* variable is set, the destination uses those instead of AWS_*.
+    /// If any HEADWATER_BACKUP_AWS_* variable is set, the destination uses those instead of AWS_*. The same
+    /// applies to AZURE_* and GOOGLE_*.
     #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
     to: String,
     /// The cluster's store, if this machine reaches it under a different URL than the nodes do.
@@ -97,13 +99,17 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
 }
 
 /// The two sets are never merged, so that the source's session token is not sent to another endpoint.
-fn destination_settings(variables: Vec<(String, String)>) -> Vec<(String, String)> {
-    let own = variables.iter().filter_map(|(name, value)| {
-        let name = name.strip_prefix(DESTINATION_PREFIX).filter(|name| name.starts_with("AWS_"))?;
-        Some((name.to_owned(), value.clone()))
-    });
-    let own: Vec<_> = own.collect();
-    if own.is_empty() { variables } else { own }
+fn destination_settings(mut variables: Vec<(String, String)>) -> Vec<(String, String)> {
+    for provider in ["AWS_", "AZURE_", "GOOGLE_"] {
+        let prefix = format!("{DESTINATION_PREFIX}{provider}");
+        let own: Vec<_> = variables.extract_if(.., |(name, _)| name.starts_with(&prefix)).collect();
+        if !own.is_empty() {
+            variables.retain(|(name, _)| !name.to_ascii_uppercase().starts_with(provider));
+        }
+        variables
+            .extend(own.into_iter().map(|(name, value)| (name[DESTINATION_PREFIX.len()..].into(), value)));
+    }
+    variables
 }
 
 #[cfg(test)]
@@ -118,5 +124,7 @@ mod tests {
         assert_eq!(destination_settings(shared.clone()), shared);
         let separate = set(&["AWS_SESSION_TOKEN", "HEADWATER_BACKUP_AWS_ENDPOINT"]);
         assert_eq!(destination_settings(separate), set(&["AWS_ENDPOINT"]));
+        let mixed = set(&["AZURE_STORAGE_TOKEN", "GOOGLE_BEARER_TOKEN", "HEADWATER_BACKUP_AZURE_ENDPOINT"]);
+        assert_eq!(destination_settings(mixed), set(&["GOOGLE_BEARER_TOKEN", "AZURE_ENDPOINT"]));
     }
 }

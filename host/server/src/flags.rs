@@ -35,7 +35,7 @@ pub struct ExtraFlags {
     #[serde(serialize_with = "optional_duration")]
     pub(crate) peer_rtt: Option<Duration>,
     /// Minimum time between WAL writes unless a batch is full, up to 1s. An idle node writes at once. A higher
-    /// value lowers the request cost and raises append latency [default: 50ms on s3://, otherwise 0s].
+    /// value lowers the request cost and raises append latency [default: 50ms on a bucket, otherwise 0s].
     #[arg(long, env = "HEADWATER_WAL_INTERVAL", value_name = "TIME", value_parser = duration)]
     #[serde(serialize_with = "optional_duration")]
     wal_interval: Option<Duration>,

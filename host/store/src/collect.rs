@@ -2,7 +2,6 @@
 //!
 //! Deletion is rate-limited so that reads and appends take priority.
 
-use crate::diagnosis::describe;
 use crate::layout;
 use crate::{Store, StoreError};
 use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
@@ -57,7 +56,7 @@ pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, Store
     store.wait_for_throttle().await;
     let listed = store.env().timeout(LIST_TIMEOUT, store.objects().list_with_delimiter(Some(&prefix))).await;
     let listed = listed.ok_or_else(|| failed("request timed out".to_owned()))?;
-    let prefixes = listed.map_err(|error| failed(describe(&error)))?.common_prefixes;
+    let prefixes = listed.map_err(|error| failed(store.describe(&error)))?.common_prefixes;
     let epochs = prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok());
     Ok(epochs.map(|epoch| Session { node, epoch: Epoch(epoch) }).collect())
 }

@@ -1,12 +1,16 @@
 //! Turns a backend error into one line with its root cause and, if known, the remedy.
 
-use crate::s3::PROFILE_REMEDY;
+use crate::Store;
+use crate::bucket::{PROFILE_REMEDY, Provider, azure, google};
 use std::error::Error;
 
-pub(crate) const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
+const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
 
 /// Message fragments and their remedy. The first match wins, so specific causes come first.
-const REMEDIES: &[(&[&str], &str)] = &[
+pub(crate) type Remedies = &'static [(&'static [&'static str], &'static str)];
+
+/// For S3 and file stores.
+const REMEDIES: Remedies = &[
     (&["QuotaExceeded", "StorageFull"], "delete or trim streams, or give the store more space"),
     (&["NoSuchBucket", "InvalidBucketName"], "create the bucket, or correct its name in the store URL"),
     (&["InvalidAccessKeyId"], "check AWS_ACCESS_KEY_ID, and AWS_ENDPOINT if the store is not Amazon S3"),
@@ -48,8 +52,29 @@ const REMEDIES: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Describes an error. The library's own message omits causes such as a refused connection.
+impl Store {
+    /// Describes an error of this store.
+    pub(crate) fn describe(&self, error: &dyn Error) -> String {
+        describe_for(self.provider().unwrap_or(Provider::S3), error)
+    }
+
+    /// What to check if the bucket does not respond.
+    pub(crate) fn network_remedy(&self) -> &'static str {
+        match self.provider() {
+            Some(Provider::Azure) => azure::NETWORK_REMEDY,
+            Some(Provider::Google) => google::NETWORK_REMEDY,
+            Some(Provider::S3) | None => NETWORK_REMEDY,
+        }
+    }
+}
+
+/// Describes an error of S3 or a file system.
 pub(crate) fn describe(error: &dyn Error) -> String {
+    describe_for(Provider::S3, error)
+}
+
+/// The library's own message omits causes such as a refused connection.
+pub(crate) fn describe_for(provider: Provider, error: &dyn Error) -> String {
     let mut message = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         let cause = cause.to_string();
@@ -59,7 +84,12 @@ pub(crate) fn describe(error: &dyn Error) -> String {
     }
     let message = summarize_xml(&message).unwrap_or(message).replace(char::is_control, " ");
     let message = message.trim_end_matches([' ', ':', '.']);
-    match remedy(message) {
+    let remedy = match provider {
+        Provider::S3 => remedy(message),
+        Provider::Azure => look_up(azure::REMEDIES, message),
+        Provider::Google => look_up(google::REMEDIES, message),
+    };
+    match remedy {
         Some(remedy) => format!("{message}; {remedy}"),
         None => message.to_owned(),
     }
@@ -76,10 +106,15 @@ fn remedy(message: &str) -> Option<String> {
     if message.contains("?delete") && has_any(&["status code: 403", "status code: 500", "status code: 501"]) {
         return Some("check the s3:DeleteObject permission, or set AWS_DISABLE_BULK_DELETE=true".into());
     }
-    REMEDIES.iter().find(|(fragments, _)| has_any(fragments)).map(|(_, remedy)| (*remedy).to_owned())
+    look_up(REMEDIES, message)
 }
 
-/// Reduces an S3 error document to its code and message. Other elements can echo the session token.
+fn look_up(remedies: Remedies, message: &str) -> Option<String> {
+    let found = remedies.iter().find(|(fragments, _)| fragments.iter().any(|it| message.contains(it)));
+    found.map(|(_, remedy)| (*remedy).to_owned())
+}
+
+/// Reduces an error document to its code and message. Other elements can echo a token or a signature.
 fn summarize_xml(message: &str) -> Option<String> {
     let (context, document) = message.split_at(message.find("<?xml").or_else(|| message.find("<Error"))?);
     let element = |tag: &str| Some(document.split_once(tag)?.1.split_once('<')?.0);

@@ -1,13 +1,14 @@
-//! Resends a stalled S3 read, because its connection may be dead.
+//! Resends a stalled read of a bucket, because its connection may be dead.
 //!
 //! Earlier requests stay in flight and the first result wins, so reads also complete on a slow store.
 
 use crate::Store;
+use crate::bucket::Provider;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::count;
 use object_store::path::Path;
-use object_store::{GetOptions, Result};
+use object_store::{GetOptions, GetRange, Result};
 use parking_lot::Mutex;
 use std::time::Duration;
 
@@ -58,6 +59,12 @@ impl Store {
         progress: &Mutex<Progress>,
     ) -> Result<Bytes> {
         self.wait_for_throttle().await;
+        let options = match (&options.range, self.provider()) {
+            (&Some(GetRange::Suffix(len)), Some(Provider::Azure)) => {
+                GetOptions { range: Some(self.last_bytes(path, len).await?), ..options }
+            }
+            _ => options,
+        };
         let response = self.objects().get_opts(path, options).await?;
         let len = response.range.end - response.range.start;
         let record = || {
@@ -65,6 +72,18 @@ impl Store {
         };
         record();
         object_store::collect_bytes(response.into_stream().inspect(|_| record()), Some(len)).await
+    }
+
+    /// Azure has no suffix ranges, so this asks for the size of the object, which never changes. It reads one
+    /// byte, because the response to a HEAD would not tell a missing object from a missing container.
+    async fn last_bytes(&self, path: &Path, len: u64) -> Result<GetRange> {
+        count(&self.counters().gets);
+        let first = GetOptions { range: Some(GetRange::Bounded(0..1)), ..GetOptions::default() };
+        let response = self.objects().get_opts(path, first).await?;
+        let size = response.meta.size;
+        // An unread body would close the connection.
+        response.bytes().await?;
+        Ok(GetRange::Offset(size.saturating_sub(len)))
     }
 }
 

@@ -4,6 +4,7 @@
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
 //! - `store`, `race`, `layout`, `generation`: opening and probing a store, and its keys
+//! - `bucket`: the clients of S3, Azure and Google Cloud Storage
 //! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `object`: stream-major data objects
@@ -11,6 +12,7 @@
 //! - `memory`: the size of each cache and queue
 //! - `compact`, `collect`, `watermark`, `free_space`: space management
 
+mod bucket;
 pub mod cache;
 mod checksum;
 pub mod collect;
@@ -31,7 +33,6 @@ mod objects;
 mod race;
 pub mod recover;
 mod request;
-mod s3;
 pub mod store;
 pub mod tail;
 pub mod testing;

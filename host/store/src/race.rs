@@ -3,7 +3,7 @@
 //! A store that checks `If-None-Match` and writes in separate steps passes a sequential test, but would let
 //! an owner and its successor both create the same WAL object. A race can reveal that, but not rule it out.
 
-use crate::diagnosis::describe;
+use crate::bucket::Provider;
 use crate::request::{Failure, is_full};
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
@@ -90,7 +90,9 @@ impl Store {
         add(&self.counters().put_bytes, OBJECT_BYTES as u64);
         let put = self.objects().put_opts(path, contents.clone().into(), PutMode::Create.into());
         let response = self.env().timeout(timeout, put).await.ok_or("request timed out")?;
-        let version = response.map_err(|error| describe(&error))?.version;
+        let version = response.map_err(|error| self.describe(&error))?.version;
+        // Google reports a generation for every object, with or without versioning.
+        let version = version.filter(|_| self.provider() != Some(Provider::Google));
         // The version is "null" while versioning is suspended.
         Ok(Winner { contents, is_versioned: version.is_some_and(|it| !it.is_empty() && it != "null") })
     }

@@ -3,7 +3,6 @@
 //! When a create gets "already exists", the object is read back and compared, because the response to an
 //! earlier attempt may have been lost.
 
-use crate::diagnosis::{NETWORK_REMEDY, describe};
 use crate::header::Header;
 use crate::local::SyncError;
 use crate::store::{Kind, Store};
@@ -50,19 +49,8 @@ pub(crate) fn is_unreadable(message: &str) -> bool {
     message.ends_with(&std::io::Error::from(rustix::io::Errno::IO).to_string())
 }
 
-fn classify(error: Error) -> Failure {
-    match error {
-        // A missing bucket says nothing about the object.
-        Error::NotFound { ref source, .. } if !source.to_string().contains("<Code>NoSuchBucket<") => {
-            Failure::NotFound
-        }
-        Error::Generic { ref source, .. } if source.is::<SyncError>() => Failure::Permanent(describe(&error)),
-        Error::NotImplemented { .. }
-        | Error::NotSupported { .. }
-        | Error::InvalidPath { .. }
-        | Error::UnknownConfigurationKey { .. } => Failure::Permanent(describe(&error)),
-        other => Failure::Transient(describe(&other)),
-    }
+fn is_missing_bucket(message: &str) -> bool {
+    ["<Code>NoSuchBucket<", "<Code>ContainerNotFound<"].iter().any(|code| message.contains(code))
 }
 
 /// Size assumed for read timeouts. Few reads are larger.
@@ -73,7 +61,7 @@ fn request_timeout(bytes: usize) -> Duration {
     Duration::from_secs(15) + Duration::from_millis(bytes as u64 / 1024)
 }
 
-/// Timeout for the first attempts of an S3 create: 2 s twice, then 4 s and 8 s.
+/// Timeout for the first attempts of a create in a bucket: 2 s twice, then 4 s and 8 s.
 ///
 /// Several connections can die silently at once, and appends wait less than [`request_timeout`]. A bucket
 /// with three seconds of latency still succeeds in time. The timeout grows quickly with size, because
@@ -99,19 +87,36 @@ impl Store {
         }
     }
 
+    fn classify(&self, error: Error) -> Failure {
+        match error {
+            // A missing bucket says nothing about the object.
+            Error::NotFound { ref source, .. } if !is_missing_bucket(&source.to_string()) => {
+                Failure::NotFound
+            }
+            Error::Generic { ref source, .. } if source.is::<SyncError>() => {
+                Failure::Permanent(self.describe(&error))
+            }
+            Error::NotImplemented { .. }
+            | Error::NotSupported { .. }
+            | Error::InvalidPath { .. }
+            | Error::UnknownConfigurationKey { .. } => Failure::Permanent(self.describe(&error)),
+            other => Failure::Transient(self.describe(&other)),
+        }
+    }
+
     /// Records and classifies the error of a foreground request.
     fn classify_foreground(&self, error: Error) -> Failure {
         if !matches!(error, Error::NotFound { .. }) {
             self.record_failure(Some(&error));
         }
-        classify(error)
+        self.classify(error)
     }
 
     /// Records the timeout of a foreground request.
     pub(crate) fn timed_out(&self, what: impl FnOnce() -> String) -> Failure {
         self.record_failure(None);
         Failure::Transient(match self.kind() {
-            Kind::S3 => format!("{}; {NETWORK_REMEDY}", what()),
+            Kind::S3 => format!("{}; {}", what(), self.network_remedy()),
             Kind::File | Kind::Memory => what(),
         })
     }
@@ -163,7 +168,7 @@ impl Store {
                 Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. },
             )) => self.compare_existing(path, parts).await,
             Some(Err(error)) => {
-                let message = describe(&error);
+                let message = self.describe(&error);
                 Err(match self.classify_foreground(error) {
                     // The bucket or directory is missing, and may come back.
                     Failure::NotFound => Failure::Transient(format!(
@@ -285,7 +290,7 @@ impl Store {
                 add(&self.counters().deletes, 1);
                 Ok(())
             }
-            Some(Err(error)) => match classify(error) {
+            Some(Err(error)) => match self.classify(error) {
                 Failure::NotFound => Ok(()),
                 other => Err(other),
             },
@@ -305,7 +310,7 @@ impl Store {
         let mut responses = self.objects().delete_stream(paths);
         let drain = async {
             while let Some(response) = responses.next().await {
-                match response.map_err(classify) {
+                match response.map_err(|error| self.classify(error)) {
                     Ok(_) | Err(Failure::NotFound) => {}
                     Err(other) => return Err(other),
                 }

@@ -1,5 +1,6 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
+use crate::bucket::{self, Provider};
 use crate::counters::Counters;
 use crate::diagnosis::describe;
 use crate::folders::Folders;
@@ -7,7 +8,6 @@ use crate::layout;
 use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
 use crate::request::{Created, Failure, is_full};
-use crate::s3;
 use crate::throttle::Throttle;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ use url::Url;
 pub enum Kind {
     /// A local directory.
     File,
-    /// An S3-compatible object store.
+    /// A remote bucket: an S3-compatible store, Azure Blob Storage or Google Cloud Storage.
     S3,
     /// The memory of this process.
     Memory,
@@ -53,6 +53,8 @@ struct Inner {
     /// Set if the store supports file WALs.
     wal_folders: Option<Arc<Folders>>,
     kind: Kind,
+    /// Set for buckets that were opened by URL.
+    provider: Option<Provider>,
     env: Env,
     throttle: Throttle,
     counters: Arc<Counters>,
@@ -78,7 +80,7 @@ pub enum StoreError {
     /// The store URL is invalid.
     #[error("invalid store URL {url}: {reason}")]
     Url {
-        /// The URL as given.
+        /// The URL as given, without its query.
         url: String,
         /// The cause.
         reason: String,
@@ -130,8 +132,9 @@ pub enum StoreError {
 }
 
 impl Store {
-    /// Opens `file:///path` (created if missing), `s3://bucket/prefix` (credentials and endpoint from
-    /// `AWS_*`) or `memory://` (private to this process).
+    /// Opens `file:///path` (created if missing), `memory://` (private to this process), or
+    /// `s3://bucket/prefix`, `az://container/prefix` or `gs://bucket/prefix` (credentials and endpoint from
+    /// `AWS_*`, `AZURE_*` or `GOOGLE_*`).
     pub fn open(url: &str, env: Env) -> Result<Store, StoreError> {
         let text =
             |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
@@ -144,23 +147,28 @@ impl Store {
         env: Env,
         settings: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Store, StoreError> {
-        let invalid = |reason: String| StoreError::Url { url: url.to_owned(), reason };
+        // A query may hold a shared access signature.
+        let shown = url.split_once('?').map_or(url, |(shown, _)| shown);
+        let invalid = |reason: String| StoreError::Url { url: shown.to_owned(), reason };
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let (throttle, pinned_cluster) = (Throttle::new(env.clone()), PinnedClusterId::default());
-        let (objects, files, kind): (Arc<dyn ObjectStore>, _, _) = match parsed.scheme() {
-            "memory" => (Arc::new(InMemory::new()), None, Kind::Memory),
-            "s3" if parsed.host_str().is_none_or(str::is_empty) => {
-                return Err(invalid("missing bucket name".into()));
+        let provider = Provider::from_scheme(parsed.scheme());
+        let (objects, files, kind): (Arc<dyn ObjectStore>, _, _) = match (parsed.scheme(), provider) {
+            (_, Some(provider)) => {
+                let bucket = bucket::open(provider, &parsed, Vec::from_iter(settings), throttle.clone());
+                (bucket.map_err(invalid)?, None, Kind::S3)
             }
-            "s3" => (s3::open(&parsed, settings, throttle.clone()).map_err(invalid)?, None, Kind::S3),
-            "file" => {
+            ("memory", _) => (Arc::new(InMemory::new()), None, Kind::Memory),
+            ("file", _) => {
                 let path = parsed.to_file_path().map_err(|()| invalid("not a local file path".into()))?;
                 env.disk.create_dir_all(&path).map_err(|e| invalid(describe(&e)))?;
                 let files = LocalFiles::new(&path, env.clone(), pinned_cluster.clone());
                 let files = Arc::new(files.map_err(|e| invalid(describe(&e)))?);
                 (files.clone(), Some(files), Kind::File)
             }
-            other => return Err(invalid(format!("unsupported scheme {other}; use file, s3 or memory"))),
+            (other, _) => {
+                return Err(invalid(format!("unsupported scheme {other}; use file, s3, az, gs or memory")));
+            }
         };
         Ok(Store {
             inner: Arc::new(Inner {
@@ -168,6 +176,7 @@ impl Store {
                 wal_folders: files.as_ref().map(|files| files.folders.clone()),
                 files,
                 kind,
+                provider,
                 env,
                 throttle,
                 counters: Arc::default(),
@@ -208,6 +217,7 @@ impl Store {
                 files: None,
                 wal_folders,
                 kind,
+                provider: None,
                 env,
                 throttle,
                 counters: Arc::default(),
@@ -380,7 +390,7 @@ impl Store {
                 .await
             {
                 Some(Ok(_)) => Ok(()),
-                Some(Err(error)) => Err(Failure::Transient(describe(&error))),
+                Some(Err(error)) => Err(Failure::Transient(self.describe(&error))),
                 None => Err(Failure::Transient("request timed out".into())),
             }
         };
@@ -459,7 +469,7 @@ impl Store {
             }
             Some(Err(error)) => {
                 self.record_failure(Some(&error));
-                Err(Failure::Transient(describe(&error)))
+                Err(Failure::Transient(self.describe(&error)))
             }
             None => Err(self.timed_out(|| format!("timed out listing {prefix}"))),
         }
@@ -501,6 +511,10 @@ impl Store {
 
     pub(crate) fn throttle(&self) -> &Throttle {
         &self.inner.throttle
+    }
+
+    pub(crate) fn provider(&self) -> Option<Provider> {
+        self.inner.provider
     }
 
     /// The store backend.

@@ -263,7 +263,7 @@ async fn a_folder_is_a_store() {
 #[tokio::test]
 async fn a_url_that_is_no_store_is_refused_in_plain_words() {
     for (url, words) in [
-        ("ftp://host/path", "unsupported scheme ftp; use file, s3 or memory"),
+        ("ftp://host/path", "unsupported scheme ftp; use file, s3, az, gs or memory"),
         ("nonsense", "relative URL"),
         ("s3://", "missing bucket name"),
         ("s3:///prefix", "missing bucket name"),

@@ -14,6 +14,7 @@
 )]
 
 pub mod admin;
+pub mod azurite;
 pub mod chaos;
 pub mod checker;
 pub mod churn;

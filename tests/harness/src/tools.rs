@@ -13,6 +13,11 @@ pub fn minio() -> Result<PathBuf> {
     installed("minio/bin/minio")
 }
 
+/// The script of Azurite's blob service.
+pub fn azurite() -> Result<PathBuf> {
+    installed("azurite/node_modules/.bin/azurite-blob")
+}
+
 fn installed(path: &str) -> Result<PathBuf> {
     // A test binary is in <target>/<profile>/deps.
     let binary = std::env::current_exe()?;

@@ -19,7 +19,8 @@ pub struct ServeArgs {
     /// Directory for the Raft log and snapshots. Only one process can use it at a time.
     #[arg(long, env = "HEADWATER_DATA", value_name = "DIR")]
     pub data: PathBuf,
-    /// Shared store: ./path, file:///path, s3://bucket/prefix, or memory:// (single node, not persistent).
+    /// Shared store: ./path, file:///path, s3://bucket/prefix, az://container/prefix, gs://bucket/prefix, or
+    /// memory:// (single node, not persistent).
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = crate::input::store_url)]
     pub store: String,
     /// Listen address for client traffic.

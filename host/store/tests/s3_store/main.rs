@@ -2,6 +2,7 @@
 //! wire says must come out as what it means.
 
 mod compatibility;
+mod google;
 mod server;
 
 use futures_util::StreamExt;

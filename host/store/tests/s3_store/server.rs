@@ -57,6 +57,8 @@ pub struct Server {
     pub bulk_status: Option<&'static str>,
     /// A create checks its condition some time before it writes.
     pub racy: bool,
+    /// Speaks the XML API of Google Cloud Storage.
+    pub is_google: bool,
 }
 
 const BUCKET: &str = "/bucket/";
@@ -185,7 +187,11 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         let mut first = head.split(' ');
         let (method, path) = (first.next()?.to_ascii_uppercase(), first.next()?.to_owned());
         let kind = kind_of(&method, &path);
-        let mut create = header("if-none-match:") == Some("*");
+        // Google's client also encodes the slashes of a name.
+        let (mut create, path) = match server.lock().is_ok_and(|server| server.is_google) {
+            true => (header("x-goog-if-generation-match:") == Some("0"), path.replace("%2f", "/")),
+            false => (header("if-none-match:") == Some("*"), path),
+        };
         if create && server.lock().is_ok_and(|server| server.racy && !server.objects.contains_key(&path)) {
             Env::real().clock.sleep(Duration::from_millis(200)).await;
             create = false;

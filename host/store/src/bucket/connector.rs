@@ -1,31 +1,19 @@
-//! The S3-compatible backend, configured by `AWS_*` variables.
-//!
-//! The library's retries are disabled because ours use the `Env` clock. A custom connector observes
-//! `Retry-After`.
+//! The HTTP client of every bucket. It observes `Retry-After`.
 
-mod deletes;
-mod settings;
-
-pub(crate) use settings::PROFILE_REMEDY;
-
-use crate::diagnosis::describe;
 use crate::throttle::Throttle;
 use async_trait::async_trait;
 use http::header::RETRY_AFTER;
 use http::{Method, StatusCode};
+use object_store::Result;
 use object_store::client::{
     ClientOptions, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService, ReqwestConnector,
 };
-use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ObjectStore, Result, RetryConfig};
-use std::sync::Arc;
 use std::time::Duration;
-use url::Url;
 
 #[derive(Debug)]
-struct Connector {
-    throttle: Throttle,
+pub(super) struct Connector {
+    pub(super) throttle: Throttle,
 }
 
 impl HttpConnector for Connector {
@@ -67,28 +55,5 @@ impl HttpService for Client {
             }
         }
         Ok(response)
-    }
-}
-
-/// Opens `s3://bucket/prefix` with settings named as in the environment.
-pub(crate) fn open(
-    url: &Url,
-    settings: impl IntoIterator<Item = (String, String)>,
-    throttle: Throttle,
-) -> Result<Arc<dyn ObjectStore>, String> {
-    let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: 0, ..RetryConfig::default() };
-    let builder = settings::builder(settings)?
-        .with_bucket_name(url.host_str().unwrap_or_default())
-        .with_retry(retry)
-        .with_http_connector(Connector { throttle });
-    let invalid = |error| format!("{}; check the AWS_* variables", describe(&error));
-    let primary = builder.clone().build().map_err(invalid)?;
-    let single = builder.with_credentials(primary.credentials().clone()).with_disable_bulk_delete(true);
-    let store = deletes::DeleteFallback::new(primary, single.build().map_err(invalid)?);
-    let prefix = object_store::path::Path::from_url_path(url.path()).map_err(|error| error.to_string())?;
-    if prefix.as_ref().is_empty() {
-        Ok(Arc::new(store))
-    } else {
-        Ok(Arc::new(PrefixStore::new(store, prefix)))
     }
 }

@@ -1,10 +1,8 @@
 //! Reads and validates the `AWS_*` variables.
 
+use crate::bucket::settings::{Variable, check_url, client_options, variables};
 use object_store::ClientConfigKey;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
-use object_store::client::ClientOptions;
-use std::str::FromStr;
-use url::Url;
 
 /// Variables that select a profile in AWS tools.
 const PROFILE_VARIABLES: [&str; 4] =
@@ -17,21 +15,14 @@ pub(crate) const PROFILE_REMEDY: &str = "AWS_PROFILE and ~/.aws are not supporte
 pub(super) fn builder(
     settings: impl IntoIterator<Item = (String, String)>,
 ) -> Result<AmazonS3Builder, String> {
-    // Our timeouts scale with request size. With the library's fixed timeout, a large upload on a slow link
-    // would never finish.
-    let options = ClientOptions::new().with_timeout_disabled();
-    let mut builder = AmazonS3Builder::new().with_client_options(options);
-    for (name, value) in settings {
+    let mut builder = AmazonS3Builder::new().with_client_options(client_options());
+    let settings = settings.into_iter().inspect(|(name, value)| {
         if PROFILE_VARIABLES.contains(&name.as_str()) && !value.is_empty() {
             // Not an error: it may be set for another program.
             tracing::warn!("ignoring {name}: {PROFILE_REMEDY}");
         }
-        let lowercase = name.to_ascii_lowercase();
-        let Some(key) = Key::from_str(&lowercase).ok().filter(|_| lowercase.starts_with("aws_")) else {
-            continue;
-        };
-        // Values that come from files often end with a line break.
-        let value = value.trim_end_matches(['\r', '\n']);
+    });
+    for Variable { name, key, value } in variables::<Key>("aws_", settings) {
         let is_header = matches!(key, Key::AccessKeyId | Key::Token | Key::Region | Key::DefaultRegion);
         // The library panics on an invalid header value.
         if is_header && value.contains(char::is_control) {
@@ -47,7 +38,6 @@ pub(super) fn builder(
     Ok(builder)
 }
 
-/// The library panics on the first request to an invalid URL.
 fn check_endpoint(builder: &AmazonS3Builder) -> Result<(), String> {
     let get = |key| builder.get_config_value(&key);
     let (name, endpoint) = match (get(Key::S3Endpoint), get(Key::Endpoint)) {
@@ -55,15 +45,7 @@ fn check_endpoint(builder: &AmazonS3Builder) -> Result<(), String> {
         (None, Some(endpoint)) => ("AWS_ENDPOINT (or AWS_ENDPOINT_URL)", endpoint),
         (None, None) => return get(Key::Region).map_or(Ok(()), |region| check_region(&region)),
     };
-    let allow_http = get(Key::Client(ClientConfigKey::AllowHttp)).unwrap_or_default().to_ascii_lowercase();
-    let url = Url::parse(&endpoint).ok().filter(|_| http::Uri::from_str(&endpoint).is_ok());
-    match url.as_ref().map(Url::scheme) {
-        Some("http") if !["true", "1", "on", "yes", "y"].contains(&allow_http.as_str()) => {
-            Err(format!("{name} uses plain HTTP; set AWS_ALLOW_HTTP=true or use https://"))
-        }
-        Some("http" | "https") => Ok(()),
-        _ => Err(format!("{name} must be a URL that starts with https:// or http://")),
-    }
+    check_url(name, &endpoint, "AWS_ALLOW_HTTP", get(Key::Client(ClientConfigKey::AllowHttp)))
 }
 
 /// Without an endpoint, the region is part of the host name.
@@ -78,6 +60,7 @@ fn check_region(region: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::str::FromStr;
 
     fn with(name: &str, value: &str) -> Result<AmazonS3Builder, String> {
         builder([(name.to_owned(), value.to_owned())])

@@ -1,0 +1,26 @@
+//! The S3-compatible backend, configured by `AWS_*` variables.
+
+mod deletes;
+mod settings;
+
+pub(crate) use settings::PROFILE_REMEDY;
+
+use super::{Connector, Settings, no_retries};
+use crate::diagnosis::describe;
+use object_store::ObjectStore;
+use std::sync::Arc;
+
+pub(super) fn open(
+    bucket: &str,
+    settings: Settings,
+    connector: Connector,
+) -> Result<Arc<dyn ObjectStore>, String> {
+    let builder = settings::builder(settings)?
+        .with_bucket_name(bucket)
+        .with_retry(no_retries())
+        .with_http_connector(connector);
+    let invalid = |error| format!("{}; check the AWS_* variables", describe(&error));
+    let primary = builder.clone().build().map_err(invalid)?;
+    let single = builder.with_credentials(primary.credentials().clone()).with_disable_bulk_delete(true);
+    Ok(Arc::new(deletes::DeleteFallback::new(primary, single.build().map_err(invalid)?)))
+}
