@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// The shipped binary, which `tests/run long release` smoke-tests with these tests.
+/// The shipped binary, which the long stages `release` and `packages` smoke-test with these tests.
 fn release_binary() -> Option<PathBuf> {
     std::env::var_os("HEADWATER_TEST_RELEASE_BINARY").map(PathBuf::from)
 }
@@ -148,6 +148,15 @@ fn dev_serves_a_newcomer_and_ends_cleanly() {
         headwater(&dev, &["head", "/greetings"], None)?;
         ensure!(headwater(&dev, &["nodes"], None)?.lines().count() >= 3);
         headwater(&dev, &["cluster"], None)?;
+        // These need the policies and the SDK that the binary embeds.
+        headwater(&dev, &["policy", "push", "builtin:highest-id", "--name", "highest-id"], None)?;
+        headwater(&dev, &["policy", "activate", "highest-id"], None)?;
+        headwater(&dev, &["create", "/swapped"], None)?;
+        headwater(&dev, &["append", "/swapped"], Some("hello\n"))?;
+        let explained = headwater(&dev, &["explain", "/swapped"], None)?;
+        ensure!(explained.contains("highest-id"), "{explained}");
+        headwater(&dev, &["policy", "new", "mine", "--dir", &folder.join("mine").to_string_lossy()], None)?;
+        ensure!(folder.join("mine/sdk/wit/0.3.0/policy.wit").is_file());
         let fail_points = client.get(format!("http://127.0.0.1:{}/admin/faults", dev.port + 100));
         fail_points.send().await?.expect(if release_binary().is_some() { 404 } else { 200 })?;
 

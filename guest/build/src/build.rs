@@ -106,8 +106,8 @@ pub fn build(workspace: &Workspace, toolchain: &Toolchain, policy: &str) -> Resu
 pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
     const EXPORT: &[u8] = b"headwater:policy/about@0.3.0#describe";
     let wit = match module.windows(EXPORT.len()).any(|window| window == EXPORT) {
-        true => include_str!("../../../wit/0.3.0/policy.wit"),
-        false => include_str!("../../../wit/policy.wit"),
+        true => include_str!("../wit/0.3.0/policy.wit"),
+        false => include_str!("../wit/policy.wit"),
     };
     embed(wit, module.to_vec())
 }

@@ -22,7 +22,7 @@ impl Default for Workspace {
         // Where cargo runs us now; a path from compile time would be wrong in a copy of the repository.
         let start = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from("."), PathBuf::from);
         let start = start.canonicalize().unwrap_or(start);
-        let root = start.ancestors().find(|folder| folder.join("wit/policy.wit").exists());
+        let root = start.ancestors().find(|folder| folder.join("guest/sdk/Cargo.toml").exists());
         Workspace { root: root.unwrap_or(&start).to_owned() }
     }
 }
@@ -79,8 +79,8 @@ impl Workspace {
         for entry in fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
             let path = entry?.path();
             if path.is_dir() {
-                // What a policy is tried with is no part of it.
-                if !path.ends_with("scenarios") {
+                // Scenarios are no part of a policy, and the SDK's link leads to `wit`, which is an input already.
+                if !path.ends_with("scenarios") && !path.is_symlink() {
                     self.files(&path, into)?;
                 }
             } else if path.extension().is_some_and(|e| ["rs", "toml", "wit"].iter().any(|known| e == *known))

@@ -54,8 +54,8 @@ macro_rules! bindings {
     };
 }
 
-bindings!(v2, "../../wit");
-bindings!(v3, "../../wit/0.3.0");
+bindings!(v2, "wit");
+bindings!(v3, "wit/0.3.0");
 
 pub(crate) fn subject_v2(from: &Subject) -> v2::placement::Subject {
     v2::placement::Subject {

@@ -81,7 +81,7 @@ pub fn builtin() -> (Digest, &'static [u8]) {
     (*DIGEST, BUILTIN)
 }
 
-const BUILTIN: &[u8] = include_bytes!("../../../guest/prebuilt/least-ratio.wasm");
+const BUILTIN: &[u8] = include_bytes!("../prebuilt/least-ratio.wasm");
 
 /// SHA-256 of a component: its name in the cluster.
 pub fn digest_of(component: &[u8]) -> Digest {

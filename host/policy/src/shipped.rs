@@ -2,7 +2,7 @@
 
 macro_rules! embed {
     ($($name:literal),*) => {
-        &[$(($name, include_bytes!(concat!("../../../guest/prebuilt/", $name, ".wasm")))),*]
+        &[$(($name, include_bytes!(concat!("../prebuilt/", $name, ".wasm")))),*]
     };
 }
 

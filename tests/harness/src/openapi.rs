@@ -53,7 +53,7 @@ impl Description {
     /// The hand-written document of the client listener.
     pub fn clients() -> &'static Description {
         static DOCUMENT: LazyLock<Description> = LazyLock::new(|| {
-            let text = include_str!("../../../host/protocol/src/openapi.json");
+            let text = include_str!("../openapi.json");
             Description(serde_json::from_str(text).expect("the document is valid JSON"))
         });
         &DOCUMENT

@@ -1,7 +1,11 @@
-//! Rules for the dependency graph: the licences and sources in `.deny.toml`, and the host crates' layering.
+//! Rules for the dependency graph: the licences and sources in `.deny.toml`, the host crates' layering, and
+//! what `cargo package` needs.
+
+#![allow(clippy::disallowed_methods, reason = "these tests read the repository")]
 
 use serde_json::Value;
 use spdx::{Expression, Licensee, ParseMode};
+use std::path::Path;
 use std::process::Command;
 
 /// The host crates, lowest first, and the host crates that each may use besides [`FOUNDATION`].
@@ -97,4 +101,71 @@ fn host_crates_follow_the_layering() {
     }
     assert_eq!(crates.len(), FOUNDATION.len() + LAYERS.len(), "LAYERS must list every crate: {crates:?}");
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn every_crate_can_be_packaged() {
+    let metadata = cargo_metadata(&["--no-deps"]);
+    let packages = metadata["packages"].as_array().unwrap();
+    let is_published =
+        |name: &Value| packages.iter().any(|it| it["name"] == *name && it["publish"].is_null());
+    let mut violations = Vec::new();
+    for package in packages {
+        let (name, root) = (&package["name"], Path::new(package["manifest_path"].as_str().unwrap()));
+        let root = root.parent().unwrap();
+        if is_published(name) && (package["description"].is_null() || !root.join("LICENSE").is_file()) {
+            violations.push(format!("{name} needs a description and a link to LICENSE"));
+        }
+        // Cargo drops a dev-dependency that has no version.
+        let dependencies = package["dependencies"].as_array().unwrap().iter();
+        for dependency in dependencies.filter(|it| it["path"].is_string() && it["kind"] != "dev") {
+            if dependency["req"] == "*" || !is_published(&dependency["name"]) {
+                violations
+                    .push(format!("{name}: {} must be published and have a version", dependency["name"]));
+            }
+        }
+        for file in headwater_harness::files_below(&root.join("src")) {
+            let name = file.to_str().unwrap();
+            if !name.ends_with(".rs") || name.ends_with("_test.rs") || name.contains("/src/tests/") {
+                continue;
+            }
+            let outside = outside_references(root, &file, &std::fs::read_to_string(&file).unwrap());
+            violations
+                .extend(outside.iter().map(|path| format!("{}: link to {path} instead", file.display())));
+        }
+    }
+    assert!(violations.is_empty(), "see docs/contributing.md:\n{}", violations.join("\n"));
+}
+
+/// The existing paths outside `root` that a source file names, except in its tests.
+fn outside_references(root: &Path, file: &Path, text: &str) -> Vec<String> {
+    let is_test = |line: &&str| ["mod tests {", "#[test]"].contains(line);
+    let mut found = Vec::new();
+    for line in text.lines().take_while(|line| !is_test(line)) {
+        // Other macros, such as the WIT bindings, resolve paths from the package's root.
+        let base = if line.contains("include_") || line.contains("#[path") {
+            file.parent().expect("a directory")
+        } else {
+            root
+        };
+        let depth = base.strip_prefix(root).expect("inside the package").components().count();
+        let is_outside = |path: &&str| path.starts_with(&"../".repeat(depth + 1)) && base.join(path).exists();
+        let literals = line.split('"').skip(1).step_by(2);
+        found.extend(literals.filter(is_outside).filter(|path| *path != "../").map(str::to_owned));
+    }
+    found
+}
+
+#[test]
+fn references_outside_a_package_are_found() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let source = [
+        r#"include_str!("../Cargo.toml")"#,
+        r#"include_str!("../../../LICENSE")"#,
+        r#"bindgen!({ path: "../../wit" })"#,
+        "mod tests {",
+        r#"include_str!("../../../README.md")"#,
+    ];
+    let found = outside_references(root, &root.join("src/lib.rs"), &source.join("\n"));
+    assert_eq!(found, ["../../../LICENSE", "../../wit"]);
 }

@@ -3,7 +3,7 @@
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "../../wit/0.3.0",
+        path: "wit/0.3.0",
         // Generated macros are named after the world, and `policy` is taken by 0.2.0.
         inline: "package headwater:sdk; world policy-v3 { include headwater:policy/policy@0.3.0; }",
         world: "headwater:sdk/policy-v3",

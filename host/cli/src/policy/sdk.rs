@@ -1,14 +1,14 @@
 //! The copy of the SDK that `headwater policy new` writes into a crate.
 
-/// Embeds files from a directory of the repository under the same names in `sdk/`.
+/// Embeds files from this package's `sdk/` directory, which links to the originals.
 macro_rules! embed {
-    ($dir:literal, $($path:literal),*) => {
-        &[$((concat!("sdk/", $path), include_str!(concat!("../../../../", $dir, $path)))),*]
+    ($($path:literal),*) => {
+        &[$((concat!("sdk/", $path), include_str!(concat!("../../sdk/", $path)))),*]
     };
 }
 
 const SOURCES: &[(&str, &str)] = embed!(
-    "guest/sdk/",
+    "LICENSE",
     "src/choose.rs",
     "src/draw.rs",
     "src/exports.rs",
@@ -17,18 +17,16 @@ const SOURCES: &[(&str, &str)] = embed!(
     "src/v3/exports.rs",
     "src/v3/mod.rs",
     "src/v3/panic.rs",
-    "src/v3/types.rs"
+    "src/v3/types.rs",
+    "wit/policy.wit",
+    "wit/0.3.0/policy.wit"
 );
-const ROOT_FILES: &[(&str, &str)] = embed!("", "LICENSE", "wit/policy.wit", "wit/0.3.0/policy.wit");
 const MANIFEST: &str = include_str!("template/sdk.toml.in");
 
 /// Returns the path and contents of each file.
 pub fn files() -> impl Iterator<Item = (&'static str, String)> {
     let manifest = ("sdk/Cargo.toml", MANIFEST.replace("{version}", env!("CARGO_PKG_VERSION")));
-    // In the copy, the WIT files are inside the SDK's directory.
-    let copies =
-        SOURCES.iter().chain(ROOT_FILES).map(|(path, text)| (*path, text.replace("../../wit", "wit")));
-    copies.chain([manifest])
+    SOURCES.iter().map(|(path, text)| (*path, (*text).to_owned())).chain([manifest])
 }
 
 #[test]
