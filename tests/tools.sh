@@ -55,22 +55,22 @@ install_azurite() {
     cp tests/azurite/package-lock.json "$TOOLS/azurite/installed"
 }
 
-# Debian has no MinIO package. Without MinIO, its tests fail and the others still run.
-install_minio() {
-    local conda
-    [[ -x $TOOLS/minio/bin/minio ]] && return
+# For programs that Debian lacks. Without one, its tests fail and the others still run.
+# Arguments: program, package.
+install_from_conda_forge() {
+    local conda prefix=$TOOLS/$1
+    [[ -x $prefix/bin/$1 ]] && return
     for conda in micromamba mamba conda; do
         has "$conda" || continue
-        echo "installing minio-server"
-        "$conda" create --quiet --yes --prefix "$TOOLS/minio" --override-channels --channel conda-forge \
-            minio-server=2025.01.20.14.49.07
+        echo "installing $2"
+        "$conda" create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$2"
         return
     done
-    if has minio; then
-        mkdir -p "$TOOLS/minio/bin"
-        ln -sf "$(command -v minio)" "$TOOLS/minio/bin/minio"
+    if has "$1"; then
+        mkdir -p "$prefix/bin"
+        ln -sf "$(command -v "$1")" "$prefix/bin/$1"
     else
-        echo "cannot install MinIO, so its tests will fail: put micromamba, conda or minio on PATH" >&2
+        echo "cannot install $1, so its tests will fail: put micromamba, conda or $1 on PATH" >&2
     fi
 }
 
@@ -106,18 +106,20 @@ install_test_tools() {
     for program in chromium curl npm openssl; do
         has "$program" || install_package "$program"
     done
+    has systemd-analyze || install_package systemd
     python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
     install_venv "$TOOLS/python" tests/requirements.txt
     install_node_modules
     install_azurite
     install_nginx
-    install_minio
+    install_from_conda_forge minio minio-server=2025.01.20.14.49.07
+    install_from_conda_forge helm kubernetes-helm=4.2.0
 }
 
 # Runs before every test command, so it must stay cheap.
 test_tools_installed() {
     has cargo-nextest && has chromium && has nginx &&
-        [[ -x $TOOLS/minio/bin/minio ]] &&
+        [[ -x $TOOLS/minio/bin/minio && -x $TOOLS/helm/bin/helm ]] &&
         cmp -s tests/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
         cmp -s tests/package-lock.json tests/node_modules/installed

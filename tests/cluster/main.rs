@@ -14,6 +14,7 @@ mod client;
 mod commands;
 mod common;
 mod config_file;
+mod deploy;
 mod disks;
 mod durability;
 mod input;

@@ -18,6 +18,11 @@ pub fn azurite() -> Result<PathBuf> {
     installed("azurite/node_modules/.bin/azurite-blob")
 }
 
+/// Helm.
+pub fn helm() -> Result<PathBuf> {
+    installed("helm/bin/helm")
+}
+
 fn installed(path: &str) -> Result<PathBuf> {
     // A test binary is in <target>/<profile>/deps.
     let binary = std::env::current_exe()?;

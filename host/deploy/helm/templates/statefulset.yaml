@@ -1,0 +1,168 @@
+{{- $host := printf "$(POD_NAME).%s" (include "headwater.domain" .) }}
+{{- $scheme := include "headwater.scheme" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "headwater.name" . }}
+  labels:
+    {{- include "headwater.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "headwater.name" . }}-peers
+  replicas: {{ .Values.replicas }}
+  ordinals:
+    start: 1
+  # After a full stop, no node is ready until a majority runs. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      {{- include "headwater.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "headwater.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      # The variables of a Service named headwater, such as HEADWATER_PORT, would be taken for flags.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- range $key, $value := pick .Values "serviceAccountName" "nodeSelector" "tolerations" "topologySpreadConstraints" "affinity" }}
+      {{- if $value }}
+      {{- dict $key $value | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      {{- if not .Values.affinity }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "headwater.selector" . | nindent 20 }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: headwater
+          image: "{{ required "set image.repository to your build of host/deploy/Containerfile" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - serve
+            - --node-id=$(POD_INDEX)
+            - --data=/var/lib/headwater/data
+            - {{ print "--store=" (required "set store.url, for example to s3://bucket/prefix" .Values.store.url) | quote }}
+            - --listen=0.0.0.0:4437
+            - --advertise={{ $scheme }}://{{ $host }}:4437
+            - --admin=0.0.0.0:4537
+            - --peer=0.0.0.0:4637
+            - --advertise-peer={{ $host }}:4637
+            - --routing={{ .Values.routing }}
+            - --auth={{ .Values.auth }}
+            - --cluster-secret-file=/etc/headwater/secrets/cluster-secret
+            - --admin-token-file=/etc/headwater/secrets/admin-token
+            {{- if .Values.tls.enabled }}
+            - --tls-cert=/etc/headwater/tls/tls.crt
+            - --tls-key=/etc/headwater/tls/tls.key
+            {{- end }}
+            {{- if .Values.peerTls.enabled }}
+            - --peer-tls={{ .Values.peerTls.mode }}
+            - --peer-tls-cert=/etc/headwater/peer-tls/tls.crt
+            - --peer-tls-key=/etc/headwater/peer-tls/tls.key
+            - --peer-tls-ca=/etc/headwater/peer-tls/ca.crt
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: POD_INDEX
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.store.secretName }}
+          envFrom:
+            - secretRef: { name: {{ quote . }} }
+          {{- end }}
+          ports:
+            - { name: client, containerPort: 4437 }
+            - { name: admin, containerPort: 4537 }
+            - { name: peer, containerPort: 4637 }
+          # /health does not depend on the peers or the store, so their failure restarts no node.
+          startupProbe:
+            httpGet: { path: /health, port: admin, scheme: {{ upper $scheme }} }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: { path: /health, port: admin, scheme: {{ upper $scheme }} }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /ready, port: admin, scheme: {{ upper $scheme }} }
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 2
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          # Without subPath, so that renewed certificates appear in the pod.
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/headwater }
+            - { name: secrets, mountPath: /etc/headwater/secrets, readOnly: true }
+            {{- if .Values.tls.enabled }}
+            - { name: tls, mountPath: /etc/headwater/tls, readOnly: true }
+            {{- end }}
+            {{- if .Values.peerTls.enabled }}
+            - { name: peer-tls, mountPath: /etc/headwater/peer-tls, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        {{- include "headwater.secretVolume" (list "secrets" .Values.secretName "cluster-secret" "admin-token") | nindent 8 }}
+        {{- if .Values.tls.enabled }}
+        {{- include "headwater.secretVolume" (list "tls" (.Values.tls.secretName | default .Values.secretName) "tls.crt" "tls.key") | nindent 8 }}
+        {{- end }}
+        {{- if .Values.peerTls.enabled }}
+        {{- include "headwater.secretVolume" (list "peer-tls" (.Values.peerTls.secretName | default .Values.secretName) "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClassName }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

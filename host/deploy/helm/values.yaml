@@ -1,0 +1,76 @@
+image:
+  # Required. Build the image from host/deploy/Containerfile and push it to your registry.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Pod N is node N. Run `headwater remove N` before you lower this.
+replicas: 3
+
+store:
+  # Required: s3://bucket/prefix, az://container/prefix or gs://bucket/prefix.
+  url: ""
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Leave it empty with a
+  # workload identity.
+  secretName: ""
+
+# A Secret with the keys cluster-secret and admin-token.
+secretName: headwater-credentials
+
+# `required` or `none`: whether stream requests need a token.
+auth: required
+
+# HTTPS on the client and admin ports.
+tls:
+  enabled: true
+  # A Secret with the keys tls.crt and tls.key. Defaults to secretName.
+  secretName: ""
+
+# Mutual TLS between nodes.
+peerTls:
+  enabled: true
+  # A Secret with the keys tls.crt, tls.key and ca.crt. Defaults to secretName.
+  secretName: ""
+  # `accept`, `prefer` or `require`. In a running cluster without peer TLS, upgrade with each in turn.
+  mode: require
+
+# `forward` works behind one address. `redirect` needs clients that can reach every pod by its DNS name.
+routing: forward
+
+# Further flags of `headwater serve`, and environment variables in the format of a container's `env`.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+service:
+  type: ClusterIP
+  port: 4437
+  annotations: {}
+
+# Holds the Raft log and snapshots, but no stream data.
+persistence:
+  size: 10Gi
+  storageClassName: ""
+
+# A node sizes its caches from the memory limit.
+resources:
+  requests:
+    cpu: 500m
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# Longer than --drain-timeout.
+terminationGracePeriodSeconds: 30
+clusterDomain: cluster.local
+serviceAccountName: ""
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+# By default, pods prefer different machines.
+affinity: {}

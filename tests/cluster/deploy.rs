@@ -1,0 +1,284 @@
+//! Starts local clusters from the arguments and variables in `host/deploy`, without a container engine.
+
+use anyhow::{Context, Result, ensure};
+use headwater_harness::minio::{Minio, STORE_URL};
+use headwater_harness::{eventually, ports, run, tools};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::process::{Child, Command};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
+const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/deploy");
+
+/// One node, as a deployment file describes it.
+struct Definition {
+    args: Vec<String>,
+    env: BTreeMap<String, String>,
+    /// Directories of the node, and the local ones that stand in for them.
+    mounts: Vec<(String, PathBuf)>,
+    /// Where clients and peers would reach it.
+    client: String,
+    peer: String,
+}
+
+struct LocalNode {
+    _child: Child,
+    url: String,
+    admin: String,
+    log: PathBuf,
+}
+
+impl Definition {
+    /// Starts the node, with local stand-ins for its addresses, directories and store.
+    fn start(self, minio: &Minio, log: PathBuf) -> Result<LocalNode> {
+        let [client, admin, peer] = [(); 3].map(|()| format!("127.0.0.1:{}", ports::reserve()));
+        let addresses = BTreeMap::from([
+            ("0.0.0.0:4437".to_owned(), client.clone()),
+            ("0.0.0.0:4537".to_owned(), admin.clone()),
+            ("0.0.0.0:4637".to_owned(), peer.clone()),
+            (format!("https://{}", self.client), format!("https://{client}")),
+            (self.peer, peer),
+        ]);
+        let localize = |value: &str| {
+            if value.starts_with('/') {
+                let mut paths = self.mounts.iter().filter_map(|(from, to)| {
+                    Some(to.join(Path::new(value).strip_prefix(from).ok()?).display().to_string())
+                });
+                paths.next().with_context(|| format!("{value} is not mounted"))
+            } else if value.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
+                addresses
+                    .get(value)
+                    .cloned()
+                    .with_context(|| format!("{value} is not an address of the node"))
+            } else {
+                Ok(value.to_owned())
+            }
+        };
+        let mut command = Command::new(BINARY);
+        command.env_clear().envs(minio.environment());
+        for word in self.args.iter().flat_map(|arg| arg.splitn(2, '=')) {
+            command.arg(localize(word)?);
+        }
+        for (name, value) in self.env.iter().filter(|(name, _)| !name.starts_with("AWS_")) {
+            command.env(name, localize(value)?);
+        }
+        command.args(["--exit-with-stdin", "--evict-after", "20s"]).stdin(Stdio::piped());
+        let child = command.stderr(fs::File::create(&log)?).kill_on_drop(true).spawn()?;
+        Ok(LocalNode {
+            _child: child,
+            url: format!("https://{client}"),
+            admin: format!("https://{admin}"),
+            log,
+        })
+    }
+}
+
+async fn output(command: &mut Command) -> Result<String> {
+    let output = command.kill_on_drop(true).output().await?;
+    ensure!(output.status.success(), "{:?}: {output:?}", command.as_std().get_program());
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+async fn parse_yaml(text: &str) -> Result<Vec<Value>> {
+    let script = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.argv[1])), sys.stdout)";
+    Ok(serde_json::from_str(&output(Command::new(tools::python()?).args(["-c", script, text])).await?)?)
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+async fn make_credentials(directory: &Path) -> Result<PathBuf> {
+    let (credentials, mut script) =
+        (directory.join("credentials"), Command::new(format!("{DEPLOY}/make-credentials")));
+    output(script.arg(&credentials).args(["node1", "node2", "node3"])).await?;
+    Ok(credentials)
+}
+
+/// Checks that the nodes form one cluster that speaks TLS and requires tokens.
+async fn check_cluster(directory: &Path, definitions: Vec<Definition>) -> Result<()> {
+    ensure!(definitions.len() == 3);
+    let (minio, credentials) = (Minio::start(directory).await?, directory.join("credentials"));
+    let start = |(index, it): (usize, Definition)| it.start(&minio, directory.join(format!("{index}.log")));
+    let nodes = definitions.into_iter().enumerate().map(start).collect::<Result<Vec<_>>>()?;
+    let curl = async |url: &str, args: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", "--max-time", "30", "--location-trusted", "-w", "%{http_code}"]);
+        output(curl.arg("--cacert").arg(credentials.join("ca.crt")).args(args).arg(url)).await
+    };
+    for node in &nodes {
+        for path in ["/health", "/ready"] {
+            let probed = eventually(path, || async {
+                let response = curl(&format!("{}{path}", node.admin), &[]).await?;
+                ensure!(response.ends_with("200"), "{response}");
+                Ok(())
+            });
+            probed.await.with_context(|| fs::read_to_string(&node.log).unwrap_or_default())?;
+        }
+    }
+    let mut create = Command::new(BINARY);
+    create
+        .args(["token", "create", "--prefix", "/a/", "--allow", "create,append,read", "--json"])
+        .env("HEADWATER_ADMIN_URL", &nodes[0].admin)
+        .env("HEADWATER_ADMIN_TOKEN_FILE", credentials.join("admin-token"))
+        .env("HEADWATER_CA_FILE", credentials.join("ca.crt"));
+    let created: Value = serde_json::from_str(&output(&mut create).await?)?;
+    let bearer = format!("Authorization: Bearer {}", text(&created["token"]));
+    let put = ["-X", "PUT", "-H", &bearer, "-H", "Content-Type: text/plain", "-d", "hello "];
+    let response = curl(&format!("{}/a/s", nodes[0].url), &put).await?;
+    ensure!(response == "201", "{response}");
+    for node in &nodes {
+        let url = format!("{}/a/s?offset=-1", node.url);
+        let (allowed, denied) = (curl(&url, &["-H", &bearer]).await?, curl(&url, &[]).await?);
+        ensure!(allowed == "hello 200" && denied.ends_with("401"), "{allowed}, {denied}");
+    }
+    Ok(())
+}
+
+async fn helm(directory: &Path, args: &[&str], values: &[&str]) -> Result<String> {
+    let mut helm = Command::new(tools::helm()?);
+    helm.env_clear().env("HOME", directory).args(args).arg(format!("{DEPLOY}/helm"));
+    helm.args(["--set", &format!("image.repository=localhost/headwater,store.url={STORE_URL}")]);
+    output(helm.args(values.iter().flat_map(|value| ["--set", value]))).await
+}
+
+#[test]
+fn the_helm_chart_renders_a_secured_cluster() {
+    run(async {
+        let temporary = tempfile::tempdir()?;
+        let directory = temporary.path();
+        let secret = make_credentials(directory).await?.join("node1");
+        helm(directory, &["lint", "--strict"], &[]).await?;
+        let objects = parse_yaml(&helm(directory, &["template", "prod", "-n", "apps"], &[]).await?).await?;
+        let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let (spec, pod) = (&set["spec"], &set["spec"]["template"]["spec"]);
+        let peers = objects.iter().find(|it| it["metadata"]["name"] == spec["serviceName"]);
+        ensure!(peers.context("no headless Service")?["spec"]["publishNotReadyAddresses"] == true);
+        ensure!(spec["podManagementPolicy"] == "Parallel" && pod["securityContext"]["runAsNonRoot"] == true);
+        let container = &pod["containers"][0];
+        let ready = json!({ "path": "/ready", "port": "admin", "scheme": "HTTPS" });
+        ensure!(container["readinessProbe"]["httpGet"] == ready, "{container}");
+
+        let mut definitions = Vec::new();
+        let first = spec["ordinals"]["start"].as_u64().context("no first ordinal")?;
+        for index in (first..).take(spec["replicas"].as_u64().context("no replicas")? as usize) {
+            let name = format!("{}-{index}", text(&set["metadata"]["name"]));
+            let mut mounts = Vec::new();
+            for mount in items(&container["volumeMounts"]) {
+                let local = directory.join(&name).join(text(&mount["name"]));
+                fs::create_dir_all(&local)?;
+                let volumes = items(&pod["volumes"]).filter(|volume| volume["name"] == mount["name"]);
+                for item in volumes.flat_map(|volume| items(&volume["secret"]["items"])) {
+                    fs::copy(secret.join(text(&item["key"])), local.join(text(&item["path"])))?;
+                }
+                mounts.push((text(&mount["mountPath"]), local));
+            }
+            let expand =
+                |arg| text(arg).replace("$(POD_NAME)", &name).replace("$(POD_INDEX)", &index.to_string());
+            let host = format!("{name}.{}.apps.svc.cluster.local", text(&spec["serviceName"]));
+            let (client, peer) = (format!("{host}:4437"), format!("{host}:4637"));
+            let args = items(&container["args"]).map(expand).collect();
+            definitions.push(Definition { args, env: BTreeMap::new(), mounts, client, peer });
+        }
+        check_cluster(directory, definitions).await
+    });
+}
+
+#[test]
+fn the_helm_chart_takes_options_and_rejects_mistakes() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let render = async |values: &[&str]| helm(directory.path(), &["template", "prod"], values).await;
+        let open =
+            render(&["tls.enabled=false,peerTls.enabled=false", "nodeSelector.zone=a,store.secretName=keys"]);
+        let open = open.await?;
+        ensure!(!open.to_lowercase().contains("https") && !open.contains("tls"), "{open}");
+        let objects = parse_yaml(&open).await?;
+        let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let pod = &set["spec"]["template"]["spec"];
+        ensure!(pod["nodeSelector"]["zone"] == "a", "{pod}");
+        ensure!(pod["containers"][0]["envFrom"][0]["secretRef"]["name"] == "keys", "{pod}");
+        for (value, expected) in
+            [("store.url=", "set store.url"), ("store.url=file:///a", "url"), ("tls.enable=false", "enable")]
+        {
+            let error = render(&[value]).await.err().with_context(|| format!("{value} is accepted"))?;
+            ensure!(error.to_string().contains(expected), "{error}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_compose_file_describes_a_secured_cluster() {
+    run(async {
+        let temporary = tempfile::tempdir()?;
+        let directory = temporary.path();
+        make_credentials(directory).await?;
+        let file = parse_yaml(&fs::read_to_string(format!("{DEPLOY}/compose.yaml"))?).await?;
+        let mut definitions = Vec::new();
+        for name in ["node1", "node2", "node3"] {
+            let service = &file[0]["services"][name];
+            let mount = |volume: &Value| {
+                let mut parts = volume.as_str()?.split(':');
+                let local = directory.join(parts.next()?);
+                Some((parts.next()?.to_owned(), local))
+            };
+            let published =
+                |port: &Value| Some(port.as_str()?.strip_suffix(":4437")?.replace("127.0.0.1", "localhost"));
+            let env = service["environment"].as_object().context("no environment")?;
+            definitions.push(Definition {
+                args: items(&service["command"]).map(text).collect(),
+                env: env.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
+                mounts: items(&service["volumes"]).filter_map(mount).collect(),
+                client: items(&service["ports"]).find_map(published).context("no client port")?,
+                peer: format!("{name}:4637"),
+            });
+        }
+        check_cluster(directory, definitions).await
+    });
+}
+
+#[test]
+fn the_systemd_unit_describes_a_secured_cluster() {
+    run(async {
+        let temporary = tempfile::tempdir()?;
+        let (directory, installed) = (temporary.path(), "/usr/local/bin/headwater");
+        let credentials = make_credentials(directory).await?;
+        let unit = fs::read_to_string(format!("{DEPLOY}/systemd/headwater.service"))?;
+        let copy = directory.join("headwater.service");
+        fs::write(&copy, unit.replace(installed, BINARY))?;
+        let verified = Command::new("systemd-analyze").arg("verify").arg(&copy).output().await;
+        let verified = verified.context("cannot run systemd-analyze")?;
+        // Unknown settings are only warnings.
+        let has_warnings = String::from_utf8_lossy(&verified.stderr).contains("headwater.service");
+        ensure!(verified.status.success() && !has_warnings, "{verified:?}");
+
+        let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")?.strip_prefix(installed));
+        let command = command.context("no ExecStart")?;
+        let variables = fs::read_to_string(format!("{DEPLOY}/systemd/headwater.env"))?;
+        let definitions = (1..=3).map(|id| {
+            let name = format!("node{id}");
+            let variables = variables.replace("node1", &name).replace("NODE_ID=1", &format!("NODE_ID={id}"));
+            let pairs =
+                variables.lines().filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once('='));
+            Definition {
+                args: command.split_whitespace().map(str::to_owned).collect(),
+                env: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                mounts: vec![
+                    ("/etc/headwater".to_owned(), credentials.join(&name)),
+                    ("/var/lib/headwater".to_owned(), directory.join(&name)),
+                ],
+                client: format!("{name}.example:4437"),
+                peer: format!("{name}.example:4637"),
+            }
+        });
+        check_cluster(directory, definitions.collect()).await
+    });
+}
