@@ -117,6 +117,12 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
         coverage.ask(node, 200, "HEAD", &name, &[], "").await?;
         coverage.ask(node, 409, "PUT", &name, &[("content-type", "text/plain")], "").await?;
     }
+    let text = "/described/text";
+    coverage.ask(node, 201, "PUT", text, &[("content-type", "text/plain")], &"a".repeat(2048)).await?;
+    let head = coverage.ask(node, 200, "GET", text, &[("accept-encoding", "gzip")], "").await?;
+    let cached = [("accept-encoding", "gzip"), ("if-none-match", head.header("etag").context("no ETag")?)];
+    coverage.ask(node, 304, "GET", text, &cached, "").await?;
+
     let stream = "/described/plain";
     coverage.ask(node, 204, "POST", stream, &[BYTES], "one").await?;
     for epoch in ["0", "1"] {
