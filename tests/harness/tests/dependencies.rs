@@ -26,7 +26,10 @@ const LAYERS: &[(&str, &str)] = &[
     ("control", "peer policy raft store stream"),
     ("http", "auth peer policy protocol raft stream subscriptions"),
     ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls"),
-    ("server", "admin api archive auth control http peer policy protocol raft store stream subscriptions tls"),
+    (
+        "server",
+        "admin api archive auth control http peer policy protocol raft store stream subscriptions tls",
+    ),
     ("cli", "api client policy protocol recovery server store tls"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
