@@ -54,7 +54,7 @@ fn a_cluster_moves_to_azure_and_back_with_a_shared_access_signature() {
         let (first, azure, last) =
             (builder().start().await?, builder().prepare().await?, builder().prepare().await?);
         let azurite = Azurite::start(azure.folder()).await?;
-        let (env, client) = (azurite.environment_with(SAS, &signature("rwdlc")), first.client());
+        let (env, client) = (azurite.environment_with(SAS, &signature("rwdl")), first.client());
         use_azure(&azure, &env);
         for stream in ["/a", "/b"] {
             placed_stream(&first, first.node(1), stream).await?;

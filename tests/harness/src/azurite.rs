@@ -15,6 +15,9 @@ use std::time::Duration;
 pub const STORE_URL: &str = "az://headwater/test";
 const ACCOUNT: &str = "testaccount";
 const KEY: &[u8] = b"the key of the test account";
+/// Fields of shared access signatures.
+const EXPIRY: &str = "2999-01-01T00:00:00Z";
+const VERSION: &str = "2020-12-06";
 
 /// A running emulator.
 pub struct Azurite {
@@ -41,7 +44,7 @@ impl Azurite {
             .spawn()
             .context("cannot start Azurite")?;
         let endpoint = format!("http://127.0.0.1:{port}/{ACCOUNT}");
-        let url = format!("{endpoint}/headwater?restype=container&{}", signature("wc"));
+        let url = format!("{endpoint}/headwater?restype=container&{}", account_signature());
         let (azurite, client) =
             (Azurite { _watchdog: Watchdog::start(&child)?, child, endpoint }, Client::new());
         let create = || async { client.put(&url).send().await?.expect(201) };
@@ -68,13 +71,23 @@ impl Azurite {
     }
 }
 
-/// A shared access signature for the account, with permissions such as `rwdl`. `sig` is its last parameter.
+/// A shared access signature for the container, with permissions such as `rwdl`. `sig` is its last parameter.
 pub fn signature(permissions: &str) -> String {
-    let (expiry, version) = ("2999-01-01T00:00:00Z", "2020-12-06");
-    let text = format!("{ACCOUNT}\n{permissions}\nb\nsco\n\n{expiry}\n\n\n{version}\n\n");
+    let text =
+        format!("{permissions}\n\n{EXPIRY}\n/blob/{ACCOUNT}/headwater\n\n\n\n{VERSION}\nc\n\n\n\n\n\n\n");
+    format!("sr=c&sp={permissions}&{}", sign(&text))
+}
+
+/// A signature that can create containers. Azurite responds 500 to a batch of deletes with this kind.
+fn account_signature() -> String {
+    let text = format!("{ACCOUNT}\nwc\nb\nc\n\n{EXPIRY}\n\n\n{VERSION}\n\n");
+    format!("ss=b&srt=c&sp=wc&{}", sign(&text))
+}
+
+fn sign(text: &str) -> String {
     let tag = BASE64_STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, KEY), text.as_bytes()));
     let tag = tag.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
-    format!("sv={version}&ss=b&srt=sco&sp={permissions}&se={expiry}&sig={tag}")
+    format!("sv={VERSION}&se={EXPIRY}&sig={tag}")
 }
 
 impl Drop for Azurite {

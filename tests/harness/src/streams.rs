@@ -16,8 +16,7 @@ macro_rules! cluster {
 
 /// A built policy of the repository.
 pub fn prebuilt(name: &str) -> Result<Bytes> {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guest/prebuilt").join(format!("{name}.wasm"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("prebuilt").join(format!("{name}.wasm"));
     Ok(fs::read(&path).with_context(|| format!("read {}", path.display()))?.into())
 }
 
