@@ -2,6 +2,7 @@
 
 use super::helpers::{sleep_ms, url};
 use super::scenario;
+use crate::harness::Cluster;
 use anyhow::{Result, ensure};
 use headwater_env::Connection;
 use headwater_harness::sse::Events;
@@ -9,6 +10,12 @@ use std::time::Duration;
 
 const READERS: usize = 8;
 const FOLLOWS: &str = "headwater_stream_follows_total";
+
+async fn open_text_stream(cluster: &Cluster) -> Result<()> {
+    cluster.create(1, "/a").await;
+    cluster.append(1, "/a", "first").await;
+    cluster.move_stream("/a", 1).await
+}
 
 async fn expect_text(reader: &mut Events<Box<dyn Connection>>, expected: &str) -> Result<()> {
     let mut text = String::new();
@@ -23,7 +30,7 @@ async fn expect_text(reader: &mut Events<Box<dyn Connection>>, expected: &str) -
 fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
     scenario(async |cluster| {
         cluster.start_three_with(5, |config| config.sse_life = Duration::from_secs(600)).await?;
-        cluster.open_stream_on(1, "/a").await?;
+        open_text_stream(cluster).await?;
         let mut readers = Vec::new();
         for _ in 0..=READERS {
             readers.push(cluster.tail_events(1, "/a?offset=now&live=sse").await?);
@@ -40,7 +47,7 @@ fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
                 // Longer than the keep-alive interval.
                 sleep_ms(40_000).await;
             }
-            cluster.client().append(url(1, "/a"), record.clone()).await?;
+            cluster.append(1, "/a", &record).await;
             for reader in &mut readers {
                 expect_text(reader, &record).await?;
             }
@@ -54,14 +61,14 @@ fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
 fn every_reader_ends_after_a_transfer_or_a_close() {
     scenario(async |cluster| {
         cluster.start_three(5).await?;
-        cluster.open_stream_on(1, "/a").await?;
+        open_text_stream(cluster).await?;
         for owner in [1, 2] {
             let mut readers = Vec::new();
             for _ in 0..READERS {
                 readers.push(cluster.tail_events(owner, "/a?offset=now&live=sse").await?);
             }
             for record in ["one", "two"] {
-                cluster.append_with_retry(owner, "/a", record).await?;
+                cluster.append(owner, "/a", record).await;
                 for reader in &mut readers {
                     expect_text(reader, record).await?;
                 }

@@ -33,7 +33,8 @@ fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
         // Longer than the request deadline.
         sleep_ms(15_000).await;
         let buffered = fetched() - before;
-        ensure!((1..5 * MIB as u64).contains(&buffered), "fetched {buffered} bytes for a stalled reader");
+        // The window of 4 MiB doubles once, before the transport's buffers are full.
+        ensure!((1..10 * MIB as u64).contains(&buffered), "fetched {buffered} bytes for a stalled reader");
 
         cluster.move_stream("/a", 1).await?;
         cluster.append_with_retry(1, "/a", "after the response began").await?;

@@ -25,8 +25,7 @@ fn wal_interval_limits_the_write_rate() {
         scenario_on(form, async |cluster| {
             cluster.flags = interval.into_iter().collect();
             cluster.bootstrap(1).await;
-            cluster.create(1, "/a").await;
-            cluster.append(1, "/a", "x").await;
+            cluster.open_stream("/a").await?;
             let (client, before) = (&cluster.client(), wal(cluster)?.counters().objects);
             try_join_all((0..100).map(|n| async move {
                 sleep_ms(10 * n).await;

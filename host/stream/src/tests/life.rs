@@ -593,10 +593,11 @@ async fn htp_17_a_read_that_has_begun_breaks_off_when_the_store_hangs() {
     let options = Options { tail_bytes: 0, commit_age: Duration::from_millis(100), ..options() };
     let (cluster, p) = with(options);
     let id = p.new_stream("/a", "").await;
-    let text: String = (0..100_000).map(|n| format!("{n:08}")).collect();
+    // More than is read ahead.
+    let text = "01234567".repeat(2 << 20);
     p.put(id, &text).await;
     super::pause(Duration::from_secs(2)).await;
-    let mut body = p.streams.read(id, ReadFrom::Start, READ).await.expect("a read").body;
+    let mut body = p.streams.read(id, ReadFrom::Start, u64::MAX).await.expect("a read").body;
     p.crash.slow.store(600_000, Ordering::SeqCst);
     let clock = cluster.env().clock;
     let begun = clock.monotonic();
