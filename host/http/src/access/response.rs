@@ -8,7 +8,7 @@ use bytes::Bytes;
 use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, Clock};
 use headwater_node_auth::{Authenticator, Denial};
-use http::{HeaderMap, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -24,6 +24,10 @@ pub fn protect(
     response: &mut Response<Body>,
 ) {
     make_private(response.headers_mut());
+    // Other responses have no stream data. The owner's 401 must reach the client although the grant has ended.
+    if response.status() != StatusCode::OK {
+        return;
+    }
     let is_events = response.headers().get(header::CONTENT_TYPE) == Some(&EVENT_STREAM);
     *response.body_mut() = match std::mem::replace(response.body_mut(), Body::Empty) {
         Body::Stream(inner) => {

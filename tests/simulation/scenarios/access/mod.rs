@@ -28,9 +28,13 @@ struct Token {
 
 impl Cluster {
     fn write_file(&self, node: u64, name: &str, contents: &str) -> Result<()> {
-        let disk = self.world.env(&machine(node)).disk;
-        disk.create_dir_all(Path::new("/etc"))?;
-        Ok(disk.write_atomic(&Path::new("/etc").join(name), contents.as_bytes())?)
+        // A new environment would take the disk away from a running process.
+        let env = match self.running().contains(&node) {
+            true => self.parts(node).env.clone(),
+            false => self.world.env(&machine(node)),
+        };
+        env.disk.create_dir_all(Path::new("/etc"))?;
+        Ok(env.disk.write_atomic(&Path::new("/etc").join(name), contents.as_bytes())?)
     }
 
     fn write_admin_tokens(&self, node: u64) -> Result<()> {
