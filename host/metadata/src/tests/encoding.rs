@@ -38,7 +38,7 @@ fn snapshot_bytes_are_pinned() {
     assert_eq!(snapshot::peek(&bytes), Ok((cluster.state.digests(), cluster.index)));
     assert_eq!(
         sha256(&bytes).to_string(),
-        "3d6dcbae5db4e21c63dbdbcdb43f935991aceaed8790175cf7f3d2b2768a69e0"
+        "2e02a42190fd708fe3bb819cae75ae8f847a034e9e971187d290ba041d6ad0f5"
     );
 }
 

@@ -26,6 +26,8 @@ pub(crate) fn check(state: &State) {
     sums.add(state.subscriptions.recomputed());
     sums.add(state.signing_keys.recomputed());
     sums.add(state.pins.recomputed());
+    sums.add(state.tokens.recomputed());
+    sums.add(state.url_keys.recomputed());
     assert_eq!(state.digests(), sums.digests(), "digests are kept as computed from scratch");
 
     let again = snapshot::decode(&snapshot::encode(state)).expect("a state that was encoded");
