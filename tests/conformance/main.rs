@@ -21,7 +21,7 @@ fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) {
         // The receivers of the suite's webhooks are on this machine.
         let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
         let cluster = cluster.slow_eviction().start().await?;
-        suite::passes(&cluster.node(node).base(), cluster.folder()).await?;
+        suite::passes(&cluster.node(node).base(), cluster.folder(), &[]).await?;
         let admin = cluster.node(node).admin();
         let redirects = admin.metric("headwater_http_redirects_total").await?;
         let relays = admin.metric("headwater_http_forwards_total").await?;
@@ -47,4 +47,24 @@ fn the_official_suite_through_a_node_that_redirects() {
 fn the_official_suite_through_a_node_that_forwards() {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).arg("--routing", "forward");
     through(ENTRY, cluster, |redirects, relays| redirects == 0.0 && relays > 300.0);
+}
+
+#[test]
+fn the_official_suite_with_tls_and_tokens() {
+    run(async {
+        let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).tls().arg("--auth", "required");
+        // A busy machine must not make a node's view stale.
+        let cluster = cluster.arg("--auth-max-staleness", "1m").arg("--long-poll", "2s");
+        let cluster = cluster.env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1").slow_eviction().start().await?;
+        let (entry, ca_file) = (cluster.node(ENTRY), cluster.ca_file().display().to_string());
+        let create =
+            ["token", "create", "--prefix", "/v1/", "--allow", "create,append,read,delete,subscribe"];
+        let token = entry.command(&create).await?;
+        let variables = [("HEADWATER_TOKEN", token.trim()), ("NODE_EXTRA_CA_CERTS", &ca_file)];
+        suite::passes(&entry.base(), cluster.folder(), &variables).await?;
+        let forwards = entry.admin().metric("headwater_http_forwards_total").await?;
+        ensure!(entry.base().starts_with("https:") && forwards > 300.0, "{forwards} forwarded requests");
+        cluster.client().get(entry.url("/v1/stream/any")).send().await?.expect(401)?;
+        Ok(())
+    });
 }

@@ -32,15 +32,15 @@ fn folder() -> PathBuf {
 }
 
 /// Runs the suite against `url`. What it leaves goes into `scratch`. The machine may have been too slow for a timed
-/// test: what failed of them runs again, by itself, and counts then.
-pub async fn passes(url: &str, scratch: &Path) -> Result<()> {
-    let report = ran(url, scratch, &[]).await?;
+/// test: what failed of them runs again, by itself, and counts then. `variables` are added to its environment.
+pub async fn passes(url: &str, scratch: &Path, variables: &[(&str, &str)]) -> Result<()> {
+    let report = ran(url, scratch, variables, &[]).await?;
     let mut tests = tests(&report);
     let is_late = |test: &&Test| test.status == "failed" && TIMED.iter().any(|it| test.name.starts_with(it));
     let late: Vec<String> = tests.iter().filter(is_late).map(|test| test.name.clone()).collect();
     if !late.is_empty() {
         println!("RETRY: these timed tests failed and run once more: {late:#?}");
-        let again = self::tests(&ran(url, scratch, &late).await?);
+        let again = self::tests(&ran(url, scratch, variables, &late).await?);
         tests.retain(|test| !late.contains(&test.name));
         tests.extend(again.into_iter().filter(|test| late.contains(&test.name)));
     }
@@ -49,7 +49,7 @@ pub async fn passes(url: &str, scratch: &Path) -> Result<()> {
 }
 
 /// Runs the tests of these names, or all; the report.
-async fn ran(url: &str, scratch: &Path, names: &[String]) -> Result<Value> {
+async fn ran(url: &str, scratch: &Path, variables: &[(&str, &str)], names: &[String]) -> Result<Value> {
     let vitest = folder().join("../node_modules/vitest/vitest.mjs");
     ensure!(vitest.exists(), "the official suite is not installed: run `tests/run install`");
     let report = scratch.join("conformance.json");
@@ -64,6 +64,7 @@ async fn ran(url: &str, scratch: &Path, names: &[String]) -> Result<Value> {
         .current_dir(folder())
         .env("HEADWATER_URL", url)
         .env("HEADWATER_ANSWERS", scratch.join(ANSWERS))
+        .envs(variables.iter().copied())
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output()
