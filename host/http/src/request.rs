@@ -29,13 +29,13 @@ pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
     if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
 }
 
-/// The path and the protocol's own parameters. Any other part of a URI may be a credential.
+/// The path and query without signatures, and without tokens that a client put there by mistake.
 pub fn loggable_target(uri: &Uri) -> String {
-    let is_known =
-        |pair: &&str| ["offset=", "live=", "cursor=", "max-bytes="].iter().any(|key| pair.starts_with(key));
-    // A client may have appended a second query.
-    let known: Vec<_> = uri.query().unwrap_or_default().split(['&', '?']).filter(is_known).collect();
-    if known.is_empty() { uri.path().to_owned() } else { format!("{}?{}", uri.path(), known.join("&")) }
+    let Some(query) = uri.query() else { return uri.path().to_owned() };
+    let is_secret = |pair: &str| pair.contains("signature=") || pair.contains("token=");
+    let pairs: Vec<_> =
+        query.split('&').map(|pair| if is_secret(pair) { "REDACTED" } else { pair }).collect();
+    format!("{}?{}", uri.path(), pairs.join("&"))
 }
 
 /// Parses and validates a stream request.
