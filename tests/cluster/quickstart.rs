@@ -27,12 +27,17 @@ struct Dev {
 
 impl Dev {
     fn start(folder: &Path, port: u16) -> Result<Dev> {
+        Dev::start_with(folder, port, &[])
+    }
+
+    fn start_with(folder: &Path, port: u16, flags: &[&str]) -> Result<Dev> {
         fs::create_dir_all(folder)?;
         let output = folder.join("dev.log");
         let log = fs::File::create(&output)?;
         let child = Command::new(binary())
             .args(["dev", "--port", &port.to_string(), "--dir"])
             .arg(folder.join("dev"))
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log))
@@ -227,5 +232,33 @@ fn a_dead_parent_takes_the_nodes_with_it() {
         drop(dev);
         fs::remove_dir_all(&folder)?;
         Ok(())
+    });
+}
+
+#[test]
+fn dev_with_tls_prints_commands_that_work_and_keeps_its_ca() {
+    run(async {
+        let (folder, port) = (folder("dev's tls"), reserve_ports());
+        let mut authorities = Vec::new();
+        for _ in 0..2 {
+            let dev = Dev::start_with(&folder, port, &["--tls"])?;
+            eventually("the banner", || async {
+                dev.said().contains("Ctrl-C").then_some(()).context(dev.said())
+            })
+            .await?;
+            let banner = dev.said();
+            let commands: Vec<_> = banner.lines().filter(|line| line.starts_with("  ")).collect();
+            let script = format!("{}\n\"$0\" ls", commands.join("\n"));
+            let output =
+                Command::new("sh").args(["-ec", &script]).arg(binary()).env("no_proxy", "*").output()?;
+            let printed = String::from_utf8_lossy(&output.stdout);
+            ensure!(output.status.success() && banner.contains("https://"), "{banner}{output:?}");
+            ensure!(printed.contains("a record") && printed.contains("/hello"), "{printed}");
+            authorities.push(fs::read(folder.join("dev/tls/ca.pem"))?);
+        }
+        ensure!(authorities[0] == authorities[1], "the CA changed");
+        let mode = fs::metadata(folder.join("dev/tls/node-key.pem"))?.permissions().mode();
+        ensure!(mode & 0o777 == 0o600, "others can read the key: {mode:o}");
+        Ok(fs::remove_dir_all(folder)?)
     });
 }

@@ -1,7 +1,7 @@
 //! HTTPS on the client and admin listeners, and reloading its certificate.
 
 use anyhow::{Context, Result, ensure};
-use headwater_harness::node::{Ended, Settings};
+use headwater_harness::node::Ended;
 use headwater_harness::tls::{Authority, Identity};
 use headwater_harness::wait::SOON;
 use headwater_harness::{Client, Node, Receiver, cluster, eventually, placed_stream, reads_everywhere, run};
@@ -33,18 +33,12 @@ pub async fn failed_start(node: &Node) -> Result<String> {
 #[test]
 fn a_cluster_serves_https_with_both_http_versions() {
     run(async {
-        let forward = |node: &mut Settings| node.args.extend(["--routing", "forward"].map(String::from));
         let builder = cluster!().tls().slow_eviction().env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
-        let cluster = builder
-            .each(move |node| {
-                if node.id == 3 {
-                    forward(node)
-                }
-            })
-            .start()
-            .await?;
-        placed_stream(&cluster, cluster.node(1), "/a").await?;
-        headwater_harness::transfer(&cluster, "/a", 1).await?;
+        let routing = |id| format!("--routing={}", if id == 3 { "forward" } else { "redirect" });
+        let cluster = builder.each(move |node| node.args.push(routing(node.id))).start().await?;
+        if placed_stream(&cluster, cluster.node(1), "/a").await? != 1 {
+            headwater_harness::transfer(&cluster, "/a", 1).await?;
+        }
         reads_everywhere(&cluster, "/a", b"first of /a\n").await?;
         let large = vec![7; 1 << 20];
 

@@ -36,6 +36,9 @@ pub struct DevArgs {
     /// sets no limit.
     #[arg(long, env = "HEADWATER_MEMORY_LIMIT", value_name = "SIZE", default_value = "auto")]
     memory_limit: MemoryLimit,
+    /// Use TLS on all listeners, with a CA and certificate that are created in DIR/tls.
+    #[arg(long, env = "HEADWATER_DEV_TLS", value_parser = clap::builder::FalseyValueParser::new())]
+    tls: bool,
     /// Extra `serve` flags for every node, for example `-- --evict-after 1s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
@@ -44,10 +47,13 @@ pub struct DevArgs {
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     headwater_env::stderr::start_queue();
-    let DevArgs { nodes, dir, port, slots, memory_limit, serve } = args;
+    let DevArgs { nodes, dir, port, slots, memory_limit, tls, serve } = args;
     let memory_limit = memory_limit.per_node(&env, nodes)?;
-    let cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
+    let mut cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
     check_node_count(&env, &cluster.dir, nodes)?;
+    if tls {
+        cluster.enable_tls()?;
+    }
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         result = supervise(&mut cluster) => Some(result),
@@ -61,7 +67,8 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     cluster.stop().await;
     note!(
         "stopped. {dir} contains the streams (store/), Raft logs (node-N/) and cluster secret. Resume with \
-         `headwater dev --dir {dir} --nodes {nodes} --port {port}`, or delete the directory to start over",
+         `headwater dev --dir {dir} --nodes {nodes} --port {port}{tls}`, or delete the directory to start over",
+        tls = if tls { " --tls" } else { "" },
         dir = cluster.dir.display(),
     );
     Ok(Exit::Done)
@@ -70,7 +77,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
 /// Returns only if a node fails to start or all nodes exit.
 async fn supervise(cluster: &mut LocalCluster) -> anyhow::Result<Exit> {
     cluster.wait_ready().await?;
-    print_banner(&cluster.nodes, &cluster.dir);
+    print_banner(cluster);
     all_exited(&cluster.nodes, &mut cluster.children).await;
     note!("all nodes have exited");
     Ok(Exit::Error)
@@ -89,21 +96,34 @@ fn check_node_count(env: &Env, dir: &Path, nodes: u16) -> anyhow::Result<()> {
     }
 }
 
-fn print_banner(nodes: &[LocalNode], dir: &Path) {
+fn print_banner(cluster: &LocalCluster) {
+    let nodes = &cluster.nodes;
     for node in nodes {
-        out!("node {}    http://{}    admin http://{}", node.id, node.client, node.admin);
+        out!("node {}    {}    admin {}", node.id, node.client_url(), node.admin_url());
     }
-    let (first, last) = (nodes[0].client, nodes[nodes.len() - 1].client);
-    out!("data      {}", dir.display());
+    let (first, last) = (nodes[0].client_url(), nodes[nodes.len() - 1].client_url());
+    let ca = cluster.ca_file().map(shell_word);
+    let curl = ca.as_ref().map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {ca}"));
+    out!("data      {}", cluster.dir.display());
     out!("\ntry:");
-    out!("  curl -L -X PUT http://{first}/hello -H 'Content-Type: text/plain'");
-    out!("  curl -L -X POST http://{last}/hello -H 'Content-Type: text/plain' -d 'a record'");
-    out!("  curl -L http://{first}/hello");
-    if first.port() != DEFAULT_PORT {
+    out!("  {curl} -L -X PUT {first}/hello -H 'Content-Type: text/plain'");
+    out!("  {curl} -L -X POST {last}/hello -H 'Content-Type: text/plain' -d 'a record'");
+    out!("  {curl} -L {first}/hello");
+    if nodes[0].client.port() != DEFAULT_PORT || ca.is_some() {
         out!("\nto use this cluster with other headwater commands:");
-        out!("  export HEADWATER_URL=http://{first} HEADWATER_ADMIN_URL=http://{}", nodes[0].admin);
+        out!("  export HEADWATER_URL={first} HEADWATER_ADMIN_URL={}", nodes[0].admin_url());
+    }
+    if let Some(ca) = ca {
+        out!("  export HEADWATER_CA_FILE={ca}");
     }
     out!("\nPress Ctrl-C to stop the cluster.");
+}
+
+/// Quotes a path for a POSIX shell, if needed.
+fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Reports each node's exit, and resolves when all have exited.

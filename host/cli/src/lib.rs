@@ -16,6 +16,7 @@ mod completions;
 mod config_file;
 mod credentials;
 mod dev;
+mod dev_tls;
 mod local_cluster;
 pub mod logging;
 mod memory;

@@ -3,10 +3,12 @@
 //! Each child exits when its stdin pipe closes, so none outlives this process, even after SIGKILL.
 
 use crate::client::{AdminArgs, AdminClient};
+use crate::dev_tls::DevCertificates;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
+use headwater_client::internal::Roots;
 use headwater_env::Env;
-use http::Method;
+use http::{Method, StatusCode};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,12 +24,26 @@ pub struct LocalNode {
     pub client: SocketAddr,
     pub admin: SocketAddr,
     peer: SocketAddr,
+    /// The CA of a node that serves HTTPS.
+    roots: Option<Roots>,
 }
 
 impl LocalNode {
+    pub fn client_url(&self) -> String {
+        format!("{}://{}", self.scheme(), self.client)
+    }
+
+    pub fn admin_url(&self) -> String {
+        format!("{}://{}", self.scheme(), self.admin)
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.roots.is_some() { "https" } else { "http" }
+    }
+
     pub fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
-        let args = AdminArgs { url: format!("http://{}", self.admin), token_file: None, json: false };
-        AdminClient::new(env.clone(), &args)
+        let args = AdminArgs { url: self.admin_url(), token_file: None, json: false };
+        AdminClient::with_roots(env.clone(), &args, self.roots.clone().unwrap_or_default())
     }
 }
 
@@ -44,6 +60,7 @@ pub struct LocalCluster {
     serve_args: Vec<String>,
     memory_limit: Option<String>,
     address_name: Option<&'static str>,
+    certificates: Option<DevCertificates>,
     env: Env,
 }
 
@@ -62,6 +79,7 @@ impl LocalCluster {
             serve_args: Vec::new(),
             memory_limit: None,
             address_name: None,
+            certificates: None,
             env: env.clone(),
         })
     }
@@ -89,6 +107,22 @@ impl LocalCluster {
     /// Makes each node also advertise its client address under `name`.
     pub fn named_address(self, name: &'static str) -> LocalCluster {
         LocalCluster { address_name: Some(name), ..self }
+    }
+
+    /// Uses TLS on all listeners, with certificates that are kept in the cluster's directory.
+    pub fn enable_tls(&mut self) -> anyhow::Result<()> {
+        let certificates = DevCertificates::prepare(&self.env, &self.dir.join("tls"))?;
+        let roots = Roots::from_pem(&self.env.disk.read(&certificates.ca)?)?;
+        for node in &mut self.nodes {
+            node.roots = Some(roots.clone());
+        }
+        self.certificates = Some(certificates);
+        Ok(())
+    }
+
+    /// The CA certificate, if the cluster uses TLS.
+    pub fn ca_file(&self) -> Option<&Path> {
+        self.certificates.as_ref().map(|certificates| &*certificates.ca)
     }
 
     /// Starts every node, without waiting for readiness.
@@ -122,9 +156,19 @@ impl LocalCluster {
                         node.id
                     );
                 }
-                let response = client.request(Method::GET, "/ready", Bytes::new()).await;
-                if response.is_ok_and(|response| response.status.is_success()) {
-                    break;
+                match client
+                    .request(Method::GET, "/ready", Bytes::new())
+                    .await
+                    .map(|response| response.status)
+                {
+                    Ok(StatusCode::OK) => break,
+                    Ok(StatusCode::BAD_REQUEST) => {
+                        bail!(
+                            "node {} requires TLS; use `headwater dev --tls` instead of --tls-cert",
+                            node.id
+                        )
+                    }
+                    _ => {}
                 }
                 let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
                 if late && !std::mem::replace(&mut warned, true) {
@@ -182,7 +226,10 @@ impl LocalCluster {
             command.args(["--join", &self.nodes[0].peer.to_string()]);
         }
         if let Some(name) = self.address_name {
-            command.args(["--advertise-named", &format!("{name}=http://{}", node.client)]);
+            command.args(["--advertise-named", &format!("{name}={}", node.client_url())]);
+        }
+        for (flag, file) in self.certificates.iter().flat_map(DevCertificates::flags) {
+            command.arg(flag).arg(file);
         }
         if let Some(limit) = &self.memory_limit {
             command.env("HEADWATER_MEMORY_LIMIT", limit);
@@ -229,6 +276,7 @@ fn assign_ports(count: u16, port: u16) -> anyhow::Result<Vec<LocalNode>> {
         client: loopback(port + i),
         admin: loopback(port + 100 + i),
         peer: loopback(port + 200 + i),
+        roots: None,
     };
     Ok((0..count).map(node).collect())
 }
