@@ -1,4 +1,4 @@
-"""Memory use and restart time of one node on a local disk."""
+"""Memory use, restart time and metadata cost of a node on a local disk."""
 
 import asyncio
 import time
@@ -34,6 +34,19 @@ async def streams(settings: Settings) -> AsyncIterator[Row]:
             async with load.session() as http:
                 await http.post(f"{node.url}/s{count - 1}", data=b"x")
             yield {"restart_s": time.monotonic() - start} | await usage()
+
+
+async def replica(settings: Settings) -> AsyncIterator[Row]:
+    """What a commit costs a node that owns no stream."""
+    with Testbed() as testbed:
+        owner, other = await testbed.cluster(settings.binary, 2, joining=["--slots=0"])
+        await load.create(owner.url, 10_000)
+        await load.wrk(owner.url, 256, 10_000, 5)
+        name = "headwater_stream_commit_runs_total"
+        runs, cpu = await owner.metric(name), other.cpu_seconds()
+        await load.wrk(owner.url, 256, 10_000, settings.seconds or 15)
+        runs, cpu = await owner.metric(name) - runs, other.cpu_seconds() - cpu
+        yield {"runs": runs, "cpu_us_per_run": cpu * 1e6 / runs}
 
 
 async def memory(settings: Settings) -> AsyncIterator[Row]:

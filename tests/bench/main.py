@@ -17,6 +17,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "catch-up": disk.catch_up,
     "delivery": disk.delivery,
     "streams": footprint.streams,
+    "replica": footprint.replica,
     "memory": footprint.memory,
     "security": security.costs,
     "s3-interval": s3.interval,

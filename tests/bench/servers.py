@@ -64,6 +64,11 @@ class Server:
                 await asyncio.sleep(0.02)
         raise RuntimeError(f"{self.command[0]} did not become ready: see {self.log}")
 
+    async def metric(self, name: str) -> float:
+        async with aiohttp.ClientSession() as http:
+            text = await (await http.get(f"{self.admin}/metrics")).text()
+        return float(text.partition(f"\n{name} ")[2].split()[0])
+
     def cpu_seconds(self) -> float:
         stat = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2]
         return sum(map(int, stat.split()[11:13])) / os.sysconf("SC_CLK_TCK")
