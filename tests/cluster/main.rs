@@ -14,6 +14,7 @@ mod client;
 mod commands;
 mod common;
 mod config_file;
+mod credentials;
 mod deploy;
 mod disks;
 mod durability;

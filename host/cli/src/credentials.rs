@@ -25,7 +25,7 @@ impl CaArgs {
 }
 
 /// Reads a file of CA certificates.
-pub fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
+fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
     Roots::from_pem(read_text(env, file)?.as_bytes())
         .with_context(|| format!("cannot use {}", file.display()))
 }

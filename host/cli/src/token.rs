@@ -1,6 +1,6 @@
 //! `headwater token create`, `list` and `revoke`.
 
-use crate::client::{AdminArgs, AdminClient, decode};
+use crate::client::{AdminFlags, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, print_table};
 use anyhow::Context;
@@ -19,7 +19,7 @@ pub struct TokenArgs {
     #[command(subcommand)]
     command: TokenCommand,
     #[command(flatten)]
-    admin: AdminArgs,
+    admin: AdminFlags,
 }
 
 #[derive(Subcommand)]
@@ -64,7 +64,7 @@ struct CreateArgs {
 }
 
 pub async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::Result<Exit> {
-    let client = AdminClient::new(env, &admin)?;
+    let client = admin.client(env)?;
     let body = match &command {
         TokenCommand::Create(args) => client.submit(PATH, &args.request()).await?,
         TokenCommand::List => client.get(PATH).await?,
@@ -75,7 +75,7 @@ pub async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::R
         }
     };
     match command {
-        _ if admin.json => print_json(&body),
+        _ if admin.json() => print_json(&body),
         TokenCommand::Create(_) => {
             let Token { id, token, .. } = decode(&body)?;
             out!("{}", token.context("the admin API returned no token")?);

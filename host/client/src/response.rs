@@ -116,6 +116,10 @@ impl Response {
             ErrorKind::Unauthorized if has_token => error.hint("use a token that is not expired or revoked"),
             ErrorKind::Unauthorized => error.hint("send a token"),
             ErrorKind::Forbidden => error.hint("use a token that allows this operation on this path"),
+            // A TLS listener says so in the body, which `HEAD` does not get.
+            _ if status == 400 && self.body.is_empty() && url.starts_with("http:") => {
+                error.hint("check the stream name, and use https:// if the node has TLS")
+            }
             _ => error,
         }
     }

@@ -1,7 +1,7 @@
 //! Redirects, retries, tails and producers against scripted servers, on simulated time.
 
 use crate::mock::{BREAK, HANG, Network, STORED};
-use crate::{Builder, ErrorKind, NOW, START, Stream};
+use crate::{Builder, Client, ErrorKind, NOW, START, Stream};
 use std::time::Duration;
 
 const TO_B: &str = "307 Moved\r\nlocation: http://b/s\r\nheadwater-owner: 2";
@@ -100,12 +100,12 @@ async fn the_token_does_not_follow_a_foreign_redirect() {
 #[tokio::test(start_paused = true)]
 async fn each_configured_node_is_tried_before_giving_up() {
     let network = Network::new();
-    network.serve("a", &[]).await;
     network.serve("b", &[STORED]).await;
-    let (env, alone) = (network.env(), stream(network.client()));
+    let refused = || Client::builder("b:81").env(network.env());
+    let (env, alone) = (network.env(), stream(refused()));
     let error = env.timeout(Duration::from_secs(1), alone.append("x")).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable);
-    stream(network.client().node("b")).append("x").await.unwrap();
+    stream(refused().node("b")).append("x").await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

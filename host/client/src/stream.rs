@@ -80,7 +80,7 @@ impl Stream {
         Stream { session, path: path.into(), content_type: Arc::default() }
     }
 
-    /// Sets the content type for appends. Otherwise the first append looks it up, which a token must allow.
+    /// Sets the content type for appends. Otherwise the first append looks it up.
     #[must_use]
     pub fn with_content_type(self, content_type: impl Into<String>) -> Stream {
         Stream { content_type: Arc::new(Mutex::new(Some(content_type.into()))), ..self }

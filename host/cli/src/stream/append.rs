@@ -126,9 +126,6 @@ async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow:
         Err(error) if error.kind() == ErrorKind::NotFound => {
             bail!("the stream does not exist: create it first ({})", stream.url())
         }
-        Err(error) if error.kind() == ErrorKind::Forbidden => {
-            Err(error).context("cannot look up the content type, which --content-type would skip")
-        }
         Err(error) => Err(error.into()),
     }
 }
