@@ -74,6 +74,10 @@ install_from_conda_forge() {
     fi
 }
 
+install_minio() {
+    install_from_conda_forge minio minio-server=2025.01.20.14.49.07
+}
+
 # Unpacks the package, because installing it would start a web server on port 80.
 install_nginx() {
     has nginx && return
@@ -112,7 +116,7 @@ install_test_tools() {
     install_node_modules
     install_azurite
     install_nginx
-    install_from_conda_forge minio minio-server=2025.01.20.14.49.07
+    install_minio
     install_from_conda_forge helm kubernetes-helm=4.2.0
 }
 
