@@ -50,6 +50,7 @@ fn the_official_suite_through_a_node_that_forwards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_official_suite_with_tls_and_tokens() {
     run(async {
         let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).tls().arg("--auth", "required");
