@@ -171,7 +171,7 @@ impl AdminClient {
         }
         let response = self.transport.send(request.body(body)?).await.map_err(|it| remedy::admin(&it))?;
         // Only the client listener sends CORS headers.
-        if response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
+        if response.headers().contains_key(header::ACCESS_CONTROL_EXPOSE_HEADERS) {
             bail!("this is a client listener; pass the admin API with --admin URL (default port 4537)");
         }
         let status = response.status();
