@@ -34,7 +34,8 @@ class Variant:
 async def create_certificates(directory: Path) -> list[str]:
     """Returns the flags that enable TLS for clients and peers."""
     ca, ca_key, cert, key = (directory / n for n in ("ca", "ca-key", "cert", "key"))
-    request = "openssl req -x509 -nodes -newkey ec -pkeyopt group:P-256".split()
+    request = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec"]
+    request += ["-pkeyopt", "ec_paramgen_curve:P-256"]
     await load.output(*request, "-subj", "/CN=ca", "-keyout", ca_key, "-out", ca)
     await load.output(
         *(*request, "-subj", "/CN=node", "-keyout", key, "-out", cert),
