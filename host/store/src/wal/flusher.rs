@@ -20,6 +20,10 @@ use tokio::task::JoinSet;
 
 /// This many consecutive groups of one record indicate a sequential writer, whose throughput is set by latency.
 const SEQUENTIAL_GROUPS: u64 = 4;
+/// A file WAL's group of at least this many records indicates a busy node.
+const BUSY_GROUP: usize = 16;
+/// How often a busy node lets other tasks add records before it starts the next group.
+const GATHER_ROUNDS: usize = 4;
 
 type Write = BoxFuture<'static, Result<(), WalError>>;
 
@@ -47,6 +51,8 @@ struct Flusher {
     not_before: Duration,
     /// Consecutive groups with a single record.
     single_groups: u64,
+    /// Records in the newest group.
+    newest_len: usize,
 }
 
 enum Step {
@@ -70,6 +76,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         newest: None,
         not_before: Duration::ZERO,
         single_groups: 0,
+        newest_len: 0,
     };
     loop {
         match flusher.next_step() {
@@ -89,6 +96,18 @@ fn spawn(write: Write) -> Write {
         let joined = task.join_next().await.expect("the set has one task");
         joined.unwrap_or_else(|error| Err(WalError::Failed(format!("WAL upload failed: {error}").into())))
     })
+}
+
+/// Yields while the queue grows. A flush takes as much CPU time as several appends, so a busy node gains from
+/// fewer and larger groups.
+async fn gather(shared: &Shared) {
+    for _ in 0..GATHER_ROUNDS {
+        let before = shared.queue.lock().bytes;
+        tokio::task::yield_now().await;
+        if shared.queue.lock().bytes == before {
+            return;
+        }
+    }
 }
 
 impl Flusher {
@@ -126,7 +145,12 @@ impl Flusher {
         tokio::select! {
             biased;
             (seq, result) = poll_fn(|cx| self.poll_uploads(cx)) => match result {
-                Ok(()) => self.acknowledge(),
+                Ok(()) => {
+                    self.acknowledge();
+                    if self.newest_len >= BUSY_GROUP && !shared.log.overlaps() {
+                        gather(&shared).await;
+                    }
+                }
                 Err(error) => self.end(seq, error),
             },
             () = shared.wake.notified() => {}
@@ -170,6 +194,7 @@ impl Flusher {
         self.next = WalSeq(seq.0 + 1);
         self.not_before = self.shared.clock.monotonic() + self.shared.settings.lock().interval;
         self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
+        self.newest_len = records.len();
         let records = Arc::new(records);
         let extents: Arc<[Extent]> = extents(&records).into();
         let before = self.newest.replace(extents.clone());
