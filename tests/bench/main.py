@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
 
 import disk
@@ -19,7 +20,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "streams": footprint.streams,
     "replica": footprint.replica,
     "memory": footprint.memory,
-    "security": security.costs,
+    "tokens": partial(security.costs, security.TOKENS, 60),
+    "transports": partial(security.costs, security.TRANSPORTS, 24),
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,

@@ -1,6 +1,6 @@
 """The cost of tokens, TLS and forwarding for appends."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,7 +12,8 @@ from settings import Row, Settings
 
 CONNECTIONS = STREAMS = 64
 # Tokens, TLS and forwarding. The first is the baseline and the second shows the noise.
-VARIANTS = (0, 0, 0), (0, 0, 0), (1, 0, 0), (0, 1, 0), (0, 0, 1), (1, 1, 1)
+TOKENS = (0, 0, 0), (0, 0, 0), (1, 0, 0)
+TRANSPORTS = (0, 0, 0), (0, 0, 0), (0, 1, 0), (0, 0, 1), (1, 1, 1)
 
 
 @dataclass
@@ -65,19 +66,21 @@ async def start(
     return Variant(nodes, headers)
 
 
-async def costs(settings: Settings) -> AsyncIterator[Row]:
+async def costs(
+    table: Sequence[tuple[int, int, int]], rounds: int, settings: Settings
+) -> AsyncIterator[Row]:
     with ExitStack() as stack:
         variants = []
-        for features in VARIANTS:
+        for features in table:
             testbed = stack.enter_context(Testbed())
             variants.append(await start(testbed, settings.binary, *features))
             await variants[-1].run(3)
         before = [variant.cpu_seconds() for variant in variants]
-        for number in range(settings.rounds or 24):
+        for number in range(settings.rounds or rounds):
             first = number % len(variants)
             for variant in variants[first:] + variants[:first]:
                 variant.rounds.append(await variant.run(settings.seconds or 1))
-        for (tokens, tls, forward), variant, cpu in zip(VARIANTS, variants, before):
+        for (tokens, tls, forward), variant, cpu in zip(table, variants, before):
             pairs = zip(variant.rounds, variants[0].rounds, strict=True)
             ratios = [own["rate"] / baseline["rate"] for own, baseline in pairs]
             requests = sum(row["requests"] for row in variant.rounds)
