@@ -19,8 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 5;
 /// How much of an error response is quoted.
 const MAX_ERROR_BYTES: usize = 300;
-const NEEDS_TOKEN: &str =
-    "; pass a token that may create, append, read and delete with --token-file FILE, and end --url with its prefix";
+const NEEDS_TOKEN: &str = "; pass a token that may create, append, read and delete with --token-file FILE, and end --url with its prefix";
 
 /// A response whose body has been read and discarded.
 #[derive(Debug)]
