@@ -76,6 +76,8 @@ await page.evaluate(
       let written = 1
       while (!window.stop) {
         producer.append(String(written++))
+        // Each message is its own request, so on a busy machine an unbounded queue would take minutes to drain.
+        await producer.flush()
         await new Promise((resolve) => setTimeout(resolve, 20))
       }
       await producer.close(String(written++))

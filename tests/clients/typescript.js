@@ -39,6 +39,8 @@ once(process.stdin, "data").then(() => (stop = true))
 let written = 1
 while (!stop) {
   producer.append(String(written++))
+  // Bounds the queue, which a busy machine drains more slowly than it is filled.
+  if (producer.inFlightCount > 20) await producer.flush()
   await new Promise((resolve) => setTimeout(resolve, process.env.HEADWATER_TEST_LONG ? 2 : 60))
 }
 await producer.close(String(written++))
