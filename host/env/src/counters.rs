@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Makes a struct of live counters, and one of their readings:
+/// Defines a struct of atomic counters and a struct for a snapshot of their values:
 ///
 /// ```
 /// headwater_env::counters! {
@@ -17,26 +17,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// assert_eq!(mill.snapshot().all(), [("turns", 1)]);
 /// ```
 ///
-/// The live ones can be moved by the crate that has them alone; anyone may read a snapshot.
+/// Only the defining crate can change the counters. A field's doc comment is the help text of its metric.
 #[macro_export]
 macro_rules! counters {
-    ($(#[$doc:meta])* $name:ident, $snapshot:ident { $($(#[$field_doc:meta])* $field:ident),* $(,)? }) => {
+    (@help doc = $text:expr) => {
+        $text
+    };
+    (@help $($other:tt)*) => {
+        ""
+    };
+    ($(#[$doc:meta])* $name:ident, $snapshot:ident { $($(#[$($attribute:tt)*])* $field:ident),* $(,)? }) => {
         $(#[$doc])*
         #[derive(Debug, Default)]
         pub struct $name {
-            $($(#[$field_doc])* pub(crate) $field: ::std::sync::atomic::AtomicU64,)*
+            $($(#[$($attribute)*])* pub(crate) $field: ::std::sync::atomic::AtomicU64,)*
         }
 
         $(#[$doc])*
         ///
-        /// A reading of one moment.
+        /// The values at one time.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $snapshot {
-            $($(#[$field_doc])* pub $field: u64,)*
+            $($(#[$($attribute)*])* pub $field: u64,)*
         }
 
         impl $name {
-            /// The counters now.
+            /// The current values.
             pub fn snapshot(&self) -> $snapshot {
                 $snapshot { $($field: self.$field.load(::std::sync::atomic::Ordering::Relaxed),)* }
             }
@@ -46,6 +52,16 @@ macro_rules! counters {
             /// Every counter with its name.
             pub fn all(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($field), self.$field),)*]
+            }
+
+            /// Every counter as its name, help text and value.
+            #[doc(hidden)]
+            pub fn described(&self) -> Vec<(&'static str, &'static str, u64)> {
+                vec![$((
+                    stringify!($field),
+                    concat!($($crate::counters!(@help $($attribute)*)),*).trim(),
+                    self.$field,
+                ),)*]
             }
         }
     };
@@ -64,4 +80,28 @@ pub fn add(counter: &AtomicU64, n: u64) {
 /// Raises a counter to a maximum.
 pub fn raise(counter: &AtomicU64, n: u64) {
     counter.fetch_max(n, Ordering::Relaxed);
+}
+
+#[cfg(test)]
+mod tests {
+    crate::counters! {
+        Mill, MillSnapshot {
+            /// Turns of the wheel,
+            /// in either direction.
+            #[doc(alias = "rotations")]
+            turns,
+            stops,
+        }
+    }
+
+    #[test]
+    fn doc_comments_become_help_texts() {
+        let mill = Mill::default();
+        super::add(&mill.turns, 2);
+        assert_eq!(mill.snapshot().all(), [("turns", 2), ("stops", 0)]);
+        assert_eq!(
+            mill.snapshot().described(),
+            [("turns", "Turns of the wheel, in either direction.", 2), ("stops", "", 0)]
+        );
+    }
 }

@@ -11,6 +11,7 @@ mod disk;
 #[cfg(feature = "faults")]
 #[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
+mod histogram;
 mod page_cache;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
 mod real;
@@ -30,6 +31,8 @@ pub mod wake;
 pub use backoff::Backoff;
 pub use counters::{add, count, raise};
 pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
+#[doc(hidden)]
+pub use histogram::{Histogram, HistogramSnapshot};
 pub use real::{RealDisk, open_files};
 
 use std::future::Future;

@@ -1,8 +1,7 @@
 //! Node-local policy counters. They are never replicated.
 
-use headwater_env::add;
+use headwater_env::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 const CAUSES: usize = 9;
 
@@ -104,10 +103,11 @@ impl Counts {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub placements: AtomicU64,
+    pub placement_latency: Histogram,
     pub placement_fallbacks: [AtomicU64; CAUSES],
     pub routes: AtomicU64,
     pub rejections: AtomicU64,
-    pub route_nanos: AtomicU64,
+    pub route_latency: Histogram,
     pub route_fallbacks: [AtomicU64; CAUSES],
     pub routing_instances: AtomicU64,
     pub routing_discarded: AtomicU64,
@@ -127,19 +127,13 @@ impl Counters {
         self.route_fallbacks[cause as usize].fetch_add(1, Relaxed) + 1
     }
 
-    /// A route took that long.
-    pub(crate) fn route_took(&self, time: Duration) {
-        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        add(&self.route_nanos, nanos);
-    }
-
     pub(crate) fn snapshot(&self) -> Counts {
         let read = |all: &[AtomicU64; CAUSES]| std::array::from_fn(|i| all[i].load(Relaxed));
         Counts {
             placements: self.placements.load(Relaxed),
             placement_fallbacks: read(&self.placement_fallbacks),
             routes: self.routes.load(Relaxed),
-            route_nanos: self.route_nanos.load(Relaxed),
+            route_nanos: self.route_latency.snapshot().sum.as_nanos().try_into().unwrap_or(u64::MAX),
             route_fallbacks: read(&self.route_fallbacks),
             routing_instances: self.routing_instances.load(Relaxed),
             routing_discarded: self.routing_discarded.load(Relaxed),

@@ -399,6 +399,18 @@ impl Policies {
         self.counters.snapshot()
     }
 
+    /// The durations of the placement calls of applied commands.
+    #[doc(hidden)]
+    pub fn placement_latency(&self) -> headwater_env::HistogramSnapshot {
+        self.counters.placement_latency.snapshot()
+    }
+
+    /// The durations of routing calls, which exclude cached decisions.
+    #[doc(hidden)]
+    pub fn route_latency(&self) -> headwater_env::HistogramSnapshot {
+        self.counters.route_latency.snapshot()
+    }
+
     fn find(&self, digest: Digest) -> Option<Arc<PolicyEntry>> {
         self.arrived.lock().get(&digest).cloned()
     }

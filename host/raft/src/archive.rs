@@ -90,6 +90,16 @@ impl Metadata {
         *self.core.archive.archived.borrow()
     }
 
+    /// How many log entries the archive is behind the last change that a client could observe. 0 unless this
+    /// member is the leader, since followers learn of progress only when they wait for it.
+    pub fn archive_lag(&self) -> u64 {
+        let has_archiver = self.core.archive.has_archiver.load(Ordering::Relaxed);
+        if !has_archiver || !self.core.is_leader() || self.view().version() < V15 {
+            return 0;
+        }
+        self.core.published.observable().saturating_sub(self.archived())
+    }
+
     /// Whether this member knows that the creation of a stream or offset lineage is archived.
     pub fn is_archived(&self, id: StreamId) -> bool {
         id.0 < self.core.archive.next_stream.load(Ordering::Relaxed)

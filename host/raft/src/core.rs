@@ -23,7 +23,7 @@ use crate::state_machine::publish::Published;
 use crate::state_machine::snapshot::SnapshotFile;
 use crate::status::Peer;
 use crate::types::{Config, Raft, point};
-use headwater_env::Env;
+use headwater_env::{Env, Histogram};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant, RaftMetrics, ServerState};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The leader is presumed lost after this many missed heartbeats.
-const MAX_MISSED_HEARTBEATS: u32 = 30;
+pub(crate) const MAX_MISSED_HEARTBEATS: u32 = 30;
 /// A member is unreachable after this many eviction timeouts without a response. Each member gets at least
 /// one request per timeout.
 const UNREACHABLE_FACTOR: u32 = 3;
@@ -64,6 +64,7 @@ pub(crate) struct Core {
     pub paths: Paths,
     pub options: Options,
     pub counters: Arc<Counters>,
+    pub proposal_latency: Histogram,
     pub fatal: FatalCell,
     /// Result of the latest probe of the voters.
     pub no_quorum: Mutex<Option<NoQuorum>>,

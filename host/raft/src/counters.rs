@@ -3,93 +3,93 @@
 headwater_env::counters! {
     /// Counters of one raft member.
     Counters, CounterSnapshot {
-        /// Entries that this process proposed (repeats not counted).
+        /// Raft log entries that this node proposed, excluding retries.
         entries_proposed,
-        /// Commands in them.
+        /// Metadata commands in the entries that this node proposed.
         commands_proposed,
-        /// Entries retried with the same sequence number.
+        /// Proposed entries that were retried with the same sequence number.
         repeats,
-        /// Entries forwarded to the leader.
+        /// Proposed entries that this node forwarded to the leader.
         forwards_sent,
-        /// Forwarded entries received from followers.
+        /// Proposed entries that this node received from followers.
         forwards_served,
-        /// Read barriers requested.
+        /// Read barriers requested. Each waits until this node has applied all committed entries.
         barriers,
         /// Read index requests sent for read barriers.
         barrier_rounds,
-        /// Entries applied to the state.
+        /// Raft log entries applied to the metadata.
         entries_applied,
-        /// Flushes of the log.
+        /// Flushes of the Raft log to disk.
         log_flushes,
-        /// Entries written by them.
+        /// Entries written to the Raft log.
         log_entries,
-        /// Batches written to the log, each ended by a flush.
+        /// Batches written to the Raft log, each ended by a flush.
         log_batches,
-        /// Microseconds that these took, waiting for the disk included.
+        /// Microseconds spent writing and flushing Raft log batches.
         log_batch_micros,
-        /// Batches among them that took a fifth of a second or more.
+        /// Raft log batches that took 200 ms or more to write and flush.
         log_batches_slow,
-        /// Purges of the log.
+        /// Times that entries covered by a snapshot were deleted from the Raft log.
         log_purges,
-        /// Snapshots built.
+        /// Metadata snapshots built.
         snapshots_built,
-        /// Bytes of them.
+        /// Bytes of the metadata snapshots built.
         snapshot_bytes_built,
-        /// Entries applied whose policy ran on a different engine in the cluster.
+        /// Entries applied here whose policy call was defined by a different WebAssembly engine than this node's.
         foreign_engine_entries,
         /// Microseconds spent applying entries that call a policy.
         placing_micros,
         /// Snapshots triggered by slow placements or a policy change.
         snapshots_for_policies,
-        /// Consistency checks run.
+        /// Consistency checks run, which compare the metadata of the replicas.
         state_comparisons,
-        /// Consistency checks that found a new difference.
+        /// Consistency checks that found a new difference between replicas.
         state_differences,
-        /// States fetched from peers.
+        /// Copies of the metadata fetched from peers.
         states_taken,
         /// Snapshots rejected because they differed from the majority.
         states_refused,
         /// Times that this member, as leader, had placement reset because no majority agreed on it.
         placement_resets,
-        /// Results that no peer confirmed before the timeout.
+        /// Command outcomes that no peer confirmed before the timeout.
         answers_unconfirmed,
         /// Snapshots installed from the leader.
         snapshots_installed,
         /// Snapshots sent to a member.
         snapshots_sent,
-        /// Chunks of them.
+        /// Snapshot chunks sent to members.
         snapshot_chunks_sent,
-        /// Chunks of snapshots received.
+        /// Snapshot chunks received from the leader.
         snapshot_chunks_received,
-        /// Connections made to peers.
+        /// Attempts to connect to peers.
         peer_connects,
         /// Requests to peers that failed.
         peer_failures,
-        /// Peer requests rejected (wrong cluster, secret or version).
+        /// Peer requests rejected for a wrong cluster, secret or version.
         peer_refusals,
         /// Peer connections closed because they did not authenticate.
         strangers,
         /// Times that this node's wall clock was found to differ from the others'.
         clocks_wrong,
-        /// Processes found alive though a later one of their node, or of their data directory, exists.
+        /// Processes found alive although a newer process of the same node or data directory exists.
         duplicates,
         /// Addresses of peers learned.
         addresses_learned,
-        /// Changes of the membership that this member made as leader.
+        /// Raft membership changes that this node made as the leader.
         membership_changes,
-        /// Session heartbeats accepted as leader.
+        /// Session heartbeats that this node accepted as the leader.
         heartbeats_answered,
-        /// Session heartbeats rejected.
+        /// Session heartbeats that this node rejected.
         heartbeats_refused,
-        /// Lease renewals.
+        /// Renewals of the lease under which this node serves reads without contacting the leader.
         leases_renewed,
-        /// Leader ticks ignored because they were late.
+        /// Eviction checks that the leader skipped because its own timer was late.
         ticks_late,
-        /// Leader ticks ignored because no quorum had confirmed the leader within a lease.
+        /// Eviction checks that the leader skipped because no quorum had confirmed it within a lease.
         ticks_unconfirmed,
         /// Evictions proposed for missed heartbeats.
         evictions_proposed,
-        /// Client requests forwarded between nodes.
+        /// Client requests that other nodes forwarded to this node's peer listener.
         requests_forwarded,
     }
 }

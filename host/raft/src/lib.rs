@@ -26,6 +26,7 @@ mod format_version;
 mod hooks;
 mod liveness;
 mod log_store;
+mod measurements;
 mod membership;
 mod metadata;
 mod options;

@@ -165,6 +165,7 @@ impl Metadata {
             paths: dir.paths.clone(),
             options,
             counters,
+            proposal_latency: Default::default(),
             fatal,
             no_quorum: Mutex::default(),
             last_leader_contact: AtomicU64::new(0),

@@ -3,11 +3,11 @@
 headwater_env::counters! {
     /// Counters of the streams of one session.
     Counters, CounterSnapshot {
-        /// Appends that were logged and acknowledged.
+        /// Appends that were written to the WAL and acknowledged.
         appends,
-        /// Bytes appended.
+        /// Bytes of acknowledged appends.
         append_bytes,
-        /// Appends that repeated an earlier one.
+        /// Producer appends that repeated an earlier one and were not stored again.
         duplicates,
         /// Out-of-order producer appends that waited for their predecessors.
         early,
@@ -15,19 +15,19 @@ headwater_env::counters! {
         refused,
         /// Appends that timed out waiting for memory.
         backpressure,
-        /// Reads.
+        /// Reads of stream data on this node.
         reads,
         /// Reads that needed bytes from data objects.
         object_reads,
         /// Slow reads that fell back to data objects after their bytes were evicted.
         reads_overtaken,
-        /// Waits of live readers.
+        /// Times that a live reader asked for the next data of a stream.
         follows,
-        /// Streams registered.
+        /// Streams created.
         creates,
         /// Data objects written for the initial content of streams.
         create_objects,
-        /// Streams registered as forks.
+        /// Streams created as forks.
         forks,
         /// Forks that waited for their source to commit up to the fork point.
         fork_commits,
@@ -39,57 +39,57 @@ headwater_env::counters! {
         expirations_undone,
         /// Expired streams deleted by the background sweep.
         swept,
-        /// Sweep deletions rejected because of a concurrent change.
+        /// Deletions of expired streams that were rejected because of a concurrent change.
         sweeps_refused,
-        /// Times that a stream was trimmed to its limits.
+        /// Times that a stream was trimmed to its retention limits.
         trims,
-        /// Placements requested by this node, for any target.
+        /// Placements that this node requested, whichever node was chosen.
         places,
         /// Placements of streams that were already placed.
         places_redundant,
-        /// Streams opened.
+        /// Streams that this node opened as their owner.
         opens,
         /// Streams released after the idle timeout.
         idle_closes,
         /// Streams released to stay within the open stream limit.
         room_closes,
-        /// Streams released for any reason.
+        /// Streams whose ownership this node released, for any reason.
         closes,
-        /// Releases that were rejected.
+        /// Ownership releases that the metadata rejected.
         closes_rejected,
-        /// Commits applied.
+        /// Commits applied. A commit moves data from the WAL to data objects.
         commits,
-        /// Runs committed.
+        /// Runs committed. A run is a contiguous range of one stream in a data object.
         commit_runs,
         /// Data objects written by commits.
         commit_objects,
-        /// Partially rejected commits.
+        /// Commits that the metadata rejected for some of their streams.
         commits_refused,
-        /// Compactions applied.
+        /// Compactions applied. A compaction merges the small runs of a stream.
         compactions,
         /// Runs merged by compaction.
         compacted_runs,
-        /// Runs and checkpoints copied out of sparse objects.
+        /// Runs and checkpoints copied out of mostly unused data objects.
         relocated,
         /// Orphan objects of this session that were deleted.
         leftovers_deleted,
-        /// Freshness proofs requested from the store.
+        /// Times that this node asked the store whether its WAL is still unsealed, to serve without a lease.
         proofs,
-        /// Read barriers requested.
+        /// Read barriers that stream operations requested, to see the latest metadata.
         barriers,
-        /// Sessions fully recovered.
+        /// Ended sessions whose WAL this node replayed completely.
         recoveries,
-        /// Recovery batches proposed.
+        /// Batches of streams proposed during WAL recovery.
         recovery_parts,
-        /// Streams released by recovery.
+        /// Streams released by WAL recovery.
         recovered_streams,
-        /// Uncommitted bytes recovered.
+        /// Uncommitted bytes recovered from the WALs of ended sessions.
         recovered_bytes,
         /// Streams released with a gap or without their producer state.
         damaged_streams,
         /// WAL records for unknown streams or epochs, which show that acknowledged metadata was lost.
         unknown_records,
-        /// Streams that ended because the session did.
+        /// Open streams that this node lost because its session ended.
         fenced,
     }
 }

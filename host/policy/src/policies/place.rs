@@ -35,8 +35,10 @@ impl Policies {
         let compiled = self.compiled(entry, compile).map_err(Fault::host)?.as_ref().map_err(|_| broken())?;
         let program = compiled.program(request.config)?;
         let start = self.options.clock.monotonic();
-        let verdict = self.call_place(&program, request)?;
+        let result = self.call_place(&program, request);
         let took = self.options.clock.monotonic().saturating_sub(start);
+        self.counters.placement_latency.observe(took);
+        let verdict = result?;
         if !entry.time.spend(took, placement::time(request.candidates.len())) {
             // Keep the result, because the other nodes have the same one.
             entry.fault(Cause::Slow);

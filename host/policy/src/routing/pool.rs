@@ -94,7 +94,7 @@ impl Pool {
         let start = clock.monotonic();
         let result = if may_suspend { self.route(counters, input) } else { self.invoke(counters, input) };
         let took = clock.monotonic().saturating_sub(start);
-        counters.route_took(took);
+        counters.route_latency.observe(took);
         // Charge failed calls too, or a slow policy that sometimes succeeds would never be suspended.
         let skipped = matches!(result, Err(Fault { cause: Cause::Host | Cause::Suspended, .. }));
         if !may_suspend || skipped || self.time.spend(took, ROUTE_BUDGET) {

@@ -108,7 +108,10 @@ impl Proposer {
                 mpsc::error::TrySendError::Closed(_) => self.stopped(),
             });
         }
-        match self.core.env.timeout(PROPOSE_TIMEOUT, outcome).await {
+        let started = self.core.env.clock.monotonic();
+        let outcome = self.core.env.timeout(PROPOSE_TIMEOUT, outcome).await;
+        self.core.proposal_latency.observe(self.core.env.clock.monotonic().saturating_sub(started));
+        match outcome {
             Some(Ok(outcome)) => outcome,
             Some(Err(_)) => Err(self.stopped()),
             None if status.swap(CANCELLED, Ordering::AcqRel) == QUEUED => {
