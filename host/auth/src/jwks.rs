@@ -2,8 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use headwater_env::Env;
 use headwater_node_protocol::json::strip_bom;
+use http::{Request, header};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
 use serde::{Deserialize, Serialize, Serializer};
@@ -130,7 +132,11 @@ impl Jwks {
 
     async fn load(&self) -> Result<Vec<Key>> {
         match &self.source {
-            JwksSource::Url(url) => parse(&crate::fetch::get(&self.env, url).await?),
+            JwksSource::Url(url) => {
+                let request =
+                    Request::builder().header(header::ACCEPT, "application/json").body(Bytes::new())?;
+                parse(headwater_node_outbound::send(&self.env, url, request).await?.body())
+            }
             JwksSource::File(path) => {
                 let (disk, path) = (self.env.disk.clone(), path.clone());
                 parse(&self.env.blocking(move || disk.read(&path)).await?)

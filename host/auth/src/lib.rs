@@ -4,12 +4,11 @@
 //! - `token`, `jwt`, `signature`: the three kinds of credential
 //! - `scope`: what a credential permits
 //! - `freshness`: bounds how old a node's knowledge of revocations is
-//! - `jwks`, `fetch`: the keys of the JWT issuer
+//! - `jwks`: the keys of the JWT issuer
 //! - `cache`, `rate`: verified credentials and rate limits
 
 mod authenticator;
 mod cache;
-mod fetch;
 mod freshness;
 mod grant;
 mod jwks;
@@ -32,7 +31,7 @@ headwater_env::counters! {
         verifications,
         /// Read barriers that confirmed the stored tokens.
         confirmations,
-        /// Failed attempts to load the issuer's keys.
+        /// Failed attempts to load the JWT issuer's keys.
         jwks_failures,
         /// Requests without a valid credential.
         unauthenticated,

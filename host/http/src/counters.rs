@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 headwater_env::counters! {
     /// Counters of the frontend.
     Counters, CounterSnapshot {
-        /// Connections open now.
+        /// Open client connections.
         connections,
-        /// Connections accepted.
+        /// Client connections accepted.
         accepted,
         /// Times that a connection could not be accepted.
         accept_errors,
-        /// Connections rejected with 503 at the connection limit.
+        /// Connections rejected with 503 at the connection or memory limit.
         turned_away,
         /// Connections closed by the idle timeout.
         quiet_connections,
@@ -22,13 +22,13 @@ headwater_env::counters! {
         ambiguous_heads,
         /// Requests with malformed, ambiguous or oversized headers.
         unreadable_heads,
-        /// Requests that came from clients.
+        /// Requests from clients, including those that were redirected or forwarded.
         requests,
         /// Requests that another node forwarded here.
         relayed_here,
-        /// Requests served here.
+        /// Attempts to serve a stream request on this node, without a redirect or forward.
         served,
-        /// Redirects sent.
+        /// Requests redirected to the stream's owner.
         redirects,
         /// Requests forwarded to another node.
         forwards,
@@ -38,31 +38,31 @@ headwater_env::counters! {
         overruled,
         /// Requests routed again because the stream had moved.
         moved,
-        /// Applied-index announcements sent before a redirect or forward.
+        /// Times that this node told the owner its applied log index before a redirect or forward.
         told_first,
-        /// Requests that waited for the local view to catch up with a peer.
+        /// Requests that waited for this node's metadata to catch up with a peer's.
         caught_up,
         /// Requests that exceeded their deadline.
         late,
-        /// Forwarded requests rejected because the stream is not here.
+        /// Forwarded requests rejected because this node does not own the stream.
         relays_refused,
-        /// Responses with status 400 or above.
+        /// Responses with status 400 or above, to clients and to forwarding nodes.
         refused,
-        /// Responses with status 500 or above.
+        /// Responses with status 500 or above, to clients and to forwarding nodes.
         failed,
         /// Request body bytes received.
         uploaded_bytes,
         /// Request bodies rejected at the upload memory limit.
         refused_uploads,
-        /// Live reads that wait now.
+        /// Long-polls and SSE reads in progress.
         live_readers,
-        /// Long-polls begun.
+        /// Long-polls started.
         long_polls,
-        /// SSE streams begun.
+        /// SSE responses started.
         sse_streams,
-        /// SSE readers disconnected early.
+        /// SSE responses ended early so that the reader reconnects, for example after a transfer.
         sent_away,
-        /// Event sources told to reconnect instead of receiving an error.
+        /// Browser EventSource requests told to reconnect instead of receiving an error.
         put_off,
         /// Forwarded SSE responses ended cleanly after the owner disappeared.
         mended,

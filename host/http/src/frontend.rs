@@ -7,6 +7,7 @@ use crate::counters::CounterSnapshot;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{live, reserved, subscriptions};
 use crate::memory::Pressure;
+use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats, Traffic};
 use crate::request::{Sender, check_target, is_event_source, loggable_target, parse_head};
 use crate::response;
 use crate::route::{PolicyInput, Router};
@@ -23,6 +24,7 @@ use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_node_protocol::name;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
+use headwater_node_traces::Tracer;
 use headwater_policy::{Operation, Policies};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
@@ -65,12 +67,17 @@ pub struct Frontend {
 impl Frontend {
     /// Creates a frontend that responds 503 until [`set_streams`](Self::set_streams) is called.
     pub fn new(parts: Parts) -> Frontend {
-        Frontend::with_options(parts, ExtraOptions::default(), None)
+        Frontend::with_options(parts, ExtraOptions::default(), None, None)
     }
 
     /// Like [`Frontend::new`], with the settings that [`Options`] lacks.
     #[doc(hidden)]
-    pub fn with_options(parts: Parts, extra: ExtraOptions, auth: Option<Arc<Authenticator>>) -> Frontend {
+    pub fn with_options(
+        parts: Parts,
+        extra: ExtraOptions,
+        auth: Option<Arc<Authenticator>>,
+        tracer: Option<Tracer>,
+    ) -> Frontend {
         let Parts { node, log, peers, policies, horizon, subscriptions, env, options } = parts;
         let uploads = Arc::new(Semaphore::new(extra.memory.uploads));
         let compression = Compression::new(env.clone(), extra.memory.compression);
@@ -91,6 +98,8 @@ impl Frontend {
             pressure: (Pressure::Normal as u8).into(),
             compression,
             counters: Arc::default(),
+            stats: RequestStats::default(),
+            tracer,
             forwarded: TaskTracker::new(),
             audiences: Arc::default(),
             stop: watch::Sender::new(false),
@@ -131,6 +140,24 @@ impl Frontend {
         self.shared.auth.as_ref().map(|auth| auth.counters()).unwrap_or_default()
     }
 
+    /// The trace counters, if traces are on.
+    #[doc(hidden)]
+    pub fn trace_counters(&self) -> Option<headwater_node_traces::CounterSnapshot> {
+        self.shared.tracer.as_ref().map(Tracer::counters)
+    }
+
+    /// The request totals.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> Traffic {
+        self.shared.stats.traffic(self.shared.counters.requests.load(Relaxed))
+    }
+
+    /// The request latencies, always with the same labels.
+    #[doc(hidden)]
+    pub fn latencies(&self) -> Vec<RequestLatency> {
+        self.shared.stats.latencies()
+    }
+
     /// Handles a client request.
     pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
         count(&self.shared.counters.requests);
@@ -163,7 +190,8 @@ impl Frontend {
     async fn respond(self, sender: Sender, request: Request<Incoming>) -> Response<Body> {
         let (head, incoming) = request.into_parts();
         let id = response::request_id(&head.headers, || self.shared.next_id());
-        let deadline = self.shared.env.clock.monotonic() + self.timeout(sender, &head.headers);
+        let mut observation = Observation::start(&self.shared, &head, &id);
+        let deadline = observation.started + self.timeout(sender, &head.headers);
         let mut upload = Upload::new(&head, incoming, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
             "request",
@@ -172,7 +200,7 @@ impl Frontend {
             target = ?loggable_target(&head.uri),
             relayed = sender == Sender::Peer,
         );
-        let handler = self.dispatch(sender, &head, &id, &mut upload).instrument(span);
+        let handler = self.dispatch(sender, &head, &id, &mut upload, &mut observation).instrument(span);
         // Proposals carry the request id to the leader's log.
         let result = headwater_raft::as_request(id.clone(), handler).await;
         let mut response = result.unwrap_or_else(|problem| {
@@ -191,23 +219,28 @@ impl Frontend {
         }
         if response.status().is_server_error() {
             count(&self.shared.counters.failed);
+            if sender == Sender::Client {
+                self.shared.stats.count_error();
+            }
         }
         // An SSE client may have vanished, so do not keep its connection.
         let is_sse = response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
         if is_sse && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        if let Some(auth) = &self.shared.auth
-            && let Some(credential) = upload.credential.take().filter(|_| head.method == Method::GET)
-        {
+        let credential = upload.credential.take().filter(|_| head.method == Method::GET);
+        if credential.is_some() || response::may_be_restricted(&head.headers) {
+            response::make_private(response.headers_mut());
+        }
+        if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
             access::protect(auth, &self.shared.env.clock, credential, &mut response);
         }
-        response::restrict_caching(&head.headers, &mut response);
         response::finish(&mut response, id);
         if let Some(allowed) = self.shared.extra.cors_origins.as_ref().filter(|_| sender == Sender::Client) {
             cors::restrict(allowed, &head.headers, response.headers_mut());
         }
         upload.finish().await;
+        observation.finish(&self.shared, response.status());
         response
     }
 
@@ -225,6 +258,7 @@ impl Frontend {
         head: &request::Parts,
         id: &HeaderValue,
         upload: &mut Upload,
+        observation: &mut Observation,
     ) -> Result<Response<Body>, Problem> {
         if sender == Sender::Client {
             headers::check_framing(head)?;
@@ -244,6 +278,7 @@ impl Frontend {
             // An exact root or link wins, so keep the client's spelling where it means the same.
             let sent = subscriptions::path::split(head.uri.path());
             let parts = sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
+            observation.set_kind(RequestKind::Reserved);
             return boxed(|| reserved::handle(&self.shared, input, parts, upload)).await;
         }
         // First, because whether a path is ambiguous depends on the streams that exist.
@@ -262,7 +297,9 @@ impl Frontend {
             }
             ended = (request.operation == Operation::Tail).then(|| auth.clone().ended(grant.clone()));
         }
-        let mut router = Router { shared: &self.shared, input, head, id, upload, request, placed_by: None };
+        observation.set_kind(RequestKind::of(&request));
+        let mut router =
+            Router { shared: &self.shared, input, head, id, upload, observation, request, placed_by: None };
         let mut result = match ended {
             None => router.run().await,
             Some(ended) => boxed(|| access::until(ended, router.run())).await,

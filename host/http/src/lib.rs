@@ -6,6 +6,7 @@
 //! 3. `route` decides whether to serve, redirect or forward it.
 //! 4. `handlers` runs the stream or subscription operation.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
+//! 6. `observation` records the latency and ends the span.
 
 mod access;
 mod body;
@@ -19,6 +20,7 @@ mod frontend;
 pub mod fuzz;
 mod handlers;
 mod memory;
+mod observation;
 mod quorum;
 mod request;
 mod response;
@@ -36,4 +38,5 @@ pub use cors::parse_origin;
 pub use counters::{CounterSnapshot, Counters};
 pub use frontend::{Frontend, Parts, starting};
 pub use memory::{MemoryOptions, Pressure};
+pub use observation::{RequestLatency, Traffic};
 pub use settings::{ExtraOptions, Options, Routing};

@@ -73,14 +73,19 @@ pub fn finish(response: &mut Response<Body>, request_id: HeaderValue) {
     headers.insert(names::REQUEST_ID, request_id);
 }
 
-/// Keeps responses to authenticated requests out of shared caches, since a proxy may restrict access.
-pub fn restrict_caching(requested: &HeaderMap, response: &mut Response<Body>) {
-    let shown = requested.contains_key(header::AUTHORIZATION) || requested.contains_key(header::COOKIE);
-    let kept = response.headers().get(header::CACHE_CONTROL).filter(|_| shown);
-    let rest = kept.and_then(|kept| kept.to_str().ok()?.strip_prefix("public"));
-    if let Some(private) = rest.and_then(|rest| HeaderValue::try_from(format!("private{rest}")).ok()) {
-        response.headers_mut().insert(header::CACHE_CONTROL, private);
-    }
+/// Whether a request has credentials, by which a proxy may restrict access even if this node does not.
+pub fn may_be_restricted(request: &HeaderMap) -> bool {
+    request.contains_key(header::AUTHORIZATION) || request.contains_key(header::COOKIE)
+}
+
+/// Keeps a cacheable response out of shared caches.
+pub fn make_private(headers: &mut HeaderMap) {
+    let current = headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
+    let Some(current) = current.filter(|it| *it != "no-store" && !it.starts_with("private")) else { return };
+    let private = format!("private, {}", current.strip_prefix("public, ").unwrap_or(current));
+    headers.insert(header::CACHE_CONTROL, private.try_into().expect("built from a header value"));
+    // A browser must not serve it to the next user.
+    headers.append(header::VARY, HeaderValue::from_static("authorization"));
 }
 
 /// Adds CORS and browser security headers.

@@ -4,6 +4,7 @@ use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::feed::Audiences;
+use crate::observation::RequestStats;
 use crate::settings::{ExtraOptions, Options};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
@@ -12,6 +13,7 @@ use headwater_node_auth::Authenticator;
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
+use headwater_node_traces::Tracer;
 use headwater_policy::Policies;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
@@ -42,6 +44,9 @@ pub struct Shared {
     pub pressure: AtomicU8,
     pub compression: Compression,
     pub counters: Arc<Counters>,
+    pub stats: RequestStats,
+    /// `None` without `--otlp-endpoint`.
+    pub tracer: Option<Tracer>,
     /// Requests in flight that other nodes forwarded.
     pub forwarded: TaskTracker,
     pub audiences: Arc<Audiences>,

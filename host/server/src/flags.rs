@@ -9,6 +9,7 @@ use crate::peer_rtt::raft_heartbeat;
 use crate::tls::TlsFlags;
 use clap::{Args, Command, FromArgMatches};
 use headwater_node_http::ExtraOptions;
+use headwater_node_traces::Endpoint;
 use headwater_store::Kind;
 use ipnet::IpNet;
 use serde::{Serialize, Serializer};
@@ -57,6 +58,13 @@ pub struct ExtraFlags {
     #[arg(long, env = "HEADWATER_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',', value_parser = addresses::network)]
     #[serde(serialize_with = "as_strings")]
     trusted_proxy: Vec<IpNet>,
+    /// URL of an OpenTelemetry collector that accepts OTLP/HTTP, such as http://localhost:4318. Turns on traces.
+    #[arg(long, env = "HEADWATER_OTLP_ENDPOINT", value_name = "URL")]
+    #[serde(serialize_with = "optional_endpoint")]
+    pub(crate) otlp_endpoint: Option<Endpoint>,
+    /// Share of requests to trace, from 0 to 1. A request with a traceparent header follows its sampled flag.
+    #[arg(long, env = "HEADWATER_OTLP_SAMPLE_RATIO", value_name = "RATIO", default_value = "1", value_parser = ratio)]
+    pub(crate) otlp_sample_ratio: f64,
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) access: AuthFlags,
@@ -118,6 +126,14 @@ fn optional_duration<S: Serializer>(duration: &Option<Duration>, serializer: S) 
     duration.map(show_duration).serialize(serializer)
 }
 
+fn ratio(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio)).ok_or("expected a number from 0 to 1")
+}
+
+fn optional_endpoint<S: Serializer>(endpoint: &Option<Endpoint>, serializer: S) -> Result<S::Ok, S::Error> {
+    endpoint.as_ref().map(Endpoint::to_string).serialize(serializer)
+}
+
 fn as_map<S: Serializer>(pairs: &[(String, String)], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(pairs.iter().cloned())
 }
@@ -142,6 +158,9 @@ mod tests {
         for flag in [
             ["--max-catch-up", "0"],
             ["--max-catch-up", "lots"],
+            ["--otlp-endpoint", "localhost:4318"],
+            ["--otlp-sample-ratio", "1.5"],
+            ["--otlp-sample-ratio", "NaN"],
             ["--peer-rtt", "1s"],
             ["--wal-interval", "2s"],
         ] {

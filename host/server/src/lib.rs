@@ -46,10 +46,12 @@ use headwater_node_control::{Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::Watermarks;
 use headwater_node_subscriptions::{self as subscriptions, Subscriptions};
+use headwater_node_traces::{Exporter, Tracer};
 use headwater_policy::Policies;
 use headwater_raft::{DataDir, DirError, Fatal, Metadata, StartError};
 use headwater_store::{Store, StoreError};
 use hooks::NodeHooks;
+use parts::AdminParts;
 use peer_service::LocalService;
 use session::Registration;
 use std::collections::BTreeMap;
@@ -59,7 +61,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use store_probe::{probe, publish, retry};
-use tls::{Tls, WithCertificates};
+use tls::Tls;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -112,6 +114,7 @@ pub struct Node {
     epoch: Epoch,
     bootstrapped: bool,
     tasks: JoinSet<()>,
+    traces: Option<Exporter>,
 }
 
 /// The addresses that a node really listens on.
@@ -177,6 +180,9 @@ impl Node {
             }
             None => None,
         };
+        let start_traces = |endpoint| Tracer::start(&env, config.node, endpoint, flags.otlp_sample_ratio);
+        let traces = flags.otlp_endpoint.clone().map(start_traces).transpose();
+        let (tracer, traces) = traces.map_err(|error| ConfigError(format!("{error:#}")))?.unzip();
         let mut dir = DataDir::open(&peer_env, &config.data, config.node)?;
         let client: Arc<dyn Listener> = tls.secure(listen(&env, config.listen, "--listen").await?).into();
         let address = tls.advertise(&config, client.local())?;
@@ -211,6 +217,7 @@ impl Node {
             streams: streams.clone(),
             movement: movement.clone(),
             metadata: std::sync::OnceLock::new(),
+            diagnosis: std::sync::OnceLock::new(),
         };
         let hooks = Arc::new(NodeHooks::new(service, watermarks.clone(), store.clone(), env.clone()));
         let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
@@ -268,7 +275,7 @@ impl Node {
             tasks.spawn(critical("authenticator", auth.clone().run()));
         }
         let frontend = frontend_parts(&config, &env, &metadata, &policies, watermarks, &subscriptions);
-        let frontend = Frontend::with_options(frontend, flags.frontend(), auth);
+        let frontend = Frontend::with_options(frontend, flags.frontend(), auth, tracer);
         if let MemoryLimit::Bytes(limit) = flags.memory_limit {
             tasks.spawn(critical("memory-monitor", memory::monitor(env.clone(), limit, frontend.clone())));
         }
@@ -289,9 +296,12 @@ impl Node {
             lock,
             nonce,
         });
-        admin.show(Arc::new(WithCertificates(parts.clone(), tls.certificates())));
+        let source = AdminParts::new(parts.clone(), tls.certificates());
+        hooks.attach_diagnosis(source.diagnosis.clone());
+        tasks.spawn(critical("diagnosis", source.diagnosis.clone().monitor()));
+        admin.show(Arc::new(source));
         let wal_interval = flags.wal_interval(parts.store.kind());
-        Ok(Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, tasks })
+        Ok(Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, tasks, traces })
     }
 
     /// The addresses that it really listens on.
@@ -323,7 +333,8 @@ impl Node {
 
     async fn serve(self, stopped: oneshot::Receiver<()>) -> Result<Exit, NodeError> {
         let stop = async { stopped.await.unwrap_or_default() };
-        let Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, mut tasks } = self;
+        let Node { parts, client, named_addresses, wal_interval, epoch, bootstrapped, mut tasks, traces } =
+            self;
         let serving = Box::pin(serving::serve(
             &parts,
             client,
@@ -358,7 +369,11 @@ impl Node {
             parts.phase.send_replace(Phase::Ended(*exit));
         }
         tasks.abort_all();
-        parts.metadata.shutdown().await;
+        // Concurrently, so that a slow collector does not delay the handover of the leadership.
+        match traces {
+            Some(traces) => tokio::join!(parts.metadata.shutdown(), traces.shutdown()).0,
+            None => parts.metadata.shutdown().await,
+        }
         ended
     }
 }

@@ -52,28 +52,28 @@ const MAX_WAKE_STREAMS: usize = 1_000;
 headwater_env::counters! {
     /// Subscription counters of a node.
     Counters, CounterSnapshot {
-        /// Wakes issued here.
+        /// Subscription wakes that this node issued.
         wakes,
         /// Wakes abandoned because the issuing session ended before delivery, the lease expired, or no worker
         /// claimed them.
         abandoned_wakes,
         /// Webhooks delivered.
         webhooks,
-        /// Webhooks that failed.
+        /// Webhook deliveries that failed.
         webhook_failures,
         /// Webhooks blocked because of a forbidden address.
         webhooks_forbidden,
         /// Events written to wake streams.
         wake_events,
-        /// Events that could not be written.
+        /// Events that could not be written to a wake stream.
         wake_event_failures,
-        /// Claims granted.
+        /// Wakes claimed by pull workers.
         claims,
-        /// Acknowledgements accepted.
+        /// Worker acknowledgements accepted.
         acks,
-        /// Worker requests for a wake that had ended.
+        /// Worker requests rejected because their wake had ended.
         fenced,
-        /// Requests with an invalid or expired token.
+        /// Worker requests with an invalid or expired token.
         bad_tokens,
     }
 }

@@ -10,14 +10,9 @@ use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use rustls_platform_verifier::BuilderVerifierExt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{self, ClientConfig};
 
 /// Timeout for each connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +23,6 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 pub struct Sender {
     env: Env,
     loopback: bool,
-    tls: OnceLock<Result<Arc<ClientConfig>, rustls::Error>>,
 }
 
 /// Why a delivery failed or has an unknown outcome.
@@ -37,12 +31,9 @@ pub enum SendError {
     /// The target is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// DNS resolution or the connection failed.
+    /// DNS resolution, the connection or TLS failed.
     #[error("{0}")]
     Connection(#[from] io::Error),
-    /// TLS setup failed, for example for lack of root certificates.
-    #[error("TLS initialization failed: {0}")]
-    Tls(rustls::Error),
     /// The HTTP exchange failed.
     #[error("{0}")]
     Http(#[from] hyper::Error),
@@ -57,7 +48,7 @@ pub enum SendError {
 impl Sender {
     /// `loopback` allows loopback targets.
     pub fn new(env: Env, loopback: bool) -> Sender {
-        Sender { env, loopback, tls: OnceLock::new() }
+        Sender { env, loopback }
     }
 
     /// Validates a URL and its resolved addresses. A host that does not resolve is accepted and checked on
@@ -122,7 +113,9 @@ impl Sender {
         for ip in self.addresses(target).await? {
             let authority = SocketAddr::new(ip, target.port).to_string();
             match self.env.timeout(CONNECT_TIMEOUT, self.env.net.connect(&authority)).await {
-                Some(Ok(connection)) if target.tls => return self.secure(target, connection).await,
+                Some(Ok(connection)) if target.tls => {
+                    return Ok(headwater_node_outbound::secure(&self.env, &target.host, connection).await?);
+                }
                 Some(Ok(connection)) => return Ok(connection),
                 Some(Err(error)) => failed = error,
                 None => failed = io::Error::other(format!("timed out connecting to {authority}")),
@@ -148,24 +141,6 @@ impl Sender {
             _ => Ok(allowed),
         }
     }
-
-    async fn secure(
-        &self,
-        target: &Target,
-        connection: Box<dyn Connection>,
-    ) -> Result<Box<dyn Connection>, SendError> {
-        // Loading system certificates is slow, so do it once.
-        let config = self.tls.get_or_init(|| {
-            let provider = Arc::new(aws_lc_rs::default_provider());
-            let builder =
-                ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-            Ok(Arc::new(builder.with_platform_verifier()?.with_no_client_auth()))
-        });
-        let config = config.clone().map_err(SendError::Tls)?;
-        let name = ServerName::try_from(target.host.clone()).map_err(io::Error::other)?;
-        let secured = tokio_rustls::TlsConnector::from(config).connect(name, connection).await?;
-        Ok(Box::new(secured))
-    }
 }
 
 /// Reads a body up to its end or first error. An oversized body is treated as empty.
@@ -188,6 +163,7 @@ mod tests {
     use headwater_env::sim::World;
     use headwater_env::{BoxFuture, Listener, Net};
     use parking_lot::Mutex;
+    use std::sync::Arc;
 
     /// A network with one host name whose addresses change, and no listeners.
     #[derive(Default)]

@@ -1,5 +1,4 @@
-//! Protects the response to an authenticated read: keeps it out of shared caches, paces it, and ends it with
-//! its grant.
+//! Protects the response to an authenticated read: paces it, and ends it with its grant.
 
 use super::Credential;
 use crate::body::{Body, BoxError};
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, Clock};
 use headwater_node_auth::{Authenticator, Denial};
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -23,7 +22,6 @@ pub fn protect(
     credential: Credential,
     response: &mut Response<Body>,
 ) {
-    make_private(response.headers_mut());
     // Other responses have no stream data. The owner's 401 must reach the client although the grant has ended.
     if response.status() != StatusCode::OK {
         return;
@@ -49,15 +47,6 @@ pub fn protect(
         }
         other => other,
     };
-}
-
-fn make_private(headers: &mut HeaderMap) {
-    let current = headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
-    let Some(current) = current.filter(|it| *it != "no-store" && !it.starts_with("private")) else { return };
-    let private = format!("private, {}", current.strip_prefix("public, ").unwrap_or(current));
-    headers.insert(header::CACHE_CONTROL, private.try_into().expect("built from a header value"));
-    // A browser must not serve it to the next user.
-    headers.append(header::VARY, HeaderValue::from_static("authorization"));
 }
 
 struct ProtectedBody {

@@ -11,6 +11,7 @@ use crate::response;
 use crate::shared::Shared;
 use headwater_metadata::NodeId;
 use headwater_node_protocol::headers::names;
+use headwater_node_traces::RequestSpan;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header, request};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub async fn forward(
     upload: &mut Upload,
     request_id: &HeaderValue,
     client: Option<IpAddr>,
+    span: Option<&RequestSpan>,
 ) -> Result<Response<Body>, Problem> {
     let mut request = Request::new(upload.take());
     *request.method_mut() = head.method.clone();
@@ -36,6 +38,9 @@ pub async fn forward(
         Some(client) => request.headers_mut().insert(CLIENT, client),
         None => request.headers_mut().remove(CLIENT),
     };
+    if let Some(span) = span {
+        span.propagate(request.headers_mut());
+    }
     let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
     request.headers_mut().insert(names::TIME_LEFT, u64::try_from(left.as_millis()).unwrap_or(0).into());
     let response = shared.peers.forward(node, request).await?;

@@ -17,6 +17,7 @@ pub use input::PolicyInput;
 use crate::body::{Body, Upload};
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::stream::Failure;
+use crate::observation::Observation;
 use crate::request::StreamRequest;
 use crate::shared::Shared;
 use crate::target::Target;
@@ -36,6 +37,7 @@ pub struct Router<'a> {
     pub head: &'a request::Parts,
     pub id: &'a HeaderValue,
     pub upload: &'a mut Upload,
+    pub observation: &'a mut Observation,
     pub request: StreamRequest,
     /// The policy that placed the stream, if this request caused the placement.
     pub placed_by: Option<Digest>,

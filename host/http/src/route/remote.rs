@@ -4,6 +4,7 @@ use super::policy::Route;
 use super::{Router, forward, redirect};
 use crate::body::{Body, Upload};
 use crate::error::{Problem, RETRY_AFTER};
+use crate::observation::Handling;
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use crate::spelling;
@@ -47,13 +48,15 @@ impl Router<'_> {
         let target = spelling::redirect_target(view, &head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
             count(&counters.forwards);
+            self.observation.handling = Handling::Forwarded;
             add(&counters.forwards_for_safety, u64::from(address.is_some()));
             // The owner applies the policy again. Version 14 has no policy that needs the address.
             let client = self.input.client().filter(|_| view.version() >= V15);
+            let span = self.observation.span.as_deref();
             let mut stop = self.shared.stop.subscribe();
             let mut response = tokio::select! {
                 biased;
-                response = forward::forward(self.shared, owner, head, self.upload, self.id, client) => response?,
+                response = forward::forward(self.shared, owner, head, self.upload, self.id, client, span) => response?,
                 // A long-poll may have long to wait.
                 _ = stop.wait_for(|stop| *stop), if operation == Operation::Tail => {
                     return Err(Problem::unavailable("the node is stopping", RETRY_AFTER));
@@ -63,6 +66,7 @@ impl Router<'_> {
             return Ok(response);
         };
         count(&counters.redirects);
+        self.observation.handling = Handling::Redirected;
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
     }

@@ -1,0 +1,176 @@
+//! Measures each request: its latency by operation and handling, and its span if traces are on.
+
+use crate::request::StreamRequest;
+use crate::shared::Shared;
+use headwater_env::{Histogram, HistogramSnapshot, count};
+use headwater_node_protocol::query::Live;
+use headwater_node_traces::RequestSpan;
+use http::{HeaderValue, StatusCode, request};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+/// What a request asks for. Live reads are separate because their duration is mostly a wait for data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RequestKind {
+    Create,
+    Append,
+    Read,
+    LongPoll,
+    Sse,
+    Head,
+    Delete,
+    /// A path below `__ds/`.
+    Reserved,
+    /// A preflight, or a request that was malformed or denied.
+    Other,
+}
+
+impl RequestKind {
+    const ALL: [RequestKind; 9] = {
+        use RequestKind::*;
+        [Create, Append, Read, LongPoll, Sse, Head, Delete, Reserved, Other]
+    };
+
+    pub fn of(request: &StreamRequest) -> RequestKind {
+        use headwater_policy::Operation;
+        match request.operation {
+            Operation::Create => RequestKind::Create,
+            Operation::Append => RequestKind::Append,
+            Operation::Read => RequestKind::Read,
+            Operation::Tail if request.query.live == Live::Sse => RequestKind::Sse,
+            Operation::Tail => RequestKind::LongPoll,
+            Operation::Inspect => RequestKind::Head,
+            Operation::Delete => RequestKind::Delete,
+        }
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            RequestKind::Create => "create",
+            RequestKind::Append => "append",
+            RequestKind::Read => "read",
+            RequestKind::LongPoll => "long-poll",
+            RequestKind::Sse => "sse",
+            RequestKind::Head => "head",
+            RequestKind::Delete => "delete",
+            RequestKind::Reserved => "reserved",
+            RequestKind::Other => "other",
+        }
+    }
+
+    fn handlings(self) -> &'static [Handling] {
+        match self {
+            RequestKind::Reserved | RequestKind::Other => &[Handling::Local],
+            _ => &[Handling::Local, Handling::Redirected, Handling::Forwarded],
+        }
+    }
+}
+
+/// What this node did with a request. A forwarded request is also `Local` on the node that receives it.
+#[derive(Clone, Copy)]
+pub enum Handling {
+    Local,
+    Redirected,
+    Forwarded,
+}
+
+impl Handling {
+    fn as_str(self) -> &'static str {
+        match self {
+            Handling::Local => "local",
+            Handling::Redirected => "redirected",
+            Handling::Forwarded => "forwarded",
+        }
+    }
+}
+
+/// The request totals of a node.
+#[derive(Clone, Debug)]
+pub struct Traffic {
+    /// Client requests, including redirected ones.
+    pub requests: u64,
+    /// Responses to clients with a 5xx status.
+    pub errors: u64,
+    /// Append requests that this node served.
+    pub append_latency: HistogramSnapshot,
+}
+
+/// The time until the response headers, for one combination of labels.
+#[derive(Clone, Debug)]
+pub struct RequestLatency {
+    /// What the requests asked for, such as `append`.
+    pub operation: &'static str,
+    /// `local`, `redirected` or `forwarded`.
+    pub handling: &'static str,
+    /// Their durations.
+    pub latency: HistogramSnapshot,
+}
+
+/// The measurements of all requests. `Counters` is public API and cannot gain fields.
+#[derive(Default)]
+pub struct RequestStats {
+    latency: [[Histogram; 3]; RequestKind::ALL.len()],
+    errors: AtomicU64,
+}
+
+impl RequestStats {
+    fn histogram(&self, kind: RequestKind, handling: Handling) -> &Histogram {
+        &self.latency[kind as usize][handling as usize]
+    }
+
+    /// Counts a 5xx response to a client.
+    pub fn count_error(&self) {
+        count(&self.errors);
+    }
+
+    pub fn traffic(&self, requests: u64) -> Traffic {
+        let append_latency = self.histogram(RequestKind::Append, Handling::Local).snapshot();
+        Traffic { requests, errors: self.errors.load(Relaxed), append_latency }
+    }
+
+    pub fn latencies(&self) -> Vec<RequestLatency> {
+        let of_kind = |kind: RequestKind| {
+            kind.handlings().iter().map(move |&handling| RequestLatency {
+                operation: kind.as_str(),
+                handling: handling.as_str(),
+                latency: self.histogram(kind, handling).snapshot(),
+            })
+        };
+        RequestKind::ALL.into_iter().flat_map(of_kind).collect()
+    }
+}
+
+/// One request in progress. If the client disconnects, its span ends without a status and its time is not counted.
+pub struct Observation {
+    /// Monotonic time.
+    pub started: Duration,
+    kind: RequestKind,
+    pub handling: Handling,
+    pub span: Option<Box<RequestSpan>>,
+}
+
+impl Observation {
+    pub fn start(shared: &Shared, head: &request::Parts, id: &HeaderValue) -> Observation {
+        Observation {
+            started: shared.env.clock.monotonic(),
+            kind: RequestKind::Other,
+            handling: Handling::Local,
+            span: shared.tracer.as_ref().map(|tracer| tracer.request(head, id)),
+        }
+    }
+
+    pub fn set_kind(&mut self, kind: RequestKind) {
+        self.kind = kind;
+        if let Some(span) = &mut self.span {
+            span.set_operation(kind.as_str());
+        }
+    }
+
+    pub fn finish(self, shared: &Shared, status: StatusCode) {
+        let elapsed = shared.env.clock.monotonic().saturating_sub(self.started);
+        shared.stats.histogram(self.kind, self.handling).observe(elapsed);
+        if let Some(mut span) = self.span {
+            span.set_response(self.handling.as_str(), status);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Requests from a node to outside services: JWT issuers, webhook receivers and trace collectors.
+
+mod request;
+mod tls;
+
+pub use request::send;
+pub use tls::secure;
