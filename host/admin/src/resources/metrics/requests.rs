@@ -1,0 +1,23 @@
+//! Metrics of client requests and of the streams that serve them.
+
+use super::Scrape;
+use crate::AdminState;
+
+pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+    let frontend = &state.frontend;
+    scrape.fields("headwater_http", frontend.counters().described());
+    let help = "Responses to clients with a 5xx status. Compare with headwater_http_requests_total.";
+    scrape.counter("headwater_http_server_errors_total", help).set(frontend.traffic().errors);
+    let help = "Time from the request headers to the response headers, which for a long-poll includes its wait. \
+                A forwarded request is also counted as local by the node that serves it.";
+    let mut durations = scrape.histogram("headwater_http_request_duration_seconds", help);
+    for series in frontend.latencies() {
+        durations.add(&[("operation", series.operation), ("handling", series.handling)], series.latency);
+    }
+    scrape.fields("headwater_auth", frontend.auth_counters().described());
+    scrape.fields("headwater_subscriptions", state.subscriptions.counters().described());
+    if let Some(streams) = state.streams.load_full() {
+        scrape.gauge("headwater_open_streams", "Streams open on this node.").set(streams.open_count() as u64);
+        scrape.fields("headwater_stream", streams.counters().described());
+    }
+}
