@@ -205,6 +205,11 @@ fn the_helm_chart_takes_options_and_rejects_mistakes() {
         let pod = &set["spec"]["template"]["spec"];
         ensure!(pod["nodeSelector"]["zone"] == "a", "{pod}");
         ensure!(pod["containers"][0]["envFrom"][0]["secretRef"]["name"] == "keys", "{pod}");
+        let monitored = render(&["serviceMonitor.enabled=true"]).await?;
+        ensure!(parse_yaml(&monitored).await?.iter().any(|it| it["kind"] == "ServiceMonitor"));
+        for text in ["ServiceMonitor", "--admin-read-token-file=", "path: admin-read-token"] {
+            ensure!(monitored.contains(text) && !open.contains(text), "{text}");
+        }
         for (value, expected) in
             [("store.url=", "set store.url"), ("store.url=file:///a", "url"), ("tls.enable=false", "enable")]
         {

@@ -39,6 +39,13 @@ peerTls:
 # `forward` works behind one address. `redirect` needs clients that can reach every pod by its DNS name.
 routing: forward
 
+# Lets the Prometheus Operator scrape the nodes. Add the key admin-read-token to the Secret secretName first.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # Replaces the default, which trusts the key ca.crt of the TLS Secret.
+  tlsConfig: {}
+
 # Further flags of `headwater serve`, and environment variables in the format of a container's `env`.
 extraArgs: []
 extraEnv: []

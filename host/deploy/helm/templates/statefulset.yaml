@@ -78,6 +78,9 @@ spec:
             - --auth={{ .Values.auth }}
             - --cluster-secret-file=/etc/headwater/secrets/cluster-secret
             - --admin-token-file=/etc/headwater/secrets/admin-token
+            {{- if .Values.serviceMonitor.enabled }}
+            - --admin-read-token-file=/etc/headwater/secrets/admin-read-token
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - --tls-cert=/etc/headwater/tls/tls.crt
             - --tls-key=/etc/headwater/tls/tls.key
@@ -145,7 +148,11 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
-        {{- include "headwater.secretVolume" (list "secrets" .Values.secretName "cluster-secret" "admin-token") | nindent 8 }}
+        {{- $secrets := list "secrets" .Values.secretName "cluster-secret" "admin-token" }}
+        {{- if .Values.serviceMonitor.enabled }}
+        {{- $secrets = append $secrets "admin-read-token" }}
+        {{- end }}
+        {{- include "headwater.secretVolume" $secrets | nindent 8 }}
         {{- if .Values.tls.enabled }}
         {{- include "headwater.secretVolume" (list "tls" (.Values.tls.secretName | default .Values.secretName) "tls.crt" "tls.key") | nindent 8 }}
         {{- end }}
