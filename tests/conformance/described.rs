@@ -521,7 +521,10 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
         for path in ["/health", "/ready", "/metrics", "/admin/cluster", "/admin/nodes", "/admin/nodes/1"] {
             coverage.call(node, 200, "GET", path, Value::Null).await?;
         }
-        coverage.call(node, 200, "GET", "/admin/subscriptions", Value::Null).await?;
+        for name in ["subscriptions", "access", "problems", "traffic", "events", "shipped-policies"] {
+            coverage.call(node, 200, "GET", &format!("/admin/{name}"), Value::Null).await?;
+        }
+        coverage.call(node, 400, "GET", "/admin/events?after=x", Value::Null).await?;
         coverage.call(node, 200, "GET", "/admin/upgrade", Value::Null).await?;
         coverage.call(node, 200, "POST", "/admin/upgrade/finalize", Value::Null).await?;
         for listener in ["clients", "admin"] {
@@ -556,6 +559,7 @@ fn every_answer_of_the_admin_api_is_described_and_given() {
             "POST /admin/streams/{stream}/accept-loss 200",
             // When the policy cannot be tried.
             "POST /admin/policies/{policy}/simulate 409",
+            "POST /admin/policies/{policy}/preview 409",
             // When a node does not answer for twenty seconds.
             "POST /admin/policies/activate 409",
             "POST /admin/policies/rollback 409",
@@ -572,7 +576,7 @@ fn unknown_admin_paths_and_methods_are_problems() {
         let cluster = headwater_harness::cluster!().nodes(1).start().await?;
         let admin = cluster.node(1).admin();
         for (method, path, status, allow) in [
-            ("GET", "/", 404, None),
+            ("POST", "/", 405, Some("GET, HEAD")),
             ("GET", "/admin", 404, None),
             ("GET", "/admin/", 404, None),
             ("GET", "/admin/nonsense", 404, None),
@@ -629,6 +633,9 @@ async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Resul
     coverage.call(node, 400, "GET", "/admin/streams?limit=x", Value::Null).await?;
     coverage.call(node, 200, "GET", &format!("/admin/streams{stream}"), Value::Null).await?;
     coverage.call(node, 404, "GET", "/admin/streams/unknown", Value::Null).await?;
+    coverage.call(node, 200, "POST", "/admin/tail", json!({ "stream": stream })).await?;
+    coverage.call(node, 400, "POST", "/admin/tail", json!({ "stream": stream, "offset": "x" })).await?;
+    coverage.call(node, 404, "POST", "/admin/tail", json!({ "stream": "/unknown" })).await?;
     coverage.call(node, 404, "POST", "/admin/streams/unknown/accept-loss", Value::Null).await?;
     for (change, right, wrong) in [
         ("trim", json!({ "keep": 0 }), json!({})),
@@ -688,6 +695,19 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "stream": 9 })).await?;
     coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "names": "x" })).await?;
     coverage.call(node, 404, "POST", "/admin/policies/unknown/simulate", json!({})).await?;
+    for (status, policy, request) in [
+        (200, "highest-id", json!({})),
+        (400, "highest-id", json!({ "streams": 9 })),
+        (404, "unknown", json!({})),
+        (422, "highest-id", json!({ "config": "x" })),
+    ] {
+        coverage.call(node, status, "POST", &format!("/admin/policies/{policy}/preview"), request).await?;
+    }
+    let component = prebuilt("rendezvous")?;
+    node.admin().put_policy("renamed", component).await?.expect(201)?;
+    for (status, name) in [(201, "highest-id"), (404, "unknown"), (409, "rendezvous")] {
+        coverage.call(node, status, "POST", &format!("/admin/shipped-policies/{name}"), Value::Null).await?;
+    }
     coverage.call(node, 200, "GET", "/admin/placements", Value::Null).await?;
     let digest = |digest: &str| json!({ "digest": digest });
     coverage.call(node, 200, "GET", "/admin/policies", Value::Null).await?;

@@ -1,11 +1,14 @@
-//! The admin API: JSON over HTTP/1 on its own listener. It never serves stream data.
+//! The admin API and the dashboard, on their own listener.
 //!
 //! `routes.rs` lists the handlers in `resources/`. Both the router and the OpenAPI document are built from that
 //! list. Request and response types are in `headwater-node-api`, which the CLI shares.
 
 mod access;
 mod body;
+mod dashboard;
 mod deadline;
+mod diagnosis;
+mod events;
 mod extract;
 mod listener;
 mod metadata;
@@ -20,6 +23,7 @@ mod routes;
 mod state;
 
 pub use body::Body;
+pub use diagnosis::{Diagnosis, DiagnosisSources};
 pub use listener::Admin;
 pub use problem::Problem;
 pub use state::{AdminSource, AdminState};

@@ -1,5 +1,6 @@
 //! Accepts admin connections and passes their requests to the router.
 
+use crate::events::{self, EventLog};
 use crate::state::RouterState;
 use crate::{AdminSource, Problem, routes};
 use headwater_env::{BoxFuture, Env, Listener};
@@ -26,6 +27,7 @@ impl Admin {
     pub fn new(env: Env, token: Option<String>, client_timeout: Duration) -> Admin {
         Admin {
             state: RouterState {
+                events: EventLog::new(env.now_ms()).into(),
                 env,
                 token: token.map(Arc::from),
                 read_token: None,
@@ -49,16 +51,24 @@ impl Admin {
 
     /// Accepts connections until the future is dropped.
     pub fn serve(self, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
-        Box::pin(self.accept(listener, false))
+        Box::pin(self.run(listener, false))
     }
 
     /// Like [`Admin::serve`], for a TLS listener, which also offers HTTP/2.
     #[doc(hidden)]
     pub fn serve_https(self, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
-        Box::pin(self.accept(listener, true))
+        Box::pin(self.run(listener, true))
     }
 
-    async fn accept(self, listener: Box<dyn Listener>, http2: bool) {
+    async fn run(self, listener: Box<dyn Listener>, http2: bool) {
+        tokio::select! {
+            biased;
+            () = self.accept(listener, http2) => {}
+            never = events::record(&self.state) => match never {},
+        }
+    }
+
+    async fn accept(&self, listener: Box<dyn Listener>, http2: bool) {
         let env = &self.state.env;
         let router = routes::table().into_router(&self.state);
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));

@@ -50,6 +50,7 @@ path_parameter!(NodeParam, "node", u64::schema(), "Node id.");
 path_parameter!(PinParam, "pin", String::schema(), "Pin id.");
 path_parameter!(TokenParam, "token", String::schema(), "Token id.");
 path_parameter!(ListenerParam, "listener", one_of(&["clients", "admin"]), "The listener to describe.");
+path_parameter!(ShippedPolicyParam, "policy", String::schema(), "The name of an embedded policy.");
 path_parameter!(
     PolicyParam,
     "policy",

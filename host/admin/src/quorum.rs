@@ -26,8 +26,9 @@ pub async fn limit_wait(
 ) -> Result<Response, Problem> {
     let path = request.uri().path();
     let works_without_quorum = request.method() == Method::GET
-        || matches!(path, "/admin/state" | "/admin/rebalance")
-        || path.ends_with("/simulate");
+        || matches!(path, "/admin/state" | "/admin/rebalance" | "/admin/tail")
+        || path.ends_with("/simulate")
+        || path.ends_with("/preview");
     if works_without_quorum {
         return Ok(next.run(request).await);
     }

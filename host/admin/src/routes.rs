@@ -3,9 +3,9 @@
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
-    activation, balance, cluster, explain, health, metrics, nodes, pins, placements, policies,
-    policy_failures, rebalance, removal, retention, shadow, simulation, streams, subscriptions, tokens,
-    transfers, upgrade,
+    activation, balance, cluster, events, explain, health, metrics, nodes, pins, placements, policies,
+    policy_failures, preview, problems, rebalance, removal, retention, role, shadow, shipped, simulation,
+    streams, subscriptions, tail, tokens, traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -17,8 +17,13 @@ use utoipa_axum::routes;
 pub fn table() -> RouteTable {
     RouteTable {
         probes: vec![routes!(health::health), routes!(health::ready)],
+        dashboard: crate::dashboard::router(),
         resources: vec![
             routes!(metrics::get),
+            routes!(role::get),
+            routes!(problems::list),
+            routes!(traffic::get),
+            routes!(events::list),
             routes!(cluster::get),
             routes!(cluster::keep_state),
             routes!(upgrade::status),
@@ -28,6 +33,7 @@ pub fn table() -> RouteTable {
             routes!(removal::remove),
             routes!(removal::readmit),
             routes!(streams::list),
+            routes!(tail::read),
             routes!(subscriptions::list),
             routes!(transfers::start, transfers::cancel),
             routes!(rebalance::progress, rebalance::start),
@@ -41,6 +47,9 @@ pub fn table() -> RouteTable {
             routes!(activation::rollback),
             routes!(shadow::report, shadow::start, shadow::stop),
             routes!(simulation::run),
+            routes!(preview::run),
+            routes!(shipped::list),
+            routes!(shipped::push),
             routes!(placements::list),
             routes!(pins::acquire),
             routes!(pins::renew, pins::release),
@@ -100,11 +109,15 @@ mod tests {
             read_token: None,
             client_timeout: Duration::from_secs(1),
             node: Default::default(),
+            events: crate::events::EventLog::new(0).into(),
         });
         for (method, path, anonymous, authorized) in [
             ("GET", "/health", 200, 200),
             ("POST", "/health", 200, 200),
             ("HEAD", "/ready", 503, 503),
+            ("GET", "/", 200, 200),
+            ("GET", "/dashboard/app.js", 200, 200),
+            ("GET", "/dashboard/unknown", 401, 503),
             ("GET", "/metrics", 401, 503),
             ("GET", "/unknown", 401, 503),
             ("PUT", "/admin/cluster", 401, 503),

@@ -7,8 +7,11 @@
 //!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to an older one.
 //! - Query types convert from and to a query string (without the `?`) with `FromStr` and `Display`.
 
+pub mod access;
 pub mod balance;
 pub mod cluster;
+pub mod diagnosis;
+pub mod events;
 mod exit;
 pub mod explain;
 pub mod health;
@@ -17,6 +20,7 @@ mod phase;
 pub mod pins;
 pub mod placements;
 pub mod policies;
+pub mod preview;
 pub mod problem;
 mod query;
 pub mod rebalance;
@@ -24,11 +28,14 @@ pub mod removal;
 pub mod retention;
 mod schema;
 pub mod shadow;
+pub mod shipped;
 pub mod simulation;
 pub mod streams;
 mod string_enum;
 pub mod subscriptions;
+pub mod tail;
 pub mod tokens;
+pub mod traffic;
 pub mod transfers;
 pub mod upgrade;
 pub mod values;

@@ -5,6 +5,7 @@
 //! - `plan`, `planner`, `assignment`: pure decisions
 //! - `execute`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
+//! - `preview`: plans with a policy that is not active
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
@@ -23,6 +24,7 @@ pub mod movement;
 mod pins;
 mod plan;
 pub mod planner;
+pub mod preview;
 mod prune;
 pub mod rebalance;
 mod recheck;

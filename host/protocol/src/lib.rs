@@ -4,6 +4,7 @@ pub mod fields;
 pub mod headers;
 pub mod hex;
 pub mod json;
+pub mod last_messages;
 pub mod limits;
 pub mod media;
 pub mod messages;

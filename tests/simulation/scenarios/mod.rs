@@ -8,6 +8,7 @@ mod archive;
 mod balance;
 mod clocks;
 mod compression;
+mod diagnosis;
 mod distance;
 mod expiry;
 mod failover;

@@ -3,6 +3,7 @@
 pub mod activation;
 pub mod balance;
 pub mod cluster;
+pub mod events;
 pub mod explain;
 #[cfg(feature = "faults")]
 pub mod faults;
@@ -13,14 +14,19 @@ pub mod pins;
 pub mod placements;
 pub mod policies;
 pub mod policy_failures;
+pub mod preview;
+pub mod problems;
 pub mod rebalance;
 pub mod removal;
 pub mod retention;
+pub mod role;
 pub mod shadow;
+pub mod shipped;
 pub mod simulation;
 pub mod streams;
 pub mod subscriptions;
-mod tls_metrics;
+pub mod tail;
 pub mod tokens;
+pub mod traffic;
 pub mod transfers;
 pub mod upgrade;

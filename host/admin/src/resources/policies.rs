@@ -114,9 +114,19 @@ pub async fn push(
     Query(query): Query<PushQuery>,
     RawBody(component): RawBody,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
-    let checked = validate(&state, &name, &component, query.trusted).await?;
+    store(&state, name, component, query.trusted).await
+}
+
+/// Validates a component and adds it to the metadata.
+pub async fn store(
+    state: &AdminState,
+    name: String,
+    component: Bytes,
+    trusted: bool,
+) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
+    let checked = validate(state, &name, &component, trusted).await?;
     if checked.configurable {
-        policy_settings::require_finalized(&*latest_view(&state).await, "headwater:policy@0.3.0")?;
+        policy_settings::require_finalized(&*latest_view(state).await, "headwater:policy@0.3.0")?;
     }
     let Report { description, size, .. } = checked.report;
     let (digest, built_in) = (headwater_policy::digest_of(&component), headwater_policy::builtin().0);
@@ -132,7 +142,7 @@ pub async fn push(
         needs: description.needs,
         component,
     };
-    propose(&state, command).await?;
+    propose(state, command).await?;
     tracing::info!(%name, %digest, "policy pushed");
     let pushed = PushedPolicy {
         digest: digest.to_string(),

@@ -38,17 +38,10 @@ pub async fn start(
             NotPlanned::BrokeOff => Problem::internal(error.to_string()),
             NotPlanned::TooSlow => Problem::conflict(error.to_string()),
         })?;
-    let listed =
-        steps.iter().take(MAX_LISTED_TRANSFERS).map(|Step { transfer, reason, .. }| PlannedTransfer {
-            stream: transfer.name.to_string(),
-            from: transfer.source.0,
-            to: transfer.target.0,
-            reason: (!reason.is_empty()).then(|| reason.to_string()),
-        });
     let plan = RebalancePlan {
         planned: steps.len() as u64,
         blocked: blocked.len() as u64,
-        moves: listed.collect(),
+        moves: steps.iter().take(MAX_LISTED_TRANSFERS).map(describe_transfer).collect(),
         dry_run,
     };
     if dry_run {
@@ -61,6 +54,15 @@ pub async fn start(
         ));
     }
     Ok((StatusCode::ACCEPTED, Json(plan)))
+}
+
+pub fn describe_transfer(Step { transfer, reason, .. }: &Step) -> PlannedTransfer {
+    PlannedTransfer {
+        stream: transfer.name.to_string(),
+        from: transfer.source.0,
+        to: transfer.target.0,
+        reason: (!reason.is_empty()).then(|| reason.to_string()),
+    }
 }
 
 /// Get the progress of the last rebalance started on this node

@@ -6,11 +6,10 @@ use crate::extract::{LocalNode, StreamName};
 use crate::metadata::{latest_view, propose, wait_for_archive};
 use crate::openapi::{NotFound, StreamParam};
 use crate::{AdminState, Problem};
-use headwater_metadata::{self as model, Command, Position, Retention, StreamId, View};
+use headwater_metadata::{Command, Position, Retention, StreamId};
 use headwater_node_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_api::streams::Stream;
 use headwater_node_api::values::duration;
-use headwater_node_protocol::offset::{self, Family, Offset};
 use std::time::Duration;
 
 /// How long a trim waits for its range to be committed. Longer than an owner's commit interval.
@@ -56,7 +55,7 @@ pub async fn trim(
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &name)?;
     let start = match (before, older_than, keep) {
-        (Some(offset), None, None) => Some(resolve_offset(&view, stream, &offset)?),
+        (Some(offset), None, None) => Some(streams::resolve_offset(&view, stream, &offset)?),
         (None, Some(age), None) => {
             let limit = Retention { age: Some(parse_seconds(&age)?), bytes: None };
             let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
@@ -79,15 +78,6 @@ fn parse_seconds(age: &str) -> Result<u64, Problem> {
     duration(age)
         .map(|age| age.as_secs().saturating_add(u64::from(age.subsec_nanos() > 0)))
         .map_err(Problem::bad)
-}
-
-fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {
-    let position = offset::parse(text).and_then(|offset| match offset {
-        Offset::Start => Ok(Position(0)),
-        Offset::Now => Ok(stream.end),
-        Offset::Token(token) => token.position(&Family::of(view, stream)),
-    });
-    position.map_err(|error| Problem::bad(error.to_string()))
 }
 
 /// Waits until the local view shows the stream committed up to `position`.

@@ -9,7 +9,7 @@ use headwater_metadata::{self as model, Command, Expiry, NodeId, Position, View}
 use headwater_node_api::retention::Retention;
 use headwater_node_api::streams::{ListStreamsQuery, Ownership, PendingTransfer, Stream, StreamPage};
 use headwater_node_api::values::show_duration;
-use headwater_node_protocol::offset::{self, Family};
+use headwater_node_protocol::offset::{self, Family, Offset};
 use std::time::Duration;
 
 /// How long to wait for the owner to report a stream's tail.
@@ -102,6 +102,16 @@ pub fn find<'a>(view: &'a View, name: &str) -> Result<&'a model::Stream, Problem
         Some(stream) if !stream.deleted => Ok(stream),
         _ => Err(Problem::absent(format!("stream {name} not found"))),
     }
+}
+
+/// `now` is the committed end, which can be behind the tail.
+pub fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {
+    let position = offset::parse(text).and_then(|offset| match offset {
+        Offset::Start => Ok(Position(0)),
+        Offset::Now => Ok(stream.end),
+        Offset::Token(token) => token.position(&Family::of(view, stream)),
+    });
+    position.map_err(|error| Problem::bad(error.to_string()))
 }
 
 /// The response to a request that changed a stream.

@@ -99,6 +99,13 @@ impl State {
         self.history.events.get(&stream).map_or(&[], |events| events)
     }
 
+    /// The recorded decisions after a log index.
+    pub fn decided_after(&self, index: u64) -> impl Iterator<Item = (StreamId, &Event)> {
+        let streams = self.history.by_age.range((index.saturating_add(1), StreamId(0))..);
+        let events = streams.flat_map(|&(_, stream)| self.history(stream).iter().map(move |it| (stream, it)));
+        events.filter(move |(_, event)| event.index > index)
+    }
+
     /// Discards approvals and history that may not be the policy's own.
     pub(crate) fn clear_decisions(&mut self) {
         self.approvals = Table::new();

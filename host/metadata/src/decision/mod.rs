@@ -2,6 +2,7 @@
 
 mod evaluate;
 mod history;
+mod preview;
 mod settings;
 
 pub(crate) use history::History;

@@ -54,8 +54,10 @@ enum Role {
 }
 
 const ADMIN_ROUTES: &[(&str, Role)] = &[
+    ("GET /admin/access", Role::Reader),
     ("GET /admin/balance", Role::Reader),
     ("GET /admin/cluster", Role::Reader),
+    ("GET /admin/events", Role::Reader),
     ("GET /admin/explain", Role::Reader),
     ("GET /admin/nodes", Role::Reader),
     ("DELETE /admin/nodes/{node}", Role::Operator),
@@ -76,11 +78,15 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("POST /admin/policies/shadow", Role::Operator),
     ("DELETE /admin/policies/{policy}", Role::Operator),
     ("PUT /admin/policies/{policy}", Role::Operator),
+    ("POST /admin/policies/{policy}/preview", Role::Operator),
     ("POST /admin/policies/{policy}/simulate", Role::Operator),
     ("GET /admin/policy-failures", Role::Reader),
+    ("GET /admin/problems", Role::Reader),
     ("GET /admin/rebalance", Role::Reader),
     ("POST /admin/rebalance", Role::Operator),
     ("POST /admin/rebalance/auto", Role::Operator),
+    ("GET /admin/shipped-policies", Role::Reader),
+    ("POST /admin/shipped-policies/{policy}", Role::Operator),
     ("POST /admin/state", Role::Operator),
     ("GET /admin/streams", Role::Reader),
     ("GET /admin/streams/{stream}", Role::Reader),
@@ -88,9 +94,11 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("POST /admin/streams/{stream}/retention", Role::Operator),
     ("POST /admin/streams/{stream}/trim", Role::Operator),
     ("GET /admin/subscriptions", Role::Reader),
+    ("POST /admin/tail", Role::Operator),
     ("GET /admin/tokens", Role::Reader),
     ("POST /admin/tokens", Role::Operator),
     ("DELETE /admin/tokens/{token}", Role::Operator),
+    ("GET /admin/traffic", Role::Reader),
     ("DELETE /admin/transfer", Role::Operator),
     ("POST /admin/transfer", Role::Operator),
     ("GET /admin/upgrade", Role::Reader),
@@ -214,6 +222,10 @@ fn every_admin_route_checks_its_credential() {
         let document =
             cluster.call_admin(OWNER, READ_TOKEN, "GET", "/admin/openapi/admin", "").await?.json()?;
         check_complete(&document, ADMIN_ROUTES.iter().map(|route| route.0))?;
+        for (token, role) in [(READ_TOKEN, "reader"), (ADMIN_TOKEN, "operator")] {
+            let access = cluster.call_admin(ENTRY, token, "GET", "/admin/access", "").await?.json()?;
+            ensure!(access["role"] == role, "{access}");
+        }
         let mut invalid = cluster.bad_credentials().await?;
         invalid.push(("stream", cluster.token("/", &ALL).await?.text));
         let undocumented = [("GET /admin/faults", Role::Reader), ("POST /admin/faults", Role::Operator)];

@@ -1,0 +1,134 @@
+//! Shows where a policy would put the existing streams.
+
+use super::policies::resolve;
+use super::rebalance::describe_transfer;
+use crate::body::Json;
+use crate::extract::{LocalNode, PathParam};
+use crate::metadata::latest_view;
+use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::{Problem, deadline, policy_settings};
+use headwater_metadata::{Digest, NodeId, Stream, View};
+use headwater_node_api::preview::{Preview, PreviewNode, PreviewRequest};
+use headwater_node_control::preview;
+use headwater_node_control::rebalance::PlanError;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+const MAX_GROUPS: usize = 8;
+const MAX_EXAMPLES: usize = 20;
+
+/// Preview activating a policy and rebalancing
+///
+/// Above 10,000 assigned streams, a sample of about that size is evaluated.
+#[utoipa::path(
+    post,
+    path = "/admin/policies/{policy}/preview",
+    operation_id = "previewPolicy",
+    params(PolicyParam),
+    request_body = PreviewRequest,
+    responses(
+        (status = 200, body = Preview, description = "The result. The cluster is unchanged."),
+        NotFound, Conflict, Refused,
+    ),
+)]
+pub async fn run(
+    LocalNode(state): LocalNode,
+    PathParam(reference): PathParam,
+    Json(request): Json<PreviewRequest>,
+) -> Result<Json<Preview>, Problem> {
+    let view = latest_view(&state).await;
+    let policy = resolve(&view, &reference)?;
+    let mut settings = policy_settings::requested(&view, policy, request.config.as_deref(), None)?;
+    if let Some(component) = view.policy(policy).map(|policy| policy.component.clone()) {
+        let policies = state.policies.clone();
+        let compilation = state.env.spawn_blocking(move || policies.prepare(policy, component).map(drop));
+        let result = compilation.await.map_err(|_| Problem::internal("policy compilation task failed"))?;
+        result.map_err(|error| Problem::conflict(error.to_string()))?;
+    }
+    policy_settings::validate(&state, policy, &settings.config).await?;
+    settings.can_refuse = state.policies.is_configurable(policy);
+    let (_guard, has_time) = deadline::start(&state.env);
+    let preview =
+        preview::plan(&state.controller, policy, settings, has_time).await.map_err(|error| match error {
+            PlanError::BrokeOff => Problem::internal(error.to_string()),
+            PlanError::TooSlow => {
+                Problem::conflict("timed out previewing the policy: it is too slow to rebalance with")
+            }
+        })?;
+    let totals = view.totals();
+    Ok(Json(describe(policy, totals.placed + totals.opened, &preview)))
+}
+
+fn describe(policy: Digest, streams: u64, preview: &preview::Preview) -> Preview {
+    let preview::Preview { view, plan, is_sample, failures } = preview;
+    let registered = || view.nodes().filter(|node| node.live.is_some());
+    let assigned: Vec<(NodeId, &Stream)> =
+        registered().flat_map(|node| streams_on(view, node.id).map(|stream| (node.id, stream))).collect();
+    let groups = largest_groups(assigned.iter().map(|(_, stream)| &*stream.name));
+    let empty = vec![0; groups.len() + 1];
+    let node =
+        |id: NodeId, slots| PreviewNode { id: id.0, slots, before: empty.clone(), after: empty.clone() };
+    let mut nodes: BTreeMap<_, _> = registered().map(|it| (it.id, node(it.id, it.slots))).collect();
+    let planned: BTreeMap<_, _> =
+        plan.steps.iter().map(|it| (it.transfer.stream, it.transfer.target)).collect();
+    for (owner, stream) in &assigned {
+        let column = groups.iter().position(|it| Some(*it) == group(&stream.name)).unwrap_or(groups.len());
+        let pending = stream.transfer.map(|transfer| transfer.target);
+        let target = planned.get(&stream.id).copied().or(pending).unwrap_or(*owner);
+        nodes.entry(*owner).and_modify(|node| node.before[column] += 1);
+        nodes.entry(target).and_modify(|node| node.after[column] += 1);
+    }
+    let evaluated = assigned.len() as u64;
+    let first = |what, id, reason: &str| Some(format!("first {what}: {}: {reason}", view.stream(id)?.name));
+    let refusal = plan.blocked.first().and_then(|(id, reason)| first("refusal", *id, reason));
+    let failure = failures.first_key_value().and_then(|(id, message)| first("failure", *id, message));
+    Preview {
+        digest: policy.to_string(),
+        streams: if *is_sample { streams } else { evaluated },
+        evaluated,
+        groups: groups.into_iter().map(str::to_owned).collect(),
+        nodes: nodes.into_values().collect(),
+        moves: plan.steps.len() as u64,
+        examples: plan.steps.iter().take(MAX_EXAMPLES).map(describe_transfer).collect(),
+        blocked: plan.blocked.len() as u64,
+        failures: failures.len() as u64,
+        problems: refusal.into_iter().chain(failure).collect(),
+    }
+}
+
+fn streams_on(view: &View, node: NodeId) -> impl Iterator<Item = &Stream> {
+    let open = view.session_of(node).into_iter().flat_map(|session| view.open_in(session));
+    view.placed_on(node).chain(open).filter_map(|id| view.stream(id)).map(|stream| &**stream)
+}
+
+/// The first segment of a name with both slashes, if there are more segments.
+fn group(name: &str) -> Option<&str> {
+    name.match_indices('/').nth(1).map(|(end, _)| &name[..=end])
+}
+
+fn largest_groups<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut sizes = BTreeMap::<&str, u64>::new();
+    for group in names.filter_map(group) {
+        *sizes.entry(group).or_default() += 1;
+    }
+    let mut groups: Vec<_> = sizes.keys().copied().collect();
+    groups.sort_by_key(|group| Reverse(sizes[group]));
+    groups.truncate(MAX_GROUPS);
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_the_most_common_first_segments() {
+        let singles: Vec<_> = (0..20).map(|n| format!("/t{n:02}/s")).collect();
+        let names =
+            ["/top", "/top", "/top", "/z/a", "/z/b/c"].into_iter().chain(singles.iter().map(|it| &**it));
+        assert_eq!(
+            largest_groups(names),
+            ["/z/", "/t00/", "/t01/", "/t02/", "/t03/", "/t04/", "/t05/", "/t06/"]
+        );
+    }
+}

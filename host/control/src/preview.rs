@@ -1,0 +1,112 @@
+//! Plans a rebalance with a policy that is not active.
+
+use crate::planner::{self, Options, Plan};
+use crate::rebalance::{ONE_AT_A_TIME, PlanError};
+use crate::Controller;
+use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
+use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
+use headwater_policy::Planner;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Larger clusters are sampled, because every stream costs up to two policy calls.
+const SAMPLE_SIZE: u64 = 10_000;
+
+/// A plan that will not run.
+pub struct Preview {
+    /// The view that it was made for, in which the nodes have only the sampled streams.
+    pub view: View,
+    /// The transfers.
+    pub plan: Plan,
+    /// Whether some streams were left out.
+    pub is_sample: bool,
+    /// The message for each stream on which the policy failed.
+    pub failures: BTreeMap<StreamId, Arc<str>>,
+}
+
+/// Plans with `policy`, which must be compiled. Gives up when `has_time` returns false.
+pub async fn plan(
+    controller: &Controller,
+    policy: Digest,
+    settings: Settings,
+    has_time: impl Fn() -> bool + Send + 'static,
+) -> Result<Preview, PlanError> {
+    let lock = ONE_AT_A_TIME.lock().await;
+    let (view, policies) = (controller.metadata.view(), controller.policies.clone());
+    let busy = match view.policy(policy) {
+        Some(policy) if policy.needs.load => controller.peers.busiest().await,
+        _ => BTreeMap::new(),
+    };
+    let task = controller.env.spawn_blocking(move || {
+        let _lock = lock;
+        let streams = view.totals().placed + view.totals().opened;
+        let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams));
+        let (built_in, _) = headwater_policy::builtin();
+        let options = Options { built_in, busy: &busy, damping: None, has_time: &has_time };
+        let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
+        let plan = planner::rebalance(&view, &recorder, &options);
+        Preview { view, plan, is_sample: streams > SAMPLE_SIZE, failures: recorder.failures.into_inner() }
+    });
+    match task.await {
+        Ok(preview) if preview.plan.timed_out => Err(PlanError::TooSlow),
+        Ok(preview) => Ok(preview),
+        Err(_) => Err(PlanError::BrokeOff),
+    }
+}
+
+/// Hashes the id, because streams are often placed in turn and every nth one would be on the same node.
+fn is_sampled(id: StreamId, streams: u64) -> bool {
+    let hash = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (u128::from(hash) * u128::from(streams)) >> 64 < u128::from(SAMPLE_SIZE)
+}
+
+/// A plan leaves a stream in place if the policy fails on it, which would look like a decision.
+struct FailureRecorder<'a> {
+    planner: Planner<'a>,
+    failures: Mutex<BTreeMap<StreamId, Arc<str>>>,
+}
+
+impl Placement for FailureRecorder<'_> {
+    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
+        self.planner.place(policy, subject, candidates)
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        let verdict = self.planner.decide(request);
+        let message = match &verdict {
+            Verdict::Fault(message) => message.clone(),
+            Verdict::Node(node, _) if request.candidates.iter().all(|it| it.id != *node) => {
+                format!("node {node} is not a candidate").into()
+            }
+            _ => return verdict,
+        };
+        self.failures.lock().insert(request.subject.id, message);
+        verdict
+    }
+
+    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+
+    fn engine(&self) -> Digest {
+        self.planner.engine()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_clusters_are_not_sampled() {
+        assert!((0..50_000).all(|id| is_sampled(StreamId(id), SAMPLE_SIZE)));
+    }
+
+    #[test]
+    fn a_sample_covers_streams_that_were_placed_in_turn() {
+        let mut nodes = [0; 100];
+        for id in (0..1_000_000).filter(|id| is_sampled(StreamId(*id), 1_000_000)) {
+            nodes[id as usize % 100] += 1;
+        }
+        assert!(nodes.iter().all(|streams| (80..=120).contains(streams)), "{nodes:?}");
+    }
+}

@@ -1,0 +1,32 @@
+//! Hypothetical views, for planning with a policy that is not active.
+
+use super::Settings;
+use crate::model::{Digest, StreamId};
+use crate::state::State;
+use crate::view::View;
+use imbl::{OrdMap, OrdSet};
+
+#[doc(hidden)]
+impl State {
+    /// A view in which `policy` is active and the nodes have only the streams that `keep` selects. Its other
+    /// indexes and its digests do not match that, so it must only be used for planning.
+    pub fn hypothetical(&self, policy: Digest, settings: Settings, keep: impl Fn(StreamId) -> bool) -> View {
+        let mut state = self.clone();
+        state.set_active(self.index, policy, settings);
+        let derived = &mut state.derived;
+        derived.placed = select(&derived.placed, &keep);
+        derived.open = select(&derived.open, &keep);
+        for transfers in [&mut derived.leaving, &mut derived.coming] {
+            *transfers = transfers.iter().copied().filter(|(_, id)| keep(*id)).collect();
+        }
+        state.view()
+    }
+}
+
+fn select<K: Ord + Copy>(
+    index: &OrdMap<K, OrdSet<StreamId>>,
+    keep: impl Fn(StreamId) -> bool,
+) -> OrdMap<K, OrdSet<StreamId>> {
+    let kept = |ids: &OrdSet<StreamId>| ids.iter().copied().filter(|id| keep(*id)).collect::<OrdSet<_>>();
+    index.iter().map(|(key, ids)| (*key, kept(ids))).collect()
+}

@@ -1,0 +1,117 @@
+//! The admin routes that the dashboard reads: tail, preview and events.
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use headwater_harness::{Cluster, Node, eventually, placed_stream, run, transfer};
+use serde_json::{Value, json};
+
+/// The response and its decoded data.
+async fn tail(node: &Node, stream: &str, offset: &Value) -> Result<(Value, String)> {
+    let request = json!({ "stream": stream, "offset": offset });
+    let response = node.admin().post("/admin/tail", &request).await?.expect(200)?.json()?;
+    let data = STANDARD.decode(response["data"].as_str().context("no data")?)?;
+    Ok((response, String::from_utf8(data)?))
+}
+
+#[test]
+fn tail_returns_the_newest_messages_through_any_node() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).slots(&[1, 0]).slow_eviction().start().await?;
+        let (url, remote) = (cluster.url(1, "/log"), cluster.node(2));
+        let send = |method| cluster.client().request(method, &url).content_type("application/json");
+        send("PUT").send().await?.expect(201)?;
+        let (empty, data) = tail(remote, "/log", &Value::Null).await?;
+        ensure!(data.is_empty() && empty["skipped"] == false, "{empty}");
+
+        send("POST").body("[{\"a\":\n\"x,y\"}, 2]").follow().await?.expect(204)?;
+        let mut last = Value::Null;
+        for node in cluster.nodes() {
+            let (response, data) =
+                eventually("the owner", || tail(node, "/log", &empty["next_offset"])).await?;
+            ensure!(data == "{\"a\": \"x,y\"}\n2\n" && response["skipped"] == false, "{data}");
+            last = response["next_offset"].clone();
+        }
+        ensure!(tail(remote, "/log", &last).await?.1.is_empty());
+
+        // The last 64 KiB begin inside a string that looks like messages.
+        let large = json!(["1,".repeat(50_000), "newest"]).to_string();
+        send("POST").header("stream-closed", "true").body(large).send().await?.expect(204)?;
+        for offset in [&last, &Value::Null] {
+            let (response, data) = tail(remote, "/log", offset).await?;
+            ensure!(
+                data == "\"newest\"\n" && response["skipped"] == true && response["closed"] == true,
+                "{data:.99}"
+            );
+        }
+
+        // Now from the store instead of the owner's memory.
+        cluster.node(1).terminate().await?;
+        cluster.node(1).start().await?;
+        let (_, data) = eventually("a quorum", || tail(remote, "/log", &Value::Null)).await?;
+        ensure!(data == "\"newest\"\n", "{data:.99}");
+        Ok(())
+    });
+}
+
+/// The streams of each node, by group.
+async fn placement(cluster: &Cluster) -> Result<Value> {
+    let mut counts = [[0; 3]; 2];
+    for stream in cluster.node(1).admin().streams("/").await? {
+        let name = stream["name"].as_str().context("no name")?;
+        let group = ["/a/", "/b/"].iter().position(|group| name.starts_with(group)).unwrap_or(2);
+        counts[stream["owner"].as_u64().context("no owner")? as usize - 1][group] += 1;
+    }
+    Ok(json!(counts))
+}
+
+#[test]
+fn a_preview_predicts_the_rebalance_and_events_report_it() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
+        let (node, admin) = (cluster.node(1), cluster.node(1).admin());
+        let events = async || anyhow::Ok(admin.get("/admin/events").await?.expect(200)?.text());
+        let reported = async |text: &str| {
+            eventually(text, || async {
+                events().await.and_then(|all| all.contains(text).then_some(()).context(all))
+            })
+            .await
+        };
+        reported("node 1 started").await?;
+        for stream in ["/a/1", "/a/2", "/a/3", "/a/4", "/b/1", "/b/2", "/c"] {
+            placed_stream(&cluster, node, stream).await?;
+        }
+        let digest =
+            admin.post("/admin/shipped-policies/highest-id", &Value::Null).await?.expect(201)?.json()?;
+        let shipped = admin.get("/admin/shipped-policies").await?.expect(200)?.json()?;
+        ensure!(shipped[0] == json!({ "name": "highest-id", "digest": digest["digest"] }), "{shipped}");
+
+        let before = placement(&cluster).await?;
+        let preview =
+            admin.post("/admin/policies/highest-id/preview", &json!({})).await?.expect(200)?.json()?;
+        let side = |key: &str| json!([preview["nodes"][0][key], preview["nodes"][1][key]]);
+        ensure!(preview["groups"] == json!(["/a/", "/b/"]) && preview["evaluated"] == 7, "{preview}");
+        ensure!(side("before") == before && side("after") == json!([[0, 0, 0], [4, 2, 1]]), "{preview}");
+        ensure!(
+            admin.cluster().await?["policy"]["name"] == "least-ratio" && placement(&cluster).await? == before
+        );
+
+        admin.activate("highest-id").await?;
+        let plan = admin.post("/admin/rebalance", &json!({})).await?.expect(202)?.json()?;
+        ensure!(plan["planned"] == preview["moves"] && plan["moves"] == preview["examples"], "{plan}");
+        eventually("the rebalance", || async {
+            ensure!(placement(&cluster).await? == side("after"));
+            Ok(())
+        })
+        .await?;
+        reported("policy highest-id activated").await?;
+        reported("from node 1 to node 2 (rebalance)").await?;
+        transfer(&cluster, "/c", 1).await?;
+        reported("moving /c from node 2 to node 1 (operator)").await?;
+        admin.set_node(2, &json!({ "draining": true })).await?;
+        reported("node 2 is draining").await?;
+        let newer = admin.get("/admin/events?after=1").await?.expect(200)?.json()?;
+        ensure!(newer["events"][0]["id"] == 2, "{newer}");
+        Ok(())
+    });
+}
