@@ -13,6 +13,7 @@ mod access;
 mod browser;
 mod common;
 mod cors;
+mod dashboard;
 mod ecosystem;
 mod events;
 mod moves;

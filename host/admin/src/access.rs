@@ -1,5 +1,5 @@
 //! Authorization. If a token is configured, requests must present it. Otherwise the listener is on loopback and
-//! accepts local clients, except web pages and webhooks, through which a remote party could reach it.
+//! accepts local clients, except other origins' pages and webhooks, through which a remote party could reach it.
 
 use crate::Problem;
 use headwater_node_protocol::fields;
@@ -54,8 +54,9 @@ pub fn check_reader(
 fn is_from_web_page(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let host = text(header::HOST);
-    let cross_origin = text(header::ORIGIN)
-        .is_some_and(|origin| origin.strip_prefix("http://").is_none_or(|origin| Some(origin) != host));
+    let is_same =
+        |origin: &str| matches!(origin.split_once("://"), Some(("http" | "https", it)) if Some(it) == host);
+    let cross_origin = text(header::ORIGIN).is_some_and(|origin| !is_same(origin));
     cross_origin || host.is_some_and(|host| !is_localhost_or_ip(host))
 }
 
@@ -86,7 +87,9 @@ mod tests {
         };
         for host in ["127.0.0.1:4537", "localhost:4537", "LOCALHOST", "[::1]:4537", "[::1]", "127.0.0.1"] {
             assert!(from(host, None), "{host}");
-            assert!(from(host, Some(&format!("http://{host}"))), "{host}");
+            for scheme in ["http", "https"] {
+                assert!(from(host, Some(&format!("{scheme}://{host}"))), "{host}");
+            }
             for origin in ["https://evil.example", "null", "http://127.0.0.1:4437", "http://localhost:1"] {
                 assert!(!from(host, Some(origin)), "origin {origin}, host {host}");
             }

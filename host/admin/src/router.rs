@@ -24,6 +24,8 @@ type Route = UtoipaMethodRouter<RouterState>;
 pub struct RouteTable {
     /// Need no token and treat every method as GET, because health checkers vary.
     pub probes: Vec<Route>,
+    /// Needs no token and is left out of the OpenAPI document.
+    pub dashboard: Router<RouterState>,
     /// Paths with at most one parameter, which is one segment.
     pub resources: Vec<Route>,
     /// `GET /admin/streams/{stream}`, where the name can have several segments.
@@ -67,7 +69,7 @@ impl RouteTable {
             });
             router = router.route(&path, any_service(probe));
         }
-        router.with_state(state.clone())
+        router.merge(self.dashboard).with_state(state.clone())
     }
 }
 
