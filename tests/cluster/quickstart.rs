@@ -262,3 +262,35 @@ fn dev_with_tls_prints_commands_that_work_and_keeps_its_ca() {
         Ok(fs::remove_dir_all(folder)?)
     });
 }
+
+#[test]
+fn dev_demo_labels_nodes_and_keeps_appending() {
+    run(async {
+        let folder = folder("demo");
+        let mut dev = Dev::start_with(&folder, reserve_ports(), &["--demo"])?;
+        eventually("the banner", || async {
+            dev.said().contains("Ctrl-C").then_some(()).context(dev.said())
+        })
+        .await?;
+        let (banner, client) = (dev.said(), Client::new());
+        let url =
+            banner.lines().find_map(|line| line.strip_prefix("dashboard ")).context("no dashboard URL")?;
+        let page = client.get(url).send().await?.expect(200)?;
+        ensure!(
+            page.header("content-security-policy").is_some_and(|it| it.starts_with("default-src 'none'"))
+        );
+        let nodes = headwater(&dev, &["nodes"], None)?;
+        ensure!(["zone=a", "zone=b", "zone=c", "disk=nvme"].iter().all(|it| nodes.contains(it)), "{nodes}");
+        let streams = headwater(&dev, &["ls"], None)?;
+        ensure!(["/acme/", "/globex/", "/initech/"].iter().all(|it| streams.contains(it)), "{streams}");
+        eventually("more messages", || async {
+            let messages = client.get(dev.url(1, "/globex/sensor-01")).follow().await?.json()?;
+            ensure!(messages[2]["value"].is_u64(), "{messages}");
+            Ok(())
+        })
+        .await?;
+        dev.interrupt()?;
+        ensure!(dev.ended().await? == Some(0) && dev.said().contains(" --demo`"), "{}", dev.said());
+        Ok(fs::remove_dir_all(folder)?)
+    });
+}

@@ -1,10 +1,12 @@
 //! `headwater dev`: runs a local development cluster.
 
+use crate::demo::Demo;
 use crate::local_cluster::{LocalCluster, LocalNode};
 use crate::output::out;
 use crate::shutdown::stop_signal;
 use anyhow::{Context, bail};
 use clap::Args;
+use futures_util::future::OptionFuture;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_server::MemoryLimit;
@@ -14,6 +16,8 @@ use tokio::process::Child;
 
 /// Matches the default URL of the other commands.
 const DEFAULT_PORT: u16 = 4437;
+const DEMO_FAILED: &str =
+    "cannot start the demo, which needs a cluster without tokens that accepts its streams";
 
 /// Arguments of `headwater dev`.
 #[derive(Args, Clone, Debug)]
@@ -39,6 +43,9 @@ pub struct DevArgs {
     /// Use TLS on all listeners, with a CA and certificate that are created in DIR/tls.
     #[arg(long, env = "HEADWATER_DEV_TLS", value_parser = clap::builder::FalseyValueParser::new())]
     tls: bool,
+    /// Label the nodes, and append about 35 small messages a second to 60 streams of three tenants.
+    #[arg(long, env = "HEADWATER_DEV_DEMO", value_parser = clap::builder::FalseyValueParser::new())]
+    demo: bool,
     /// Extra `serve` flags for every node, for example `-- --evict-after 1s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
@@ -47,7 +54,7 @@ pub struct DevArgs {
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     headwater_env::stderr::start_queue();
-    let DevArgs { nodes, dir, port, slots, memory_limit, tls, serve } = args;
+    let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve } = args;
     let memory_limit = memory_limit.per_node(&env, nodes)?;
     let mut cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
     check_node_count(&env, &cluster.dir, nodes)?;
@@ -56,7 +63,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     }
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
-        result = supervise(&mut cluster) => Some(result),
+        result = supervise(&env, &mut cluster, demo) => Some(result),
         () = stop_signal() => None,
     };
     if let Some(result) = result {
@@ -67,18 +74,26 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     cluster.stop().await;
     note!(
         "stopped. {dir} contains the streams (store/), Raft logs (node-N/) and cluster secret. Resume with \
-         `headwater dev --dir {dir} --nodes {nodes} --port {port}{tls}`, or delete the directory to start over",
+         `headwater dev --dir {dir} --nodes {nodes} --port {port}{tls}{demo}`, or delete the directory to start over",
         tls = if tls { " --tls" } else { "" },
+        demo = if demo { " --demo" } else { "" },
         dir = cluster.dir.display(),
     );
     Ok(Exit::Done)
 }
 
 /// Returns only if a node fails to start or all nodes exit.
-async fn supervise(cluster: &mut LocalCluster) -> anyhow::Result<Exit> {
+async fn supervise(env: &Env, cluster: &mut LocalCluster, demo: bool) -> anyhow::Result<Exit> {
     cluster.wait_ready().await?;
-    print_banner(cluster);
-    all_exited(&cluster.nodes, &mut cluster.children).await;
+    let demo = match demo {
+        true => Some(Demo::prepare(env, &cluster.nodes).await.context(DEMO_FAILED)?),
+        false => None,
+    };
+    print_banner(cluster, demo.as_ref());
+    tokio::select! {
+        () = all_exited(&cluster.nodes, &mut cluster.children) => {}
+        Some(()) = OptionFuture::from(demo.as_ref().map(|demo| demo.run(env))) => {}
+    }
     note!("all nodes have exited");
     Ok(Exit::Error)
 }
@@ -96,7 +111,7 @@ fn check_node_count(env: &Env, dir: &Path, nodes: u16) -> anyhow::Result<()> {
     }
 }
 
-fn print_banner(cluster: &LocalCluster) {
+fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
     let nodes = &cluster.nodes;
     for node in nodes {
         out!("node {}    {}    admin {}", node.id, node.client_url(), node.admin_url());
@@ -105,6 +120,14 @@ fn print_banner(cluster: &LocalCluster) {
     let ca = cluster.ca_file().map(shell_word);
     let curl = ca.as_ref().map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {ca}"));
     out!("data      {}", cluster.dir.display());
+    out!("dashboard {}/", nodes[0].admin_url());
+    if let Some(demo) = demo {
+        out!(
+            "\nThree tenants are appending to {} streams. To see them move, open the dashboard,",
+            demo.stream_count()
+        );
+        out!("choose `rules` under Policies, activate it and rebalance.");
+    }
     out!("\ntry:");
     out!("  {curl} -L -X PUT {first}/hello -H 'Content-Type: text/plain'");
     out!("  {curl} -L -X POST {last}/hello -H 'Content-Type: text/plain' -d 'a record'");

@@ -7,6 +7,7 @@ use crate::dev_tls::DevCertificates;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use headwater_client::internal::Roots;
+use headwater_client::{Builder, Client};
 use headwater_env::Env;
 use http::{Method, StatusCode};
 use std::net::SocketAddr;
@@ -39,6 +40,10 @@ impl LocalNode {
 
     fn scheme(&self) -> &'static str {
         if self.roots.is_some() { "https" } else { "http" }
+    }
+
+    pub fn client_builder(&self, env: &Env) -> Builder {
+        Client::builder(self.client_url()).env(env.clone()).roots(self.roots.clone().unwrap_or_default())
     }
 
     pub fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
