@@ -35,15 +35,16 @@ install_venv() {
     cp "$2" "$1/installed"
 }
 
+# Argument: the directory of a package.
 install_node_modules() {
-    cmp -s tests/package-lock.json tests/node_modules/installed && return
+    cmp -s "$1/package-lock.json" "$1/node_modules/installed" && return
     if ! printf '%s\n' v20.19 "$(node --version)" | sort --version-sort --check=quiet; then
         echo "Node $(node --version) is too old: the tests need 20.19 or later" >&2
         return 1
     fi
-    echo "installing tests/package-lock.json"
-    npm ci --prefix tests --no-audit --no-fund --loglevel=error --fetch-retries=5
-    cp tests/package-lock.json tests/node_modules/installed
+    echo "installing $1/package-lock.json"
+    npm ci --prefix "$1" --no-audit --no-fund --loglevel=error --fetch-retries=5
+    cp "$1/package-lock.json" "$1/node_modules/installed"
 }
 
 install_azurite() {
@@ -78,19 +79,20 @@ install_minio() {
     install_from_conda_forge minio minio-server=2025.01.20.14.49.07
 }
 
-# Unpacks the package, because installing it would start a web server on port 80.
-install_nginx() {
-    has nginx && return
+# Takes one program from a system package, because installing the package would start a server.
+# Arguments: package, path of the program.
+unpack_program() {
+    has "${2##*/}" && return
     if ! has apt-get; then
-        echo "cannot download nginx without apt-get: install it and run again" >&2
+        echo "cannot download $1 without apt-get: install it and run again" >&2
         return 1
     fi
-    echo "installing nginx"
+    echo "installing ${2##*/}"
     ((EUID != 0)) || apt-get -qq -o Acquire::Retries=3 update
-    rm -rf "$TOOLS/nginx"
-    mkdir -p "$TOOLS/nginx" "$TOOLS/bin"
-    (cd "$TOOLS/nginx" && apt-get -qq -o Acquire::Retries=3 download nginx && dpkg --extract ./*.deb .)
-    cp "$TOOLS/nginx/usr/sbin/nginx" "$TOOLS/bin"
+    rm -rf "${TOOLS:?}/$1"
+    mkdir -p "$TOOLS/$1" "$TOOLS/bin"
+    (cd "$TOOLS/$1" && apt-get -qq -o Acquire::Retries=3 download "$1" && dpkg --extract ./*.deb .)
+    cp "$TOOLS/$1$2" "$TOOLS/bin"
 }
 
 # What the build needs.
@@ -113,16 +115,17 @@ install_test_tools() {
     has systemd-analyze || install_package systemd
     python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
     install_venv "$TOOLS/python" tests/requirements.txt
-    install_node_modules
+    install_node_modules tests
     install_azurite
-    install_nginx
+    unpack_program nginx /usr/sbin/nginx
+    unpack_program prometheus /usr/bin/promtool
     install_minio
     install_from_conda_forge helm kubernetes-helm=4.2.0
 }
 
 # Runs before every test command, so it must stay cheap.
 test_tools_installed() {
-    has cargo-nextest && has chromium && has nginx &&
+    has cargo-nextest && has chromium && has nginx && has promtool &&
         [[ -x $TOOLS/minio/bin/minio && -x $TOOLS/helm/bin/helm ]] &&
         cmp -s tests/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&

@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "the suite runs outside, on the real file system")]
 
 mod described;
+mod generated;
 mod suite;
 
 use anyhow::ensure;

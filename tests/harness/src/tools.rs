@@ -23,6 +23,11 @@ pub fn helm() -> Result<PathBuf> {
     installed("helm/bin/helm")
 }
 
+/// Schemathesis, which only `tests/run long api` installs.
+pub fn schemathesis() -> Result<PathBuf> {
+    installed("schemathesis/bin/schemathesis").context("run this test with `tests/run long api`")
+}
+
 fn installed(path: &str) -> Result<PathBuf> {
     // A test binary is in <target>/<profile>/deps.
     let binary = std::env::current_exe()?;
