@@ -1,0 +1,205 @@
+// The fields of the admin API that the page reads. host/api defines and documents them.
+
+export interface Access {
+  role: "operator" | "reader"
+}
+
+export interface Problem {
+  code: string
+  severity: "error" | "warning"
+  node: number | null
+  message: string
+  remedy: string
+  stale: boolean
+}
+
+export interface Cluster {
+  cluster: string
+  node: number
+  leader: number | null
+  quorum: boolean
+  stale: boolean
+  term: number
+  voters: number[]
+  streams: { total: number; opened: number }
+  transfers: number
+  policy: { name: string; fallbacks: number }
+}
+
+export interface Node {
+  id: number
+  address: string | null
+  slots: number
+  labels: Record<string, string>
+  draining: boolean
+  state: string
+  assigned: number
+  load: { appends: number; bytes: number; memory: number } | null
+  drain: { done: boolean; left: number; cannot_move: { reason: string; streams: number }[] } | null
+}
+
+export interface NodeTraffic {
+  id: number
+  time: number
+  requests: number
+  errors: number
+  appends: number
+  appended_bytes: number
+  append_latency: number[]
+}
+
+export interface Traffic {
+  latency_bounds: number[]
+  nodes: NodeTraffic[]
+  missing_nodes: number[]
+}
+
+export interface Events {
+  since: number
+  events: { id: number; time: number; kind: string; message: string }[]
+}
+
+export interface Move {
+  stream: string
+  from: number
+  to: number
+  reason: string | null
+}
+
+export interface RebalancePlan {
+  planned: number
+  moves: Move[]
+  blocked: number
+}
+
+export interface RebalanceProgress {
+  running: boolean
+  planned: number
+  done: number
+  failed: Record<string, number>
+}
+
+export interface Stream {
+  name: string
+  id: number
+  content_type: string
+  ownership: string
+  owner: number | null
+  last_owner: number | null
+  start: number
+  end: number
+  retention: { age: string | null; bytes: number | null }
+  eof: boolean
+  damaged: boolean
+  transfer: { source: number; target: number } | null
+  waits_for: string | null
+}
+
+export interface StreamPage {
+  streams: Stream[]
+  next: string | null
+}
+
+export interface Decision {
+  node: number | null
+  trigger: string
+  by: string
+  reason: string | null
+  policy: string
+}
+
+export interface PlacementEvent {
+  index: number
+  at_ms: number
+  from: number | null
+  decision: Decision
+}
+
+export interface Explanation {
+  stream: Stream
+  chosen: PlacementEvent | null
+  history: PlacementEvent[]
+  now: Decision | null
+  violation: string | null
+}
+
+export interface Tail {
+  content_type: string
+  data: string
+  skipped: boolean
+  next_offset: string
+  closed: boolean
+}
+
+export interface Policy {
+  name: string
+  digest: string
+  size: number
+  version: string
+  broken: string | null
+  rollback_after: number | null
+}
+
+export type FailureMode = "fallback" | "refuse"
+
+export interface AuditEntry {
+  index: number
+  at_ms: number
+  change: string
+  faults: number | null
+  name: string
+  why: string | null
+}
+
+export interface PolicyList {
+  active: string
+  settings: { version: number; config: string; on_failure: FailureMode }
+  previous: string | null
+  shadow: string | null
+  without_effect: string | null
+  policies: Policy[]
+  audit: AuditEntry[]
+}
+
+export interface ShippedPolicy {
+  name: string
+  digest: string
+}
+
+export interface PolicyFailures {
+  failures: {
+    id: string
+    at_ms: number
+    nodes: number[]
+    name: string
+    cause: string
+    message: string
+    input: string
+  }[]
+  missing_nodes: number[]
+}
+
+export interface Preview {
+  streams: number
+  evaluated: number
+  groups: string[]
+  nodes: { id: number; slots: number; before: number[]; after: number[] }[]
+  moves: number
+  examples: Move[]
+  blocked: number
+  failures: number
+  problems: string[]
+}
+
+export interface Tally {
+  judged: number
+  agreed: number
+  differed: Record<string, { count: number; examples: { asked: string; decided: string; candidate: string }[] }>
+}
+
+export interface ShadowReport {
+  name?: string
+  placements?: Tally
+  routes?: Tally
+  skipped?: number
+}

@@ -1,0 +1,103 @@
+import { change } from "../api/client"
+import type { Resource } from "../api/poll"
+import type { Node } from "../api/types"
+import { bytes, compact, count, plural } from "../lib/format"
+import { useSession } from "../shell/session"
+import { Action } from "../ui/action"
+import { Card } from "../ui/Card"
+import { ask, Confirm } from "../ui/dialog"
+import { Badge } from "../ui/status"
+import { Table } from "../ui/Table"
+import { Message, Text } from "../ui/Text"
+import { nodeStatus } from "./nodeStatus"
+
+export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
+  return (
+    <Card title="Nodes" source={nodes}>
+      <Table
+        label="Nodes"
+        columns={[
+          "Node",
+          "State",
+          ["Labels", "wide"],
+          ["Slots", "number wide"],
+          ["Streams", "number"],
+          ["Appends/s", "number wide"],
+          ["Written", "number wide"],
+          ["Memory", "number wide"],
+          ["Actions", "controls"],
+        ]}
+      >
+        {nodes.data?.map((node) => (
+          <Row key={node.id} node={node} />
+        ))}
+      </Table>
+    </Card>
+  )
+}
+
+function Row({ node }: { node: Node }) {
+  const session = useSession()
+  const { label, tone, isUp } = nodeStatus(node, session)
+  const load = isUp ? node.load : null
+  const verb = node.draining ? "Undrain" : "Drain"
+  return (
+    <tr>
+      <th scope="row">
+        <span class="nowrap">Node {node.id}</span>
+        <span class="detail wide">
+          <Text>{node.address ?? ""}</Text>
+        </span>
+      </th>
+      <td>
+        <div class="row">
+          <Badge tone={tone}>{label}</Badge>
+          {session.hasQuorum && isUp && session.cluster.data?.leader === node.id && <Badge>Leader</Badge>}
+        </div>
+        {node.drain?.cannot_move.map(({ reason, streams }) => (
+          <span class="detail">
+            <Message>{`${plural(streams, "stream")} cannot move: ${reason}`}</Message>
+          </span>
+        ))}
+      </td>
+      <td class="wide">
+        <div class="row">
+          {Object.entries(node.labels).map(([key, value]) => (
+            <code>
+              <Text>{`${key}=${value}`}</Text>
+            </code>
+          ))}
+        </div>
+      </td>
+      <td class="number wide">{count(node.slots)}</td>
+      <td class="number">{count(node.assigned)}</td>
+      <td class="number wide">{load ? compact(load.appends) : "–"}</td>
+      <td class="number wide">{load ? `${bytes(load.bytes)}/s` : "–"}</td>
+      <td class="number wide">{load ? bytes(load.memory) : "–"}</td>
+      <td class="controls">
+        {node.state !== "removed" && (
+          <Action label={`${verb} node ${node.id}`} onClick={() => ask(<DrainDialog node={node} />)}>
+            {verb}…
+          </Action>
+        )}
+      </td>
+    </tr>
+  )
+}
+
+function DrainDialog({ node: { id, draining, assigned } }: { node: Node }) {
+  const verb = draining ? "Undrain" : "Drain"
+  const confirm = async () => {
+    await change("POST", `nodes/${id}`, { draining: !draining })
+    return draining ? `Node ${id} accepts streams again.` : `Draining node ${id}.`
+  }
+  return (
+    <Confirm title={`${verb} node ${id}?`} verb={verb} danger={!draining} onConfirm={confirm}>
+      <p>
+        {draining
+          ? "It accepts streams again and its pending transfers are cancelled. Streams that have left return only in a rebalance."
+          : `Its ${plural(assigned, "stream")} will move to other nodes, and it gets no new ones until you undrain it.`}
+      </p>
+    </Confirm>
+  )
+}

@@ -1,0 +1,68 @@
+import { change } from "../api/client"
+import type { PolicyList, Preview } from "../api/types"
+import { Action } from "../ui/action"
+import { ask, Confirm } from "../ui/dialog"
+import { ActivateDialog } from "./ActivateDialog"
+import { nameOf, NATIVE, type Entry } from "./catalog"
+
+interface Props {
+  list: PolicyList
+  entry: Entry
+  config: string
+  isActive: boolean
+  isValid: boolean
+  preview: Preview | undefined
+}
+
+export function Actions({ list, entry, config, isActive, isValid, preview }: Props) {
+  if (isActive) return null
+  const { digest, stored, isShipped, isAvailable } = entry
+  const disabled = !isAvailable || !isValid
+  return (
+    <div class="row">
+      {stored && !isShipped && digest !== list.active && (
+        <Action onClick={() => ask(<RemoveDialog entry={entry} />)}>Remove…</Action>
+      )}
+      {digest !== NATIVE && (
+        <Action disabled={disabled} onClick={() => ask(<ShadowDialog list={list} entry={entry} config={config} />)}>
+          Shadow…
+        </Action>
+      )}
+      <Action
+        primary
+        disabled={disabled}
+        onClick={() => ask(<ActivateDialog list={list} entry={entry} config={config} preview={preview} />)}
+      >
+        Activate…
+      </Action>
+    </div>
+  )
+}
+
+function ShadowDialog({ list, entry: { name, digest }, config }: { list: PolicyList; entry: Entry; config: string }) {
+  const confirm = async () => {
+    await change("POST", "policies/shadow", { digest, config })
+    return `Shadowing ${name}.`
+  }
+  return (
+    <Confirm title={`Shadow ${name}?`} verb="Start shadowing" onConfirm={confirm}>
+      <p>
+        Every node runs it on live decisions and reports where it disagrees with the active policy. Its results are not
+        applied.
+      </p>
+      {list.shadow !== null && <p>This ends the shadowing of {nameOf(list, list.shadow)}.</p>}
+    </Confirm>
+  )
+}
+
+function RemoveDialog({ entry: { name, digest } }: { entry: Entry }) {
+  const confirm = async () => {
+    await change("DELETE", `policies/${digest}`)
+    return `Removed ${name}.`
+  }
+  return (
+    <Confirm title={`Remove ${name}?`} verb="Remove" danger onConfirm={confirm}>
+      <p>The cluster deletes the component. To use it again, you must upload it again.</p>
+    </Confirm>
+  )
+}

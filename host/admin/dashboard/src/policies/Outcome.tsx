@@ -1,0 +1,56 @@
+import { count, plural } from "../lib/format"
+import { Blocked, RebalanceButton } from "../placement/Rebalance"
+import { Failure, Notice } from "../ui/status"
+import { Message } from "../ui/Text"
+import type { PreviewState } from "./preview"
+
+interface Props {
+  preview: PreviewState
+  isActive: boolean
+  onRefresh: () => void
+}
+
+/** What the preview means, and the next step. */
+export function Outcome({ preview: { data, error, isCurrent }, isActive, onRefresh }: Props) {
+  const refresh = (
+    <button type="button" class="quiet" onClick={onRefresh}>
+      Refresh
+    </button>
+  )
+  if (error) return <Failure error={error} action={refresh} />
+  if (!data || !isCurrent) return <Notice tone="info">Planning…</Notice>
+
+  const { moves, evaluated, streams } = data
+  const moving = `${count(moves)} of ${plural(evaluated, "stream")}`
+  return (
+    <>
+      {moves > 0 ? (
+        <Notice tone="info" action={isActive ? <RebalanceButton primary /> : refresh}>
+          <strong>{moving} would move.</strong>{" "}
+          {isActive
+            ? "New streams already follow this policy. Rebalance to move the others."
+            : "Activate the policy, then rebalance."}
+        </Notice>
+      ) : (
+        <Notice tone={isActive ? "good" : "info"} action={refresh}>
+          <strong>No stream would move.</strong>{" "}
+          {isActive
+            ? "Choose another policy or configuration to see what it would change."
+            : "New streams may still be placed differently."}
+        </Notice>
+      )}
+      {evaluated < streams && (
+        <Notice tone="info">
+          This is a sample of {count(evaluated)} of {plural(streams, "stream")}. All counts refer to the sample.
+        </Notice>
+      )}
+      <Blocked streams={data.blocked} />
+      {data.failures > 0 && <Notice tone="warning">The policy failed for {plural(data.failures, "stream")}.</Notice>}
+      {data.problems.map((problem) => (
+        <Notice tone="warning">
+          <Message>{problem}</Message>
+        </Notice>
+      ))}
+    </>
+  )
+}

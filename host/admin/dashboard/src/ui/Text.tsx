@@ -1,0 +1,30 @@
+/** Control and formatting characters other than tab and newline. They could hide or reorder the text around them. */
+const INVISIBLE = /((?:(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/u
+
+function escape(character: string): string {
+  const hex = (character.codePointAt(0) ?? 0).toString(16).toUpperCase()
+  return character === "\r" ? "\\r" : `\\u{${hex}}`
+}
+
+/** Text that users or policies wrote, with invisible characters spelled out. */
+export function Text({ children }: { children: string }) {
+  const parts = children.split(INVISIBLE)
+  return (
+    <bdi dir="ltr">
+      {parts.map((part, index) => (index % 2 ? <span class="escape">{Array.from(part, escape).join("")}</span> : part))}
+    </bdi>
+  )
+}
+
+/** A message from the server, which quotes commands in backticks. */
+export function Message({ children }: { children: string }) {
+  const parts = children.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()).split(/`([^`\n]+)`/)
+  return (
+    <>
+      {parts.map((part, index) => {
+        const text = <Text>{part}</Text>
+        return index % 2 ? <code>{text}</code> : text
+      })}
+    </>
+  )
+}
