@@ -1,0 +1,131 @@
+//! The dashboard in headless Chromium. The scripts in `dashboard/` drive the page and make the assertions.
+
+use crate::program::Program;
+use anyhow::{Context, Result};
+use headwater_harness::planted::Fault;
+use headwater_harness::{Cluster, eventually, run};
+use serde_json::{Value, json};
+use std::fs;
+use std::time::Instant;
+
+/// A running script. It announces its steps, and each has its own timeout.
+struct Script {
+    program: Program,
+    lines_read: usize,
+    step: Value,
+}
+
+impl Script {
+    fn start(name: &str, cluster: &Cluster, parameters: &[&str]) -> Result<Self> {
+        let node = cluster.node(1);
+        let (admin, client) = (node.admin(), node.base());
+        let arguments = [&[admin.base(), &client], parameters].concat();
+        let program = Program::node(&format!("dashboard/{name}.js"), &arguments)?;
+        Ok(Self { program, lines_read: 0, step: json!("start") })
+    }
+
+    /// Follows the steps until the script prints a line with `key`.
+    async fn until(&mut self, key: &str) -> Result<()> {
+        loop {
+            let (what, index) = (format!("step {}", self.step), self.lines_read);
+            let line = self.program.says(&what, |lines| lines.get(index).cloned()).await?;
+            self.lines_read += 1;
+            if line.get(key).is_some() {
+                return Ok(());
+            }
+            self.step = line["step"].clone();
+        }
+    }
+
+    async fn finish(mut self) -> Result<()> {
+        self.until("done").await?;
+        self.program.result().await.map(drop)
+    }
+}
+
+fn run_script(name: &str, nodes: u64) {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(nodes).slow_eviction().start().await?;
+        Script::start(name, &cluster, &[])?.finish().await
+    });
+}
+
+#[test]
+fn a_policy_is_uploaded_configured_previewed_shadowed_activated_and_rolled_back() {
+    run_script("policy", 3);
+}
+
+#[test]
+fn the_example_for_rules_separates_tenants() {
+    run_script("rules", 2);
+}
+
+#[test]
+fn streams_are_searched_tailed_as_text_and_transferred() {
+    run_script("streams", 2);
+}
+
+#[test]
+fn a_node_is_drained_by_keyboard_and_only_after_confirmation() {
+    run_script("keyboard", 2);
+}
+
+#[test]
+fn another_origin_can_neither_frame_the_page_nor_change_the_cluster() {
+    run_script("foreign", 1);
+}
+
+#[test]
+fn a_hundred_nodes_counter_resets_and_stale_data_are_shown() {
+    run_script("mocked", 1);
+}
+
+#[test]
+fn a_token_is_asked_for_and_the_reader_gets_no_action() {
+    run(async {
+        let tokens = ["token-of-the-operator", "token-of-the-reader"];
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().prepare().await?;
+        for (flag, token) in ["--admin-token-file", "--admin-read-token-file"].into_iter().zip(tokens) {
+            let file = cluster.folder().join(flag.trim_start_matches('-'));
+            fs::write(&file, token)?;
+            cluster
+                .node(1)
+                .configure(|settings| settings.args.extend([flag.into(), file.display().to_string()]));
+        }
+        cluster.node(1).spawn()?;
+        // `Node::start` would wait on a route that needs the token.
+        eventually("the node", || async { cluster.node(1).admin().ready().await }).await?;
+        Script::start("roles", &cluster, &tokens)?.finish().await
+    });
+}
+
+#[test]
+fn each_planted_fault_is_named_and_cleared() {
+    run(async {
+        let cluster = headwater_harness::cluster!().peer_proxies().start().await?;
+        let file = cluster.folder().join("symptoms.json");
+        let (second, third) = (cluster.node(2).admin(), cluster.node(3).admin());
+        let parameters = [file.to_str().context("invalid path")?, second.base(), third.base()];
+        let mut script = Script::start("faults", &cluster, &parameters)?;
+        let mut shows = async |symptoms: Vec<Value>| {
+            fs::write(&file, json!(symptoms).to_string())?;
+            script.program.signal().await?;
+            script.until("shown").await
+        };
+        shows(Vec::new()).await?;
+        for fault in Fault::ALL {
+            let planted = fault.plant(&cluster, 1).await?;
+            let start = Instant::now();
+            let symptoms = planted.symptoms.iter();
+            let symptoms =
+                symptoms.map(|it| json!({ "observer": it.observer, "code": it.code, "node": it.node }));
+            shows(symptoms.collect()).await.with_context(|| format!("{fault:?} is not named"))?;
+            println!("{fault:?} was named after {:.1?}", start.elapsed());
+            planted.end(&cluster).await?;
+            shows(Vec::new()).await.with_context(|| format!("{fault:?} does not clear"))?;
+        }
+        fs::write(&file, "null")?;
+        script.program.signal().await?;
+        script.finish().await
+    });
+}

@@ -1,0 +1,61 @@
+// A newcomer's path: choose `rules`, keep the example, activate it and rebalance.
+import assert from "node:assert/strict"
+import {
+  admin,
+  adminUrl,
+  button,
+  confirm,
+  inBrowser,
+  numbered,
+  open,
+  ownedBy,
+  place,
+  sees,
+  showsColumns,
+  step,
+} from "./page.js"
+
+await inBrowser(async (page) => {
+  await admin("nodes/1", { labels: { "example.com/zone": 'a"' } })
+  await admin("nodes/2", { labels: { disk: "nvme" } })
+  await place([...numbered("/acme/", 4), ...numbered("/globex/", 2)])
+  await page.goto(adminUrl)
+  await open(page, "Policies")
+
+  step("add the shipped policy")
+  await page.getByRole("link", { name: /^rules/ }).click()
+  await button(page, "Add and preview").click()
+  await page.getByLabel("Configuration text").waitFor()
+
+  step("preview the example")
+  const sorted = ["Node 1: 4 streams, /acme/ 4", "Node 2: 2 streams, /globex/ 2"]
+  await showsColumns(page, "Resulting placement", sorted)
+  assert.match(
+    await page.getByLabel("Configuration text").inputValue(),
+    /prefix = "\/globex\/"\nprefer = \{ disk = "nvme" \}/,
+  )
+
+  step("activate")
+  await button(page, "Activate…").click()
+  await confirm(page, "Activate")
+
+  step("rebalance")
+  await button(page, "Rebalance…").click()
+  await confirm(page, "Move streams")
+  await showsColumns(page, "Present placement", sorted)
+  await sees(page, "No stream would move")
+  await ownedBy("/acme/", [1])
+
+  step("a forbidden transfer needs force")
+  await admin("policies/activate", {
+    digest: "rules",
+    config: '[[place]]\nprefix = "/globex/"\nrequire = { disk = "nvme" }',
+  })
+  await page.goto(`${adminUrl}/#/streams?name=/globex/00`)
+  await button(page, "Transfer…").click()
+  await button(page, "Transfer").click()
+  await sees(page.getByRole("dialog"), "The policy forbids node 1")
+  await page.getByLabel("Force the transfer").check()
+  await confirm(page, "Transfer")
+  await sees(page, "An operator chose node 1 against the policy")
+})

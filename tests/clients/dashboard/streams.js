@@ -1,0 +1,89 @@
+// Searches, tails, explains and transfers streams whose names and data try to be markup.
+import assert from "node:assert/strict"
+import {
+  admin,
+  adminUrl,
+  append,
+  button,
+  card,
+  confirm,
+  create,
+  eventually,
+  fitsPhone,
+  inBrowser,
+  numbered,
+  ownedBy,
+  sees,
+  step,
+} from "./page.js"
+
+const HTML = '<img src="/x" onerror="document.title=1"><script>document.title=1</script>'
+const NAME = `/odd/m%C3%BCnchen%2F%3Cb%3E&a=b+%23${"x".repeat(80)}`
+
+await inBrowser(async (page) => {
+  const [prefix, tail] = [page.getByLabel("Prefix"), page.getByRole("log")]
+  const names = page.getByRole("table", { name: "Streams" }).getByRole("link")
+  const lists = (expected) => eventually(async () => assert.deepEqual(await names.allTextContents(), expected))
+  const many = numbered("/many/", 52)
+  await Promise.all([...many, NAME].map((name) => create(name)))
+  await page.goto(`${adminUrl}/#/streams`)
+
+  step("search and page")
+  await prefix.fill("many/")
+  await page.waitForURL(/prefix=many/)
+  await lists(many.slice(0, 50))
+  await button(page, "Next").click()
+  await lists(many.slice(50))
+  await button(page, "Previous").click()
+  await lists(many.slice(0, 50))
+  await prefix.fill("/odd/mü")
+  await lists([NAME])
+  await fitsPhone(page)
+
+  step("tail HTML")
+  await append(NAME, `${HTML}\n`)
+  await names.click()
+  await sees(tail, HTML)
+  await append(NAME, "safe\u202Egnp.exe\u001B[2J\n")
+  await sees(tail, String.raw`safe\u{202E}gnp.exe\u{1B}[2J`)
+  await sees(card(page, "Stream"), "/odd/münchen%2F<b>")
+  assert.equal(await page.locator("main").locator("img, script, b").count(), 0)
+  assert.equal(await page.title(), "Streams · Headwater")
+  await fitsPhone(page)
+
+  step("transfer")
+  const { owner } = await admin(`streams${NAME}`)
+  const target = 3 - owner
+  await sees(card(page, "Why it is here"), `chose node ${owner} on its first use`)
+  await button(page, "Transfer…").click()
+  await page.getByLabel("Target node").selectOption(String(target))
+  await fitsPhone(page)
+  await confirm(page, "Transfer")
+  await ownedBy(NAME, [target])
+  await sees(card(page, "Stream"), `Node ${target}`)
+  await sees(card(page, "Why it is here"), `An operator chose node ${target}`)
+  await append(NAME, "after the transfer\n")
+  await sees(tail, "after the transfer")
+  assert.equal(await tail.getByText(HTML).count(), 1)
+
+  step("the tail is bounded")
+  await append(NAME, numbered("line ", 2000).join("\n"))
+  await sees(tail, "line 1999")
+  await sees(tail, "Earlier data is not shown")
+  assert.equal(await tail.locator(".line").count(), 500)
+
+  for (const [name, type, data, expected] of [
+    ["/json", "application/json", '[{"a":"<i>"},{"b":2}]', ['{"a":"<i>"}', '{"b":2}']],
+    ["/binary", "application/octet-stream", Uint8Array.of(0, 255, 65), [`${"00 ff 41".padEnd(48)} ..A`]],
+  ]) {
+    step(`tail ${type}`)
+    await create(name, type)
+    await append(name, data, type)
+    await page.goto(`${adminUrl}/#/streams?name=${name}`)
+    await eventually(async () => assert.deepEqual(await tail.locator(".line").allTextContents(), expected))
+  }
+
+  step("a stream that does not exist")
+  await page.goto(`${adminUrl}/#/streams?name=/absent`)
+  await sees(card(page, "Stream"), "/absent not found")
+})
