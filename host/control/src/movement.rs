@@ -17,19 +17,19 @@ use tokio::task::JoinSet;
 headwater_env::counters! {
     /// Transfer counters of one process.
     Counters, CounterSnapshot {
-        /// Proposed transfers that were accepted.
+        /// Stream transfers that this node started.
         started,
-        /// Proposed transfers that were rejected.
+        /// Stream transfers that this node proposed but could not start.
         refused,
-        /// Streams flushed and released to a transfer's target.
+        /// Streams that this node flushed and released to the target of a transfer.
         completed,
-        /// Transfers cancelled on request.
+        /// Stream transfers cancelled by an operator.
         cancelled,
         /// Transfers cancelled because the target no longer accepts streams or is no longer permitted.
         withdrawn,
         /// Transferred streams opened before their first request.
         preopened,
-        /// Streams placed here but never opened that were placed again during a drain.
+        /// Unopened streams that were placed again because this node is draining.
         placed_again,
     }
 }

@@ -3,6 +3,7 @@
 //! Deletion is rate-limited so that reads and appends take priority.
 
 use crate::layout;
+use crate::stats::Method;
 use crate::{Store, StoreError};
 use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
 use object_store::path::Path;
@@ -54,7 +55,9 @@ pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, Store
     let prefix = layout::data_of_node(node);
     let failed = |reason| StoreError::Failed { what: format!("list {prefix}"), reason };
     store.wait_for_throttle().await;
+    let started = store.now();
     let listed = store.env().timeout(LIST_TIMEOUT, store.objects().list_with_delimiter(Some(&prefix))).await;
+    store.record_response(Method::List, started, 0, listed.as_ref());
     let listed = listed.ok_or_else(|| failed("request timed out".to_owned()))?;
     let prefixes = listed.map_err(|error| failed(store.describe(&error)))?.common_prefixes;
     let epochs = prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok());

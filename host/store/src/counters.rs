@@ -3,27 +3,27 @@
 headwater_env::counters! {
     /// Counters of a store.
     Counters, CounterSnapshot {
-        /// Create requests, including retries.
+        /// Put requests sent to the store, including retries.
         puts,
-        /// Bytes sent in create requests.
+        /// Bytes sent to the store in put requests.
         put_bytes,
-        /// Read requests, including retries.
+        /// Get requests sent to the store, including retries.
         gets,
-        /// Bytes read.
+        /// Bytes read from the store.
         get_bytes,
-        /// Listings.
+        /// Listings requested from the store.
         lists,
-        /// Objects that were deleted.
+        /// Objects deleted from the store.
         deletes,
-        /// Retries after transient failures.
+        /// Store requests retried after a transient failure or a stall.
         retries,
-        /// Creates that got "already exists" because an earlier attempt had succeeded.
+        /// Conditional puts that conflicted with their own earlier attempt, whose response was lost.
         lost_answers,
-        /// Milliseconds that requests waited for `Retry-After`.
+        /// Milliseconds that store requests waited because of Retry-After.
         held_ms,
-        /// Requests denied because of expired credentials or missing permissions.
+        /// Store requests denied because of expired credentials or missing permissions.
         denied,
-        /// Garbage deletions deferred because foreground requests were failing.
+        /// Garbage collection requests deferred because other store requests were failing.
         deletes_put_off,
     }
 }

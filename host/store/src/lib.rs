@@ -6,6 +6,7 @@
 //! - `store`, `race`, `layout`, `generation`: opening and probing a store, and its keys
 //! - `bucket`: the clients of S3, Azure and Google Cloud Storage
 //! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
+//! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
@@ -23,6 +24,7 @@ mod folders;
 mod free_space;
 mod generation;
 mod header;
+mod health;
 mod hedge;
 pub mod layout;
 mod local;
@@ -33,6 +35,7 @@ mod objects;
 mod race;
 pub mod recover;
 mod request;
+mod stats;
 pub mod store;
 pub mod tail;
 pub mod testing;
@@ -45,6 +48,10 @@ pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use generation::Generation;
 #[doc(hidden)]
+pub use health::StoreCondition;
+#[doc(hidden)]
 pub use memory::MemoryBudget;
+#[doc(hidden)]
+pub use stats::RequestStats;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};

@@ -1,6 +1,7 @@
 //! Whole-object requests with bounded retries, for crates that own a prefix of the store.
 
 use crate::request::{Created, Failure};
+use crate::stats::Method;
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use object_store::path::Path;
@@ -26,13 +27,17 @@ impl Store {
 
     /// Reads a small object in one attempt, so that polling adds no retries to a store outage.
     pub async fn poll_object(&self, path: &Path) -> Result<Option<Bytes>, StoreError> {
+        let started = self.now();
         match self.env().timeout(POLL_TIMEOUT, self.get_once(path, None)).await {
             Some(Ok(bytes)) => Ok(Some(bytes)),
             Some(Err(Failure::NotFound)) => Ok(None),
             Some(Err(Failure::Transient(reason) | Failure::Permanent(reason))) => {
                 Err(failed("read", path, reason))
             }
-            None => Err(failed("read", path, "request timed out".into())),
+            None => {
+                self.record_timeout(Method::Get, started);
+                Err(failed("read", path, "request timed out".into()))
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 
 use crate::header::Header;
 use crate::local::SyncError;
+use crate::stats::Method;
 use crate::store::{Kind, Store};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
@@ -49,8 +50,11 @@ pub(crate) fn is_unreadable(message: &str) -> bool {
     message.ends_with(&std::io::Error::from(rustix::io::Errno::IO).to_string())
 }
 
-fn is_missing_bucket(message: &str) -> bool {
-    ["<Code>NoSuchBucket<", "<Code>ContainerNotFound<"].iter().any(|code| message.contains(code))
+/// Whether an error shows that the object does not exist. A missing bucket says nothing about the object.
+pub(crate) fn is_missing_object(error: &Error) -> bool {
+    let Error::NotFound { source, .. } = error else { return false };
+    let message = source.to_string();
+    !["<Code>NoSuchBucket<", "<Code>ContainerNotFound<"].iter().any(|code| message.contains(code))
 }
 
 /// Size assumed for read timeouts. Few reads are larger.
@@ -89,10 +93,7 @@ impl Store {
 
     fn classify(&self, error: Error) -> Failure {
         match error {
-            // A missing bucket says nothing about the object.
-            Error::NotFound { ref source, .. } if !is_missing_bucket(&source.to_string()) => {
-                Failure::NotFound
-            }
+            _ if is_missing_object(&error) => Failure::NotFound,
             Error::Generic { ref source, .. } if source.is::<SyncError>() => {
                 Failure::Permanent(self.describe(&error))
             }
@@ -153,11 +154,11 @@ impl Store {
         let payload: PutPayload = parts.iter().cloned().collect();
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let put = self.objects().put_opts(path, payload, options);
-        let started = self.env().clock.monotonic();
+        let started = self.now();
         let response = self.env().timeout(limit, put).await;
+        self.record_response(Method::Put, started, len, response.as_ref());
         // Only successes measure latency. A slow failure may be a connect timeout.
-        if matches!(response, Some(Ok(_)))
-            && self.env().clock.monotonic().saturating_sub(started) >= fast_retry_timeout(len, 0)
+        if matches!(response, Some(Ok(_))) && self.now().saturating_sub(started) >= fast_retry_timeout(len, 0)
         {
             self.throttle().record_slow();
         }
@@ -258,7 +259,11 @@ impl Store {
                 Kind::File | Kind::Memory => self.objects().get_opts(path, options).await?.bytes().await,
             }
         };
-        match self.env().timeout(request_timeout(bytes.max(TYPICAL_READ_BYTES)), get).await {
+        let started = self.now();
+        let response = self.env().timeout(request_timeout(bytes.max(TYPICAL_READ_BYTES)), get).await;
+        let len = response.iter().flatten().map(Bytes::len).sum();
+        self.record_response(Method::Get, started, len, response.as_ref());
+        match response {
             None => Err(self.timed_out(|| format!("timed out reading {path}"))),
             Some(Ok(bytes)) => {
                 add(&self.counters().get_bytes, bytes.len() as u64);
@@ -284,7 +289,10 @@ impl Store {
     /// One attempt to delete an object. A missing object is not an error.
     pub(crate) async fn delete_once(&self, path: &Path) -> Result<(), Failure> {
         self.wait_for_throttle().await;
-        match self.env().timeout(request_timeout(0), self.objects().delete(path)).await {
+        let started = self.now();
+        let response = self.env().timeout(request_timeout(0), self.objects().delete(path)).await;
+        self.record_response(Method::Delete, started, 0, response.as_ref());
+        match response {
             None => Err(Failure::Transient(format!("timed out deleting {path}"))),
             Some(Ok(())) => {
                 add(&self.counters().deletes, 1);
@@ -310,16 +318,19 @@ impl Store {
         let mut responses = self.objects().delete_stream(paths);
         let drain = async {
             while let Some(response) = responses.next().await {
-                match response.map_err(|error| self.classify(error)) {
-                    Ok(_) | Err(Failure::NotFound) => {}
-                    Err(other) => return Err(other),
+                match response {
+                    Err(error) if !is_missing_object(&error) => return Err(error),
+                    _ => {}
                 }
             }
             Ok(())
         };
         let limit = request_timeout(0) + Duration::from_millis(count * 20);
+        let started = self.now();
         let drained = self.env().timeout(limit, drain).await;
-        drained.unwrap_or_else(|| Err(Failure::Transient("bulk delete timed out".into())))?;
+        self.record_response(Method::Delete, started, 0, drained.as_ref());
+        let drained = drained.ok_or_else(|| Failure::Transient("bulk delete timed out".into()))?;
+        drained.map_err(|error| self.classify(error))?;
         add(&self.counters().deletes, count);
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::layout;
 use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
 use crate::request::{Created, Failure, is_full};
+use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
@@ -58,6 +59,7 @@ struct Inner {
     env: Env,
     throttle: Throttle,
     counters: Arc<Counters>,
+    stats: Arc<Stats>,
     prepared: Arc<Mutex<Prepared>>,
     watermarks: Arc<Watermarks>,
     pinned_cluster: PinnedClusterId,
@@ -180,6 +182,7 @@ impl Store {
                 env,
                 throttle,
                 counters: Arc::default(),
+                stats: Arc::default(),
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster,
@@ -221,6 +224,7 @@ impl Store {
                 env,
                 throttle,
                 counters: Arc::default(),
+                stats: Arc::default(),
                 prepared: Arc::default(),
                 watermarks: Arc::default(),
                 pinned_cluster: PinnedClusterId::default(),
@@ -234,7 +238,8 @@ impl Store {
     /// The same store behind a wrapper (faults, limits).
     pub fn wrapped(&self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Store {
         let objects = wrap(self.inner.objects.clone());
-        Store { inner: Arc::new(Inner { objects, counters: Arc::default(), ..Inner::clone(&self.inner) }) }
+        let (counters, stats) = Default::default();
+        Store { inner: Arc::new(Inner { objects, counters, stats, ..Inner::clone(&self.inner) }) }
     }
 
     /// The same store, with a memory budget for everything that uses it.
@@ -384,11 +389,10 @@ impl Store {
             let options = PutOptions { mode: PutMode::Overwrite, ..PutOptions::default() };
             self.wait_for_throttle().await;
             add(&self.counters().puts, 1);
-            match self
-                .env()
-                .timeout(Duration::from_secs(10), self.objects().put_opts(&path, payload, options))
-                .await
-            {
+            let (started, put) = (self.now(), self.objects().put_opts(&path, payload, options));
+            let response = self.env().timeout(Duration::from_secs(10), put).await;
+            self.record_response(Method::Put, started, address.len(), response.as_ref());
+            match response {
                 Some(Ok(_)) => Ok(()),
                 Some(Err(error)) => Err(Failure::Transient(self.describe(&error))),
                 None => Err(Failure::Transient("request timed out".into())),
@@ -459,7 +463,10 @@ impl Store {
         self.wait_for_throttle().await;
         add(&self.counters().lists, 1);
         let pages = self.objects().list(Some(&prefix)).map_ok(|meta| meta.location).try_collect::<Vec<_>>();
-        match self.env().timeout(Duration::from_secs(60), pages).await {
+        let started = self.now();
+        let response = self.env().timeout(Duration::from_secs(60), pages).await;
+        self.record_response(Method::List, started, 0, response.as_ref());
+        match response {
             Some(Ok(mut paths)) => {
                 // Pages may repeat, and a gateway may ignore segment boundaries when matching prefixes.
                 paths.retain(|path| path.prefix_matches(&prefix));
@@ -507,6 +514,10 @@ impl Store {
 
     pub(crate) fn watermarks(&self) -> &Watermarks {
         &self.inner.watermarks
+    }
+
+    pub(crate) fn stats(&self) -> &Stats {
+        &self.inner.stats
     }
 
     pub(crate) fn throttle(&self) -> &Throttle {

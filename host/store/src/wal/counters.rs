@@ -3,21 +3,21 @@
 headwater_env::counters! {
     /// Counters of a write-ahead log.
     WalCounters, WalCounterSnapshot {
-        /// Objects that were acknowledged.
+        /// WAL groups that became durable. Each is one object, or one write to a file WAL.
         objects,
-        /// Records acknowledged. Divide by `objects` for the mean group size.
+        /// Records that became durable in the WAL.
         records,
-        /// Bytes of the records.
+        /// Payload bytes that became durable in the WAL.
         bytes,
-        /// The largest group.
+        /// Largest number of records in one WAL group.
         largest_group,
-        /// Uploads started while others were in flight.
+        /// WAL uploads started while another was in flight.
         overlapping,
-        /// Peak number of uploads in flight.
+        /// Largest number of concurrent WAL uploads.
         in_flight_max,
-        /// Objects written only as freshness proofs.
+        /// Empty WAL objects written to check that the WAL is not sealed.
         empty,
-        /// Successful freshness proofs.
+        /// Successful checks that the WAL is not sealed.
         proofs,
         /// Records rejected because the WAL had ended.
         refused,

@@ -21,8 +21,12 @@ pub(super) struct ObjectLog {
 impl ObjectLog {
     async fn create(&self, seq: WalSeq, parts: Vec<Bytes>) -> Result<(), WalError> {
         let path = layout::wal(self.session, seq);
+        let started = self.store.now();
         let found = match self.store.create(&path, &parts).await {
-            Ok(Created::Stored) => return Ok(()),
+            Ok(Created::Stored) => {
+                self.store.stats().wal_flushes.observe(self.store.now().saturating_sub(started));
+                return Ok(());
+            }
             Ok(Created::Taken(found)) => found,
             Err(reason) => return Err(WalError::Failed(format!("{path}: {reason}").into())),
         };

@@ -4,6 +4,7 @@ use super::SEGMENT;
 use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
+use crate::health::Activity;
 use crate::store::Store;
 use crate::wal::WalError;
 use crate::wal::log::Log;
@@ -67,17 +68,23 @@ impl FolderLog {
     }
 
     async fn append(&self, seq: WalSeq, parts: Arc<[Bytes]>, mode: WaitMode) -> Result<(), WalError> {
-        let mut backoff = None;
+        let (stats, bytes) = (self.store.stats(), parts.iter().map(Bytes::len).sum());
+        let (started, mut backoff) = (self.store.now(), None);
         loop {
             let (shared, parts) = (self.shared.clone(), parts.clone());
             match self.executor.run(mode, move || shared.append(seq, &parts)).await {
                 Some(Ok(rolled)) => {
+                    let now = self.store.now();
+                    stats.wal_flushes.observe(now.saturating_sub(started));
+                    stats.health.lock().record(Activity::FileWal, started..now, Ok(bytes));
                     if rolled {
                         self.prepare();
                     }
                     return Ok(());
                 }
                 Some(Err(Failure::Transient(reason))) => {
+                    let time = started..self.store.now();
+                    stats.health.lock().record(Activity::FileWal, time, Err(reason.clone()));
                     backoff.get_or_insert_with(|| self.store.backoff()).wait(&reason).await;
                 }
                 Some(Err(Failure::Permanent(error))) => {

@@ -1,0 +1,241 @@
+//! Infers from recent requests whether the store is failing, full or slow.
+//!
+//! The result is only reported. Nothing here delays a request or leads to an eviction.
+
+use crate::request::is_full;
+use crate::stats::Method;
+use crate::{Store, layout};
+use headwater_env::{BoxFuture, count};
+use object_store::{ObjectStoreExt, PutMode, PutPayload};
+use std::ops::Range;
+use std::time::Duration;
+
+/// Repeated failures that span less than this are a glitch, such as a reset of several connections.
+const GLITCH: Duration = Duration::from_millis(400);
+/// A request that fails after this long needs no confirmation. Also the timeout of a test write.
+const STALL: Duration = Duration::from_secs(3);
+/// Observations expire, because an idle node may never repeat the request. Longer than a timeout and its backoff.
+const EXPIRY: Duration = Duration::from_secs(20);
+/// A success does not clear a full store, which may still accept small objects. Longer than the longest backoff.
+const FULL_EXPIRY: Duration = Duration::from_secs(6);
+const SLOW: Duration = Duration::from_secs(1);
+const SLOW_REQUESTS: u32 = 3;
+/// The duration of larger requests depends on bandwidth.
+const MAX_TIMED_BYTES: usize = 1 << 20;
+/// A successful write makes a test write unnecessary for this long.
+const WRITE_VALIDITY: Duration = Duration::from_secs(1);
+const TEST_ATTEMPTS: u32 = 3;
+const TEST_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Kinds of requests that fail independently.
+#[derive(Clone, Copy)]
+pub(crate) enum Activity {
+    Write,
+    FileWal,
+    Read,
+}
+
+/// What recent requests show about the store. All `None` if it works or was not used.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreCondition {
+    /// The latest error, while reads or writes keep failing.
+    pub failing: Option<String>,
+    /// The latest error, while writes fail for lack of space.
+    pub full: Option<String>,
+    /// The latest latency, while small requests are slow.
+    pub slow: Option<Duration>,
+}
+
+/// All times are monotonic.
+#[derive(Default)]
+pub(crate) struct Health {
+    activities: [Recent; 3],
+    full: Option<(Duration, String)>,
+}
+
+#[derive(Default)]
+struct Recent {
+    /// The failures since the last success.
+    failures: Option<Failures>,
+    /// The last successful small request.
+    timed: Option<Range<Duration>>,
+    /// Consecutive small requests that were slow.
+    slow: u32,
+}
+
+struct Failures {
+    /// From the start of the first to the end of the last.
+    period: Range<Duration>,
+    repeated: bool,
+    error: String,
+}
+
+impl Health {
+    /// Records the size of a successful request, or the cause of its failure.
+    pub(crate) fn record(
+        &mut self,
+        activity: Activity,
+        time: Range<Duration>,
+        outcome: Result<usize, String>,
+    ) {
+        let recent = &mut self.activities[activity as usize];
+        let earlier = recent.failures.take().filter(|it| time.end < it.period.end + EXPIRY);
+        match outcome {
+            Ok(bytes) if bytes > MAX_TIMED_BYTES => {}
+            Ok(_) => {
+                recent.slow = if time.end >= time.start + SLOW { recent.slow.saturating_add(1) } else { 0 };
+                recent.timed = Some(time);
+            }
+            Err(error) if is_full(&error) => self.full = Some((time.end, error)),
+            Err(error) => {
+                // A request may time out long after later ones have succeeded.
+                let last_success = recent.timed.as_ref().map_or(Duration::ZERO, |it| it.end);
+                let start = earlier.as_ref().map_or(time.start.max(last_success), |it| it.period.start);
+                recent.failures =
+                    Some(Failures { period: start..time.end, repeated: earlier.is_some(), error });
+            }
+        }
+    }
+
+    fn condition(&self, now: Duration) -> StoreCondition {
+        let failing = self.activities.iter().filter_map(|it| it.failures.as_ref()).find(|it| {
+            let minimum = if it.repeated { GLITCH } else { STALL };
+            it.period.end >= it.period.start + minimum && now < it.period.end + EXPIRY
+        });
+        let slow = self.activities.iter().filter(|it| it.slow >= SLOW_REQUESTS);
+        let slow = slow.filter_map(|it| it.timed.as_ref()).filter(|it| now < it.end + EXPIRY);
+        StoreCondition {
+            failing: failing.map(|it| it.error.clone()),
+            full: self
+                .full
+                .as_ref()
+                .filter(|(at, _)| now < *at + FULL_EXPIRY)
+                .map(|(_, error)| error.clone()),
+            slow: slow.map(|it| it.end.saturating_sub(it.start)).max(),
+        }
+    }
+
+    fn has_just_written(&self, now: Duration) -> bool {
+        let writes = &self.activities[Activity::Write as usize];
+        writes.failures.is_none() && writes.timed.as_ref().is_some_and(|it| now < it.end + WRITE_VALIDITY)
+    }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// What the recent requests of this process show.
+    pub fn condition(&self) -> StoreCondition {
+        self.stats().health.lock().condition(self.now())
+    }
+
+    /// Whether reads or writes keep failing, for another reason than space.
+    pub fn is_failing(&self) -> bool {
+        self.condition().failing.is_some()
+    }
+
+    /// Whether a write recently failed for lack of space.
+    pub fn is_full(&self) -> bool {
+        self.condition().full.is_some()
+    }
+
+    /// Brings [`Store::condition`] up to date on an idle node, by creating and deleting a small object.
+    pub fn test_write(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if self.stats().health.lock().has_just_written(self.now()) {
+                return;
+            }
+            for _ in 0..TEST_ATTEMPTS {
+                if self.write_and_delete().await || self.is_failing() || self.is_full() {
+                    return;
+                }
+                self.env().clock.sleep(TEST_RETRY_DELAY).await;
+            }
+        })
+    }
+
+    /// Bypasses the usual retries, which would count towards an eviction and pause garbage collection.
+    async fn write_and_delete(&self) -> bool {
+        self.wait_for_throttle().await;
+        let (path, started) = (layout::probe(self.env().entropy.u128()), self.now());
+        count(&self.counters().puts);
+        let put = self.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
+        let created = self.env().timeout(STALL, put).await;
+        self.record_response(Method::Put, started, 0, created.as_ref());
+        if !matches!(created, Some(Ok(_))) {
+            return false;
+        }
+        // If this fails, garbage collection deletes the object.
+        let started = self.now();
+        let deleted = self.env().timeout(STALL, self.objects().delete(&path)).await;
+        self.record_response(Method::Delete, started, 0, deleted.as_ref());
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Kind;
+    use crate::testing::{Fault, Faults, Op};
+    use headwater_env::sim::World;
+    use object_store::memory::InMemory;
+    use std::sync::Arc;
+
+    fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn fail(health: &mut Health, start: u64, end: u64) -> bool {
+        health.record(Activity::Write, ms(start)..ms(end), Err("503".into()));
+        health.condition(ms(end)).failing.is_some()
+    }
+
+    #[test]
+    fn only_persistent_failures_count() {
+        let health = &mut Health::default();
+        assert!(!fail(health, 0, 10) && !fail(health, 0, 10) && !fail(health, 50, 60));
+        assert!(fail(health, 400, 410));
+        health.record(Activity::Read, ms(500)..ms(510), Ok(1));
+        assert!(health.condition(ms(510)).failing.is_some(), "reads say nothing about writes");
+        health.record(Activity::Write, ms(600)..ms(610), Ok(1));
+        assert!(!fail(health, 700, 2_700), "one dead connection");
+        assert!(!fail(health, 60_000, 60_010), "the earlier failure has expired");
+        health.record(Activity::Write, ms(74_000)..ms(74_010), Ok(1));
+        assert!(!fail(health, 60_000, 75_000), "later requests succeeded");
+        health.record(Activity::Write, ms(76_000)..ms(76_010), Ok(1));
+        assert!(fail(health, 80_000, 83_000));
+        assert_eq!(health.condition(ms(83_000) + EXPIRY), StoreCondition::default());
+    }
+
+    #[test]
+    fn only_consecutive_slow_small_requests_count() {
+        let mut health = Health::default();
+        let mut write = |latency, bytes| {
+            health.record(Activity::FileWal, ms(0)..ms(latency), Ok(bytes));
+            health.condition(ms(latency)).slow
+        };
+        assert_eq!([write(1_500, 1), write(9_000, 8 << 20), write(1_500, 1)], [None; 3]);
+        assert_eq!([write(1_200, 1), write(5, 1)], [Some(ms(1_200)), None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_test_write_finds_a_fault_and_another_clears_it() {
+        for (fault, is_full) in [(Fault::Denied, false), (Fault::Hang, false), (Fault::Full, true)] {
+            let (faults, env) = (Faults::default(), World::new(1).env("n1"));
+            let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env);
+            faults.add(Op::Put, "", fault, u64::MAX);
+            store.test_write().await;
+            assert_eq!((store.is_failing(), store.is_full()), (!is_full, is_full));
+            faults.clear();
+            store.env().clock.sleep(FULL_EXPIRY).await;
+            store.test_write().await;
+            assert_eq!(store.condition(), StoreCondition::default());
+
+            let requests = faults.requests();
+            store.test_write().await;
+            assert_eq!(faults.requests(), requests, "a recent write is enough");
+            assert_eq!(store.counters().snapshot().retries, 0);
+            assert_eq!(store.list(layout::probes()).await.unwrap(), []);
+        }
+    }
+}
