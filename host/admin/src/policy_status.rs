@@ -3,6 +3,7 @@
 use crate::AdminState;
 use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Digest, View};
+use headwater_policy::Policies;
 
 /// A policy's display name.
 pub fn policy_name(view: &View, digest: Digest) -> String {
@@ -15,18 +16,26 @@ pub fn policy_name(view: &View, digest: Digest) -> String {
 
 /// Why the active policy is not used for placement or routing, with the remedy. `None` if it is used for both.
 pub fn without_effect(state: &AdminState, view: &View) -> Option<String> {
-    placement_problem(state, view)
-        .or_else(|| state.policies.routing_is_suspended().then(|| suspension_message(view)))
+    policy_problem(&state.policies, view)
+}
+
+/// Like [`without_effect`], from the policy runtime alone.
+pub fn policy_problem(policies: &Policies, view: &View) -> Option<String> {
+    placement(policies, view).or_else(|| policies.routing_is_suspended().then(|| suspension_message(view)))
 }
 
 /// Like [`without_effect`], for placement only.
 pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
+    placement(&state.policies, view)
+}
+
+fn placement(policies: &Policies, view: &View) -> Option<String> {
     let active = view.active_policy().policy;
     let name = policy_name(view, active);
     // The built-in component makes the same decisions as the fallback.
     if active == Digest::BUILTIN || active == headwater_policy::builtin().0 {
         None
-    } else if let Some(error) = state.policies.activation_error(view) {
+    } else if let Some(error) = policies.activation_error(view) {
         let effect = match view.policy_settings().on_failure {
             OnFailure::Fallback => "the built-in rule is used",
             OnFailure::Refuse => "streams are refused",
@@ -40,7 +49,7 @@ pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
             "the nodes do not run the same build of headwater, so the built-in rule places streams: `{name}` \
              resumes once all nodes run the same binary"
         ))
-    } else if !state.policies.is_ready(active) {
+    } else if !policies.is_ready(active) {
         let routing =
             if view.policy_settings().can_refuse { "requests wait" } else { "routing is unchanged" };
         Some(format!("`{name}` is not compiled on this node yet: placements are delayed and {routing}"))

@@ -1,6 +1,8 @@
 //! The parts of a node that the admin API inspects and controls.
 
 use crate::Problem;
+use crate::diagnosis::Diagnosis;
+use crate::events::EventLog;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
@@ -46,6 +48,8 @@ pub struct AdminState {
     pub subscriptions: Subscriptions,
     /// The TLS certificates, for their metrics.
     pub certificates: Vec<Arc<Certificate>>,
+    /// Finds the problems of this node and of the cluster.
+    pub diagnosis: Arc<Diagnosis>,
 }
 
 /// A node that the admin API can serve. Implemented by the server.
@@ -64,6 +68,7 @@ pub struct RouterState {
     pub client_timeout: Duration,
     /// Empty until Raft has started.
     pub node: Arc<ArcSwapOption<AdminState>>,
+    pub events: Arc<EventLog>,
 }
 
 impl RouterState {

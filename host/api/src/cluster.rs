@@ -18,6 +18,10 @@ pub struct Cluster {
     /// Whether the cluster has a quorum.
     #[schema(value_type = Quorum)]
     pub quorum: bool,
+    /// Whether the responding node has lost contact with the quorum. `leader` and all metadata may then be out of
+    /// date.
+    #[serde(default)]
+    pub stale: bool,
     /// Current Raft term.
     pub term: u64,
     /// Index of the last applied log entry.

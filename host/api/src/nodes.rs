@@ -29,6 +29,9 @@ pub struct Node {
     pub draining: bool,
     /// Membership state.
     pub state: NodeState,
+    /// Whether the responding node has lost contact with the quorum, so that this entry may be out of date.
+    #[serde(default)]
+    pub stale: bool,
     /// Number of streams assigned to the node.
     pub assigned: u64,
     /// Assigned streams that are not open yet.

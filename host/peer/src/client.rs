@@ -1,7 +1,7 @@
 //! The client side of node RPCs.
 
 use crate::rpc::{self, Endpoint, FixedPath, Rpc};
-use crate::{BalanceReport, ForwardBody, PeerService, Peers};
+use crate::{BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, PeerService, Peers};
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{Digest, Interest, NodeId, Position, StreamId, Tails};
@@ -115,6 +115,17 @@ impl PeerClient {
         self.call(leader, FixedPath(rpc::BALANCE), async { Some(self.local.balance()) }).await
     }
 
+    /// See [`PeerService::report`]. For other nodes only.
+    pub async fn report(&self, node: NodeId) -> Result<NodeReport, RpcError> {
+        self.call(node, FixedPath(rpc::REPORT), async { None }).await
+    }
+
+    /// See [`PeerService::excerpt`].
+    pub async fn excerpt(&self, node: NodeId, request: ExcerptRequest) -> Result<Excerpt, RpcError> {
+        let local = async { self.local.excerpt(request).await };
+        self.call_with(node, FixedPath(rpc::EXCERPT), rpc::encode(&request), local).await
+    }
+
     /// Whether a node is running and reachable.
     pub async fn is_reachable(&self, node: NodeId) -> bool {
         // The protocol has no ping. This RPC is cheap and always has a value.
@@ -138,11 +149,21 @@ impl PeerClient {
         rpc: impl Endpoint,
         local: impl Future<Output = Option<T>>,
     ) -> Result<T, RpcError> {
+        self.call_with(node, rpc, rpc::encode(&()), local).await
+    }
+
+    async fn call_with<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        rpc: impl Endpoint,
+        body: ForwardBody,
+        local: impl Future<Output = Option<T>>,
+    ) -> Result<T, RpcError> {
         let call = async {
             if node == self.node {
                 return local.await.ok_or(RpcError::NotFound);
             }
-            send(&self.metadata, node, rpc, rpc::encode(&())).await
+            send(&self.metadata, node, rpc, body).await
         };
         self.env.timeout(RPC_TIMEOUT, call).await.ok_or(RpcError::Timeout)?
     }

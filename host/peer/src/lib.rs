@@ -5,6 +5,8 @@
 
 mod balance;
 mod client;
+mod excerpt;
+mod report;
 pub mod rpc;
 mod service;
 mod transport;
@@ -12,6 +14,8 @@ mod watermark;
 
 pub use balance::{AutoReport, BalanceReport, StreamSample};
 pub use client::{PeerClient, PerNode, RpcError, announce_index, uncommitted_tails};
+pub use excerpt::{Excerpt, ExcerptRequest};
+pub use report::{Finding, NodeReport, TrafficCounters};
 pub use service::{PeerService, serve};
 pub use transport::{ForwardBody, Peers};
 pub use watermark::Watermarks;

@@ -23,6 +23,8 @@ const ALL_HELD: &str = "/held";
 pub(crate) const BALANCE: &str = "/balance";
 pub(crate) const POLICY_FAILURES: &str = "/policy-failures";
 pub(crate) const CATCH_UP: &str = "/catch-up";
+pub(crate) const REPORT: &str = "/report";
+pub(crate) const EXCERPT: &str = "/excerpt";
 
 /// The HTTP method of RPCs. The frontend never forwards it, so clients cannot send one.
 pub fn method() -> Method {

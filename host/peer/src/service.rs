@@ -1,13 +1,16 @@
 //! The server side of node RPCs.
 
-use crate::rpc::{BALANCE, CATCH_UP, POLICY_FAILURES, Rpc, read_body, response, unsupported};
-use crate::{BalanceReport, ForwardBody, Watermarks};
+use crate::rpc::{
+    BALANCE, CATCH_UP, EXCERPT, POLICY_FAILURES, REPORT, Rpc, read_body, response, unsupported,
+};
+use crate::{BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, Watermarks};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
 use headwater_node_stream::Busy;
 use headwater_policy::{Failure, Findings};
 use http::{Request, Response};
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The local state that a node reports to its peers and to itself.
@@ -32,7 +35,10 @@ pub trait PeerService: Send + Sync + 'static {
     fn balance(&self) -> BalanceReport;
     /// Waits until the local view has everything that is committed. `None` if that fails.
     fn catch_up(&self) -> BoxFuture<'_, Option<()>>;
-
+    /// The node's problems and request counters. `None` while it is starting.
+    fn report(&self) -> BoxFuture<'_, Option<NodeReport>>;
+    /// The newest bytes of a stream. `None` without a session.
+    fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>>;
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
 }
@@ -48,6 +54,11 @@ pub async fn serve(
             BALANCE => response(Some(service.balance())),
             CATCH_UP => response(service.catch_up().await),
             POLICY_FAILURES => response(Some(service.policy_failures())),
+            REPORT => response(service.report().await),
+            EXCERPT => match decode(request).await {
+                Some(excerpt) => response(service.excerpt(excerpt).await),
+                None => unsupported(),
+            },
             _ => unsupported(),
         };
     };
@@ -64,9 +75,13 @@ pub async fn serve(
         Rpc::Held(stream) => response(service.blocked_transfer(stream)),
         Rpc::AllHeld => response(Some(service.blocked_transfers())),
         Rpc::Ahead => {
-            let body = read_body(request.into_body()).await;
-            let interest = body.and_then(|body| postcard::from_bytes(&body).ok());
-            response(interest.and_then(|interest| service.uncommitted_tails(&interest)))
+            response(decode(request).await.and_then(|interest| service.uncommitted_tails(&interest)))
         }
     }
+}
+
+async fn decode<T: DeserializeOwned>(
+    request: Request<impl http_body::Body<Data = Bytes> + Unpin>,
+) -> Option<T> {
+    postcard::from_bytes(&read_body(request.into_body()).await?).ok()
 }

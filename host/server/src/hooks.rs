@@ -5,6 +5,7 @@ use crate::policy_sync;
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::Digest;
+use headwater_node_admin::Diagnosis;
 use headwater_node_http::{Frontend, starting};
 use headwater_node_peer::{self as peer, Watermarks};
 use headwater_raft::{Body, Hooks, Metadata};
@@ -41,6 +42,11 @@ impl NodeHooks {
     pub fn attach(&self, frontend: Frontend, metadata: Metadata) {
         let _ = self.service.metadata.set(metadata);
         let _ = self.frontend.set(frontend);
+    }
+
+    /// Starts to respond to requests for this node's report.
+    pub fn attach_diagnosis(&self, diagnosis: Arc<Diagnosis>) {
+        let _ = self.service.diagnosis.set(diagnosis);
     }
 }
 

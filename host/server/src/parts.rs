@@ -5,13 +5,14 @@ use crate::peer_service::LocalService;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::LockIdentity;
-use headwater_node_admin::{AdminSource, AdminState};
+use headwater_node_admin::{AdminSource, AdminState, Diagnosis, DiagnosisSources};
 use headwater_node_api::Phase;
 use headwater_node_control::{Controller, Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::PeerClient;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::Subscriptions;
+use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
 use headwater_store::Store;
@@ -57,6 +58,7 @@ pub fn peer_client(parts: &Parts) -> PeerClient {
         streams: parts.streams.clone(),
         movement: parts.movement.clone(),
         metadata: parts.metadata.clone().into(),
+        diagnosis: std::sync::OnceLock::new(),
     };
     PeerClient::new(parts.config.node, parts.env.clone(), parts.metadata.clone(), Arc::new(local))
 }
@@ -76,6 +78,41 @@ pub fn controller(parts: &Parts) -> Arc<Controller> {
     })
 }
 
+/// What the admin API needs besides [`Parts`], which has only public fields and so cannot gain one.
+pub(crate) struct AdminParts {
+    parts: Arc<Parts>,
+    certificates: Vec<Arc<Certificate>>,
+    pub diagnosis: Arc<Diagnosis>,
+}
+
+impl AdminParts {
+    pub(crate) fn new(parts: Arc<Parts>, certificates: Vec<Arc<Certificate>>) -> AdminParts {
+        AdminParts { diagnosis: diagnosis(&parts, certificates.clone()), parts, certificates }
+    }
+}
+
+fn diagnosis(parts: &Parts, certificates: Vec<Arc<Certificate>>) -> Arc<Diagnosis> {
+    Arc::new(Diagnosis::new(DiagnosisSources {
+        node: parts.config.node,
+        env: parts.env.clone(),
+        metadata: parts.metadata.clone(),
+        policies: parts.policies.clone(),
+        store: parts.store.clone(),
+        phase: parts.phase.subscribe(),
+        streams: parts.streams.clone(),
+        movement: parts.movement.clone(),
+        frontend: parts.frontend.clone(),
+        certificates,
+    }))
+}
+
+impl AdminSource for AdminParts {
+    fn admin_state(&self) -> AdminState {
+        let (certificates, diagnosis) = (self.certificates.clone(), self.diagnosis.clone());
+        AdminState { certificates, diagnosis, ..self.parts.admin_state() }
+    }
+}
+
 impl AdminSource for Parts {
     fn admin_state(&self) -> AdminState {
         AdminState {
@@ -92,6 +129,7 @@ impl AdminSource for Parts {
             frontend: self.frontend.clone(),
             subscriptions: self.subscriptions.clone(),
             certificates: Vec::new(),
+            diagnosis: diagnosis(self, Vec::new()),
         }
     }
 }

@@ -3,8 +3,9 @@
 use arc_swap::ArcSwapOption;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
+use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
-use headwater_node_peer::{BalanceReport, PeerService};
+use headwater_node_peer::{BalanceReport, Excerpt, ExcerptRequest, NodeReport, PeerService};
 use headwater_node_stream::{Busy, Streams};
 use headwater_policy::{Failure, Findings, Policies};
 use headwater_raft::Metadata;
@@ -17,6 +18,8 @@ pub struct LocalService {
     pub movement: Arc<Movement>,
     /// Set late, because the peer listener accepts RPCs before Raft has finished starting.
     pub metadata: OnceLock<Metadata>,
+    /// Set when the node has started, and only for requests from other nodes.
+    pub diagnosis: OnceLock<Arc<Diagnosis>>,
 }
 
 impl PeerService for LocalService {
@@ -58,6 +61,14 @@ impl PeerService for LocalService {
 
     fn catch_up(&self) -> BoxFuture<'_, Option<()>> {
         Box::pin(async { self.metadata.get()?.barrier().await.ok() })
+    }
+
+    fn report(&self) -> BoxFuture<'_, Option<NodeReport>> {
+        Box::pin(async { Some(self.diagnosis.get()?.report().await) })
+    }
+
+    fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>> {
+        Box::pin(async move { Some(request.read(&*self.streams.load_full()?).await) })
     }
 
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {

@@ -1,11 +1,9 @@
 //! The TLS flags, and the certificates of a node.
 
-use crate::Parts;
 use crate::config::{ConfigError, ServeConfig};
 use clap::Args;
 use headwater_env::task::critical;
 use headwater_env::{Env, Listener};
-use headwater_node_admin::{AdminSource, AdminState};
 use headwater_node_tls::{Certificate, Files, PeerMode, Role, https_listener, peer_env};
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -166,14 +164,5 @@ impl Tls {
                 );
             }
         }
-    }
-}
-
-/// Shows the certificates to the admin API. [`Parts`] has only public fields, so it cannot gain one.
-pub(crate) struct WithCertificates(pub Arc<Parts>, pub Vec<Arc<Certificate>>);
-
-impl AdminSource for WithCertificates {
-    fn admin_state(&self) -> AdminState {
-        AdminState { certificates: self.1.clone(), ..self.0.admin_state() }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::Problem;
 use crate::body::Json;
+use crate::diagnosis::is_stale;
 use crate::extract::LocalNode;
 use crate::openapi::{Conflict, NotFound};
 use crate::policy_status::{policy_name, without_effect};
@@ -33,6 +34,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
         node: state.node.0,
         leader: status.leader.map(|leader| leader.node.0),
         quorum: status.quorum,
+        stale: is_stale(&state),
         term: status.term,
         applied_index: view.index(),
         archived_index: Some(state.metadata.archived()),

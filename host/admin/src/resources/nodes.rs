@@ -1,6 +1,7 @@
 //! Lists, updates, drains and evicts nodes.
 
 use crate::body::Json;
+use crate::diagnosis::is_stale;
 use crate::extract::{LocalNode, Query, TargetNode};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NodeParam, NotFound};
@@ -24,8 +25,9 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     let view = state.metadata.view();
     // Empty except on the leader, which tracks heartbeats.
     let unresponsive = state.metadata.silent_sessions();
+    let stale = is_stale(&state);
     let nodes = view.nodes().map(|node| {
-        let mut response = describe(&state, &view, node);
+        let mut response = describe(&state, &view, node, stale);
         if unresponsive.iter().any(|entry| Some(entry.session) == node.session()) {
             response.state = NodeState::Unresponsive;
         }
@@ -44,7 +46,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
 )]
 pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Result<Json<Node>, Problem> {
     let view = latest_view(&state).await;
-    let mut node = describe(&state, &view, find(&view, id)?);
+    let mut node = describe(&state, &view, find(&view, id)?, is_stale(&state));
     // Only the source of a transfer knows why it is blocked.
     if let Some(drain) = &mut node.drain
         && id != state.node
@@ -82,7 +84,7 @@ pub async fn update(
         view = state.metadata.view();
     }
     state.controller.movement.look(&view);
-    Ok(Json(describe(&state, &view, find(&view, id)?)))
+    Ok(Json(describe(&state, &view, find(&view, id)?, is_stale(&state))))
 }
 
 fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
@@ -130,7 +132,7 @@ fn find(view: &View, id: NodeId) -> Result<&model::Node, Problem> {
     view.node(id).ok_or_else(|| Problem::absent(format!("node {id} not found")))
 }
 
-fn describe(state: &AdminState, view: &View, node: &model::Node) -> Node {
+fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) -> Node {
     let assigned = view.assigned(node.id);
     Node {
         id: node.id.0,
@@ -147,6 +149,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node) -> Node {
             Some(_) if node.draining => NodeState::Draining,
             Some(_) => NodeState::Registered,
         },
+        stale,
         assigned: assigned.total(),
         placed: assigned.placed,
         opened: assigned.opened,

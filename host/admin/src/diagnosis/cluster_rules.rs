@@ -1,0 +1,247 @@
+//! Turns the nodes' reports and the metadata into the list of problems. Pure.
+
+use super::durations::{Condition, Durations};
+use super::node_rules::{NO_LEADER, overdue};
+use super::text::{error, nodes, roughly, streams, warning};
+use headwater_metadata::{NodeId, StreamId, View, version};
+use headwater_node_api::diagnosis::{ClusterProblem, Severity};
+use headwater_node_peer::{Finding, NodeReport};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+/// The skew that expiry and retention tolerate without correction.
+const MAX_SKEW_MS: i128 = 2_000;
+const MAX_LISTED_STREAMS: usize = 3;
+
+/// The outcome of asking a node for its report.
+pub enum Response {
+    /// With the monotonic times of the request and the response.
+    Report(NodeReport, Range<Duration>),
+    /// The node is starting, or runs a release without reports.
+    NoReport,
+    /// With the cause.
+    Unreachable(String),
+}
+
+impl Response {
+    pub fn report(&self) -> Option<&NodeReport> {
+        if let Response::Report(report, _) = self { Some(report) } else { None }
+    }
+}
+
+/// What the responding node knows.
+pub struct Evidence<'a> {
+    pub here: NodeId,
+    pub view: &'a View,
+    /// Whether a quorum confirmed that the view is up to date.
+    pub is_current: bool,
+    pub voters: &'a BTreeSet<NodeId>,
+    pub leader: Option<NodeId>,
+    pub durations: &'a Durations,
+    pub responses: &'a BTreeMap<NodeId, Response>,
+}
+
+impl Evidence<'_> {
+    fn reaches(&self, node: NodeId) -> bool {
+        matches!(self.responses.get(&node), Some(Response::Report(..) | Response::NoReport))
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+        self.responses.iter().filter_map(|(node, response)| Some((*node, response.report()?)))
+    }
+
+    fn missing_voters(&self) -> Vec<NodeId> {
+        self.voters.iter().copied().filter(|voter| !self.reaches(*voter)).collect()
+    }
+
+    fn has_lost_quorum(&self) -> bool {
+        !self.is_current && !self.voters.is_empty() && self.missing_voters().len() * 2 >= self.voters.len()
+    }
+}
+
+/// Errors first, and likely causes before their effects.
+pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+    let mut problems = Vec::from_iter(quorum_lost(evidence));
+    problems.extend(unreachable_nodes(evidence));
+    problems.extend(broken_links(evidence));
+    problems.extend(quorum_at_risk(evidence));
+    problems.extend(reported(evidence));
+    problems.extend(clock_skew(evidence));
+    let stale = !evidence.is_current;
+    problems.extend(from_metadata(evidence).into_iter().map(|problem| ClusterProblem { stale, ..problem }));
+    problems.sort_by_key(|problem| problem.severity != Severity::Error);
+    problems
+}
+
+fn problem(node: Option<NodeId>, Finding { code, is_error, message, remedy }: Finding) -> ClusterProblem {
+    let severity = if is_error { Severity::Error } else { Severity::Warning };
+    ClusterProblem { code, severity, node: node.map(|node| node.0), message, remedy, stale: false }
+}
+
+fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
+    let (here, missing, voters) = (evidence.here, evidence.missing_voters(), evidence.voters.len());
+    let message = format!(
+        "node {here} has no quorum: of {voters} voters, it cannot reach {}. It cannot create, place or transfer \
+         streams, and its view of the cluster is stale",
+        nodes(&missing)
+    );
+    let remedy = format!(
+        "start {} or repair the network; if half of the voters' data directories are lost, run `headwater restore`",
+        nodes(&missing)
+    );
+    evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))
+}
+
+fn quorum_at_risk(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
+    let (missing, voters) = (evidence.missing_voters(), evidence.voters.len());
+    let reachable = voters - missing.len();
+    let message =
+        format!("only {reachable} of {voters} voters are reachable, so one more failure loses the quorum");
+    let remedy = format!(
+        "bring back {} before you stop another voter, or start a new node to take the vote",
+        nodes(&missing)
+    );
+    // With one or two voters, having none to spare is the operator's choice.
+    (!missing.is_empty() && reachable == voters / 2 + 1)
+        .then(|| problem(None, error("quorum_at_risk", message, remedy)))
+}
+
+fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
+    let Evidence { here, view, voters, .. } = *evidence;
+    let members = evidence.responses.iter().filter(move |(node, _)| !view.is_removed(**node));
+    members.filter_map(move |(&node, response)| {
+        let Response::Unreachable(cause) = response else { return None };
+        let (is_voter, has_session) = (voters.contains(&node), view.session_of(node).is_some());
+        let role = match (is_voter, has_session) {
+            (true, true) => " (a voter)",
+            (true, false) => " (an evicted voter)",
+            (false, true) => "",
+            (false, false) => " (evicted)",
+        };
+        let message = format!("node {node}{role} is unreachable from node {here}: {cause}");
+        let remedy = format!(
+            "start node {node} or repair the network; if it is gone for good, run `headwater remove {node}`"
+        );
+        // Without a vote or a session, nothing depends on the node.
+        let is_error = is_voter || has_session;
+        Some(problem(Some(node), Finding { is_error, ..error("node_unreachable", message, remedy) }))
+    })
+}
+
+/// Nodes that this node reaches, but that do not reach each other.
+fn broken_links(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
+    let links =
+        evidence.reports().flat_map(|(from, report)| report.unreachable.iter().map(move |to| (from, *to)));
+    let links = links.filter(|(_, to)| evidence.reaches(*to) && !evidence.view.is_removed(*to));
+    // Both ends may report a link. It is a problem of the one that is cut off from the leader.
+    let ordered = links.map(|(from, to)| if Some(from) == evidence.leader { (to, from) } else { (from, to) });
+    BTreeSet::from_iter(ordered).into_iter().map(|(node, peer)| {
+        let message =
+            format!("node {node} and node {peer} are running, but have lost contact with each other");
+        let remedy = "check the network between their peer listeners, and their --advertise-peer";
+        problem(Some(node), error("node_partitioned", message, remedy))
+    })
+}
+
+/// The nodes' own findings. Those that several nodes share become one problem.
+fn reported(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+    let mut groups: Vec<(&Finding, Vec<NodeId>, bool)> = Vec::new();
+    for (node, report) in evidence.reports() {
+        let is_explained =
+            evidence.has_lost_quorum() || report.unreachable.iter().any(|it| evidence.reaches(*it));
+        for finding in report.findings.iter().filter(|it| !(it.code == NO_LEADER && is_explained)) {
+            match groups.iter_mut().find(|(it, ..)| it.code == finding.code && it.remedy == finding.remedy) {
+                Some((first, affected, differs)) => {
+                    affected.push(node);
+                    *differs |= first.message != finding.message;
+                }
+                None => groups.push((finding, vec![node], false)),
+            }
+        }
+    }
+    let merge = |(first, affected, differs): (&Finding, Vec<NodeId>, bool)| {
+        let message = match differs {
+            true => format!("node {}: {} (likewise {})", affected[0], first.message, nodes(&affected[1..])),
+            false => format!("{}: {}", nodes(&affected), first.message),
+        };
+        problem((affected.len() == 1).then_some(affected[0]), Finding { message, ..first.clone() })
+    };
+    groups.into_iter().map(merge).collect()
+}
+
+/// Compares each clock with the median one.
+fn clock_skew(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+    // A clock was read between the request and the response, which bounds its offset from our monotonic clock.
+    let offsets = evidence.responses.iter().filter_map(|(node, response)| {
+        let Response::Report(report, time) = response else { return None };
+        let offset = |at: Duration| i128::from(report.time_ms) - at.as_millis().cast_signed();
+        Some((offset(time.end), offset(time.start), *node))
+    });
+    let offsets = BTreeSet::from_iter(offsets);
+    let Some(&(median_min, median_max, median)) = offsets.iter().nth(offsets.len() / 2) else {
+        return Vec::new();
+    };
+    let skewed = offsets
+        .iter()
+        .filter(|(min, max, _)| min - median_max > MAX_SKEW_MS || median_min - max > MAX_SKEW_MS);
+    let describe = |&(min, _, node): &(i128, i128, NodeId)| {
+        let skew = roughly(Duration::from_millis(min.abs_diff(median_min).try_into().unwrap_or(u64::MAX)));
+        let direction = if min > median_min { "ahead of" } else { "behind" };
+        let message = format!("the clock of node {node} is {skew} {direction} that of node {median}");
+        let remedy =
+            "synchronize the clocks with NTP; expiry, retention, tokens and certificates depend on them";
+        problem(Some(node), warning("clock_skew", message, remedy))
+    };
+    skewed.map(describe).collect()
+}
+
+fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+    let view = evidence.view;
+    let damaged = list_streams(view, view.damaged()).map(|list| {
+        let remedy =
+            "run `headwater verify`, then accept each loss with `headwater stream NAME --accept-loss`";
+        error("streams_damaged", format!("records were lost, so appends are rejected for {list}"), remedy)
+    });
+    let refused = list_streams(view, view.refused()).map(|list| {
+        let remedy = "see the reasons in `headwater rebalance --status`, then start, undrain or label a node";
+        warning("streams_refused", format!("the policy permits no available node for {list}"), remedy)
+    });
+    // A new cluster gets its version just before its first node.
+    let unfinalized = (view.version() < version::LATEST && view.nodes().next().is_some()).then(|| {
+        let (current, latest) = (view.version(), version::LATEST);
+        let message = format!("the cluster is at version {current}, but node {} supports {latest}", evidence.here);
+        let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
+        warning("upgrade_unfinalized", message, remedy)
+    });
+    let findings = [damaged, refused, unfinalized].into_iter().flatten();
+    stuck_recoveries(evidence).chain(findings.map(|finding| problem(None, finding))).collect()
+}
+
+fn stuck_recoveries(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
+    overdue(evidence.durations).filter_map(|(condition, lasted)| {
+        let Condition::Recovery(session) = condition else { return None };
+        // A recovery may start up to two eviction timeouts late.
+        let delay = evidence.view.retired(session)?.evict_after.saturating_mul(2);
+        let message = format!(
+            "the WAL of node {} has not been recovered after {}, which makes {} unavailable",
+            session.node,
+            roughly(lasted),
+            streams(evidence.view.open_count(session))
+        );
+        let remedy = "check the store, and look for `session recovery failed` in the nodes' logs";
+        (lasted > delay).then(|| problem(Some(session.node), error("recovery_stuck", message, remedy)))
+    })
+}
+
+/// `5 streams: /a, /b, /c, ...`, or `None` if there are none.
+fn list_streams(view: &View, ids: impl ExactSizeIterator<Item = StreamId>) -> Option<String> {
+    let count = ids.len();
+    let names = ids.take(MAX_LISTED_STREAMS).filter_map(|id| Some(&*view.stream(id)?.name));
+    let names: Vec<&str> = names.chain((count > MAX_LISTED_STREAMS).then_some("...")).collect();
+    (count > 0).then(|| format!("{}: {}", streams(count as u64), names.join(", ")))
+}
+
+#[cfg(test)]
+#[path = "cluster_rules_test.rs"]
+mod tests;

@@ -1,0 +1,18 @@
+//! Finds the cluster's problems. Needs no quorum.
+//!
+//! - `observe`, `durations`: what a node knows about itself, and since when
+//! - `node_rules`: turns that into the findings of its report. Pure
+//! - `survey`: collects the reports of all nodes
+//! - `cluster_rules`: turns the reports and the metadata into problems. Pure
+//! - `cached`: shares work between callers
+
+mod cached;
+mod cluster_rules;
+mod durations;
+mod node_rules;
+mod observe;
+mod survey;
+mod text;
+
+pub use observe::{Diagnosis, DiagnosisSources};
+pub use survey::{is_stale, survey};

@@ -1,0 +1,213 @@
+//! The problems that a node can find by itself. Pure.
+
+use super::durations::{Condition, Durations};
+use super::text::{error, roughly, streams, warning};
+use headwater_metadata::{Digest, NodeId};
+use headwater_node_peer::Finding;
+use headwater_node_tls::CertificateStatus;
+use headwater_raft::{Behind, ConsistencyStatus};
+use headwater_store::StoreCondition;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The cluster rules drop this finding when they know its cause.
+pub const NO_LEADER: &str = "no_leader";
+
+const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 86_400);
+
+/// What a node knows about itself.
+pub struct Facts {
+    pub now_ms: u64,
+    pub durations: Durations,
+    /// Whether the node registers only once the store accepts a write.
+    pub waits_for_store: bool,
+    pub consistency: ConsistencyStatus,
+    pub behind: Option<Behind>,
+    pub store: StoreCondition,
+    /// The number of blocked transfers by reason.
+    pub blocked_transfers: BTreeMap<String, u64>,
+    pub policy: PolicyFacts,
+    pub certificates: Vec<CertificateStatus>,
+}
+
+/// The state of the active policy.
+pub struct PolicyFacts {
+    pub name: String,
+    pub digest: Digest,
+    /// The message of a recent failed call.
+    pub failure: Option<String>,
+    /// Why the policy is not used.
+    pub without_effect: Option<String>,
+    /// Whether that is the policy's own fault.
+    pub is_broken: bool,
+}
+
+/// How long a condition may last before it is a problem.
+fn tolerance(condition: Condition) -> Duration {
+    Duration::from_secs(match condition {
+        Condition::Rejoining | Condition::Unreachable(_) => 3,
+        Condition::NoLeader | Condition::Behind => 5,
+        Condition::Unarchived(_) | Condition::PolicyInactive => 10,
+        Condition::Starting => 20,
+        Condition::Transfer(..) | Condition::TransfersBlocked | Condition::Recovery(_) => 30,
+    })
+}
+
+/// The conditions that have lasted too long.
+pub fn overdue(durations: &Durations) -> impl Iterator<Item = (Condition, Duration)> {
+    durations.iter().map(|(condition, lasted)| (*condition, *lasted)).filter(|it| it.1 >= tolerance(it.0))
+}
+
+/// The Raft members with which the node has lost contact.
+pub fn unreachable(durations: &Durations) -> Vec<NodeId> {
+    let peer = |(condition, _)| if let Condition::Unreachable(peer) = condition { Some(peer) } else { None };
+    overdue(durations).filter_map(peer).collect()
+}
+
+pub fn findings(facts: &Facts) -> Vec<Finding> {
+    let mut findings = store(&facts.store);
+    findings.extend(divergence(facts.consistency));
+    findings.extend(failing_policy(&facts.policy));
+    findings.extend(overdue(&facts.durations).filter_map(|(it, lasted)| lasting(facts, it, lasted)));
+    findings.extend(stuck_transfers(facts));
+    findings.extend(facts.certificates.iter().flat_map(|it| certificate(it, facts.now_ms)));
+    findings
+}
+
+fn store(store: &StoreCondition) -> Vec<Finding> {
+    let failing = store.failing.as_ref().map(|cause| {
+        let remedy =
+            "check the store, its credentials and the network path to it; appends resume by themselves";
+        error("store_failing", format!("store requests keep failing: {cause}"), remedy)
+    });
+    let full = store.full.as_ref().map(|cause| {
+        let remedy = "give the store more space, or free some with `headwater trim` or `headwater delete`";
+        error("store_full", format!("the store is full: {cause}"), remedy)
+    });
+    let slow = store.slow.filter(|_| failing.is_none()).map(|latency| {
+        let remedy = "check the load and rate limits of the store, and the network path to it";
+        warning("store_slow", format!("the store takes {} for a small request", roughly(latency)), remedy)
+    });
+    [failing, full, slow].into_iter().flatten().collect()
+}
+
+fn divergence(consistency: ConsistencyStatus) -> Option<Finding> {
+    match consistency {
+        ConsistencyStatus::Sound => None,
+        ConsistencyStatus::Unsettled => Some(error(
+            "metadata_diverged",
+            "the metadata has diverged and no state has a majority, so no stream is opened or recovered"
+                .into(),
+            "compare `headwater cluster` on each node, then choose a state with `headwater keep-state ID`",
+        )),
+        ConsistencyStatus::Apart => Some(warning(
+            "metadata_repairing",
+            "its metadata differs from the majority's and is being replaced".into(),
+            "wait for the repair, and keep the node's log for a bug report",
+        )),
+    }
+}
+
+fn failing_policy(policy: &PolicyFacts) -> Option<Finding> {
+    let message = match (&policy.failure, &policy.without_effect) {
+        (Some(failure), _) => format!("the active policy `{}` is failing: {failure}", policy.name),
+        (None, Some(reason)) if policy.is_broken => reason.clone(),
+        _ => return None,
+    };
+    let remedy = format!(
+        "see `headwater policy log --failures`, and roll back with `headwater policy rollback {}`",
+        &policy.digest.to_string()[..12]
+    );
+    Some(error("policy_failing", message, remedy))
+}
+
+/// The finding for a condition that has lasted too long, unless another rule covers it.
+fn lasting(facts: &Facts, condition: Condition, lasted: Duration) -> Option<Finding> {
+    let lasted = roughly(lasted);
+    Some(match condition {
+        Condition::Starting | Condition::Rejoining => {
+            let (cause, remedy) = match facts.waits_for_store {
+                true => ("the store to accept writes", "check the node's access to the store"),
+                false => ("the metadata log", "check the node's log, and that it can reach the other nodes"),
+            };
+            error(
+                "node_not_serving",
+                format!("it has served nothing for {lasted}: waiting for {cause}"),
+                remedy,
+            )
+        }
+        Condition::NoLeader if facts.behind.is_none() => error(
+            NO_LEADER,
+            format!("it has had no working leader for {lasted}"),
+            "check the voters' logs and disks, and the network between them; distant nodes need --peer-rtt",
+        ),
+        Condition::Behind => {
+            let Behind { own, reached } = facts.behind?;
+            error(
+                "metadata_behind",
+                format!(
+                    "its metadata ends at entry {own}, but the store records entry {reached}, so it serves nothing"
+                ),
+                "start the nodes with the newest data directories; if those are lost, run `headwater restore`",
+            )
+        }
+        Condition::PolicyInactive if !facts.policy.is_broken => warning(
+            "policy_inactive",
+            facts.policy.without_effect.clone()?,
+            "run the same build on all nodes, and check `headwater policy list`",
+        ),
+        Condition::Unarchived(index) => error(
+            "archive_lag",
+            format!(
+                "the metadata archive has been stuck at entry {index} for {lasted}, so creates and deletes fail"
+            ),
+            "check the store, and look for `failed to archive` in the node's log",
+        ),
+        _ => return None,
+    })
+}
+
+fn stuck_transfers(facts: &Facts) -> Option<Finding> {
+    let is_transfer = |it: &Condition| matches!(it, Condition::Transfer(..) | Condition::TransfersBlocked);
+    let stuck: Vec<_> = overdue(&facts.durations).filter(|(it, _)| is_transfer(it)).collect();
+    let lasted = roughly(stuck.iter().map(|(_, lasted)| *lasted).max()?);
+    let pending = stuck.iter().filter(|(it, _)| *it != Condition::TransfersBlocked).count() as u64;
+    let count = streams(pending.max(facts.blocked_transfers.values().sum()));
+    let reason = facts.blocked_transfers.iter().max_by_key(|(_, count)| **count);
+    let reason = reason.map_or(String::new(), |(reason, _)| format!(": {reason}"));
+    Some(warning(
+        "transfer_stuck",
+        format!("the transfer of {count} has been stuck for {lasted}{reason}"),
+        "fix the cause, or cancel with `headwater transfer NAME --cancel` or `headwater undrain ID`",
+    ))
+}
+
+fn certificate(certificate: &CertificateStatus, now_ms: u64) -> Vec<Finding> {
+    let flag = if certificate.role == "peer" { "--peer-tls-cert" } else { "--tls-cert" };
+    let (expires, now) = (Duration::from_secs(certificate.expires), Duration::from_millis(now_ms));
+    let remedy = format!("replace the file of {flag} and its key; the node reloads them without a restart");
+    let name = format!("its {} certificate", certificate.role);
+    let expiry = match expires.checked_sub(now) {
+        None => Some(error(
+            "certificate_expired",
+            format!("{name} expired {} ago", roughly(now - expires)),
+            remedy,
+        )),
+        Some(left) if left < CERTIFICATE_WARNING => {
+            Some(warning("certificate_expiring", format!("{name} expires in {}", roughly(left)), remedy))
+        }
+        Some(_) => None,
+    };
+    let reload = certificate.reload_failing.then(|| {
+        warning(
+            "certificate_reload_failing",
+            format!("{name} cannot be reloaded, so the previous one is in use and a restart would fail"),
+            format!("fix the file of {flag} and its key; the node's log has the cause"),
+        )
+    });
+    expiry.into_iter().chain(reload).collect()
+}
+
+#[cfg(test)]
+#[path = "node_rules_test.rs"]
+mod tests;

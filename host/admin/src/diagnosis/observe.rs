@@ -1,0 +1,206 @@
+//! Observes the local node and produces its report.
+
+use super::cached::Cached;
+use super::durations::{Condition, Durations, Onsets};
+use super::node_rules::{self, Facts, PolicyFacts};
+use super::survey::{Revision, Survey};
+use crate::policy_status::{policy_name, policy_problem};
+use arc_swap::ArcSwapOption;
+use headwater_env::{BoxFuture, Env};
+use headwater_metadata::{NodeId, View};
+use headwater_node_api::Phase;
+use headwater_node_control::Movement;
+use headwater_node_http::Frontend;
+use headwater_node_peer::{NodeReport, TrafficCounters};
+use headwater_node_stream::Streams;
+use headwater_node_tls::Certificate;
+use headwater_policy::Policies;
+use headwater_raft::Metadata;
+use headwater_store::Store;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const SURVEY_LIFETIME: Duration = Duration::from_secs(1);
+/// Minimum time between test writes, which a bucket bills.
+const STORE_TEST_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a report waits for a test write. A later result appears in the next report.
+const STORE_TEST_WAIT: Duration = Duration::from_millis(700);
+/// How long a failed policy call is reported, unless another activation follows.
+const POLICY_FAILURE_LIFETIME: Duration = Duration::from_secs(60);
+const ROUTING_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Transfers run in the order of their ids, so the first ones show whether any is stuck.
+const MAX_TRACKED_TRANSFERS: usize = 256;
+
+/// The components that a node reports on. See [`AdminState`](crate::AdminState).
+#[allow(missing_docs, reason = "the fields are those of `AdminState`")]
+pub struct DiagnosisSources {
+    pub node: NodeId,
+    pub env: Env,
+    pub metadata: Metadata,
+    pub policies: Arc<Policies>,
+    pub store: Store,
+    pub phase: watch::Receiver<Phase>,
+    pub streams: Arc<ArcSwapOption<Streams>>,
+    pub movement: Arc<Movement>,
+    pub frontend: Frontend,
+    pub certificates: Vec<Arc<Certificate>>,
+}
+
+/// The state of a node's diagnosis.
+pub struct Diagnosis {
+    sources: DiagnosisSources,
+    onsets: Mutex<Onsets>,
+    has_served: AtomicBool,
+    policy_failure: Mutex<Option<PolicyFailure>>,
+    store_test: Cached<(), ()>,
+    pub(super) survey: Cached<Revision, Arc<Survey>>,
+}
+
+struct PolicyFailure {
+    /// The log index of the policy's activation.
+    activation: u64,
+    expires: Duration,
+    message: String,
+}
+
+impl Diagnosis {
+    /// Problems that depend on a duration are found reliably only while [`Diagnosis::monitor`] runs.
+    pub fn new(sources: DiagnosisSources) -> Diagnosis {
+        Diagnosis {
+            sources,
+            onsets: Mutex::default(),
+            has_served: AtomicBool::new(false),
+            policy_failure: Mutex::default(),
+            store_test: Cached::new(STORE_TEST_INTERVAL),
+            survey: Cached::new(SURVEY_LIFETIME),
+        }
+    }
+
+    /// Samples the node's memory until cancelled. Sends no requests.
+    pub fn monitor(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                self.monitor_activation().await;
+            }
+        })
+    }
+
+    /// Samples until the next policy activation.
+    async fn monitor_activation(&self) {
+        let DiagnosisSources { env, metadata, policies, .. } = &self.sources;
+        let active = metadata.view().active_policy().clone();
+        // Routing switches a moment after placement. Until then, failures belong to the previous configuration.
+        let routing_switched = async {
+            while !policies.routes_with(&metadata.view()) {
+                env.clock.sleep(ROUTING_POLL_INTERVAL).await;
+            }
+        };
+        env.timeout(SAMPLE_INTERVAL, routing_switched).await;
+        loop {
+            self.durations();
+            let (faults, since_ms) = (policies.faults(active.policy), env.now_ms());
+            let replaced = metadata.wait_for(|view| view.active_policy().index != active.index);
+            if env.timeout(SAMPLE_INTERVAL, replaced).await.is_some() {
+                return;
+            }
+            // The count alone includes calls that were merely slow, and the log alone includes forecasts.
+            let failures = (policies.faults(active.policy) > faults).then(|| policies.failures());
+            let recent = failures
+                .into_iter()
+                .flatten()
+                .filter(|it| it.policy == active.policy && it.at_ms >= since_ms);
+            if let Some(failure) = recent.max_by_key(|it| it.at_ms) {
+                let expires = env.clock.monotonic() + POLICY_FAILURE_LIFETIME;
+                *self.policy_failure.lock() =
+                    Some(PolicyFailure { activation: active.index, expires, message: failure.message });
+            }
+        }
+    }
+
+    /// Samples the current conditions.
+    pub(super) fn durations(&self) -> Durations {
+        let DiagnosisSources { node, env, metadata, policies, phase, movement, .. } = &self.sources;
+        let (view, status, phase) = (metadata.view(), metadata.status(), phase.borrow().clone());
+        let is_serving = matches!(phase, Phase::Serving(_));
+        let has_served = self.has_served.fetch_or(is_serving, Relaxed);
+        let is_waiting = matches!(phase, Phase::Registering | Phase::Probing) && !view.is_removed(*node);
+        let simple = [
+            (is_waiting, if has_served { Condition::Rejoining } else { Condition::Starting }),
+            (!status.quorum, Condition::NoLeader),
+            (status.behind.is_some(), Condition::Behind),
+            (policy_problem(policies, &view).is_some(), Condition::PolicyInactive),
+            (metadata.archive_lag() > 0, Condition::Unarchived(metadata.archived())),
+            (is_serving && !movement.held().is_empty(), Condition::TransfersBlocked),
+        ];
+        let mut current: Vec<_> = simple.into_iter().filter_map(|(holds, it)| holds.then_some(it)).collect();
+        let unreachable = metadata.peer_reachability().into_iter().filter(|(_, responds)| !responds);
+        current.extend(unreachable.map(|(peer, _)| Condition::Unreachable(peer)));
+        let leaving = view.leaving(*node).take(MAX_TRACKED_TRANSFERS).filter_map(|id| view.stream(id));
+        current.extend(leaving.map(|stream| Condition::Transfer(stream.id, stream.epoch)));
+        current.extend(view.unrecovered().map(|ended| Condition::Recovery(ended.session)));
+        self.onsets.lock().update(current, env.clock.monotonic())
+    }
+
+    /// Reports on this node within a second. Tests the store if nothing else has just written to it.
+    pub fn report(&self) -> BoxFuture<'_, NodeReport> {
+        Box::pin(async {
+            let (env, store) = (&self.sources.env, self.sources.store.clone());
+            let test = self.store_test.get(env, (), Box::pin(async move { store.test_write().await }));
+            env.timeout(STORE_TEST_WAIT, test).await;
+            let facts = self.facts();
+            NodeReport {
+                findings: node_rules::findings(&facts),
+                unreachable: node_rules::unreachable(&facts.durations),
+                traffic: self.traffic(),
+                time_ms: env.now_ms(),
+            }
+        })
+    }
+
+    fn facts(&self) -> Facts {
+        let DiagnosisSources { env, metadata, store, phase, movement, certificates, .. } = &self.sources;
+        let durations = self.durations();
+        Facts {
+            now_ms: env.now_ms(),
+            durations,
+            waits_for_store: *phase.borrow() == Phase::Probing,
+            consistency: *metadata.standing().borrow(),
+            behind: metadata.status().behind,
+            store: store.condition(),
+            blocked_transfers: movement.held(),
+            policy: self.policy_facts(&metadata.view()),
+            certificates: certificates.iter().map(|certificate| certificate.status()).collect(),
+        }
+    }
+
+    fn policy_facts(&self, view: &View) -> PolicyFacts {
+        let (policies, active) = (&self.sources.policies, view.active_policy());
+        let (failure, now) = (self.policy_failure.lock(), self.sources.env.clock.monotonic());
+        let failure = failure.as_ref().filter(|it| it.activation == active.index && now < it.expires);
+        PolicyFacts {
+            name: policy_name(view, active.policy),
+            digest: active.policy,
+            failure: failure.map(|it| it.message.clone()),
+            without_effect: policy_problem(policies, view),
+            is_broken: active.is_suspended()
+                || policies.routing_is_suspended()
+                || policies.activation_error(view).is_some(),
+        }
+    }
+
+    fn traffic(&self) -> TrafficCounters {
+        let http = self.sources.frontend.traffic();
+        let streams = self.sources.streams.load_full().map(|streams| streams.counters()).unwrap_or_default();
+        TrafficCounters {
+            requests: http.requests,
+            errors: http.errors,
+            appends: streams.appends,
+            appended_bytes: streams.append_bytes,
+            append_latency: http.append_latency.buckets.into(),
+        }
+    }
+}

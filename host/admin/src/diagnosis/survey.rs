@@ -1,0 +1,87 @@
+//! Collects the reports of all nodes.
+
+use super::cluster_rules::{self, Evidence, Response};
+use crate::AdminState;
+use futures_util::future::join_all;
+use headwater_metadata::{NodeId, View};
+use headwater_node_api::diagnosis::ClusterProblem;
+use headwater_node_peer::RpcError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shorter than the timeout of the reports.
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The state of the cluster, as seen from this node.
+pub struct Survey {
+    /// Errors first.
+    pub problems: Vec<ClusterProblem>,
+    pub responses: BTreeMap<NodeId, Response>,
+}
+
+/// The metadata that remedies change. An operator who has applied one expects the next survey to show it.
+#[derive(PartialEq)]
+pub struct Revision {
+    version: u32,
+    activation: u64,
+    damaged_streams: usize,
+    removed_nodes: usize,
+}
+
+impl Revision {
+    fn of(view: &View) -> Revision {
+        Revision {
+            version: view.version(),
+            activation: view.active_policy().index,
+            damaged_streams: view.damaged().len(),
+            removed_nodes: view.nodes().filter(|node| view.is_removed(node.id)).count(),
+        }
+    }
+}
+
+/// Whether this node has lost contact with the quorum, so that its metadata may be out of date.
+pub fn is_stale(state: &AdminState) -> bool {
+    !state.metadata.status().quorum || state.metadata.no_quorum().is_some()
+}
+
+/// Returns a recent survey. A new one takes at most the timeout of an RPC.
+pub async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
+    let revision = Revision::of(&state.metadata.view());
+    state.diagnosis.survey.get(&state.env, revision, Box::pin(collect(state.clone()))).await
+}
+
+async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
+    let (metadata, view) = (&state.metadata, state.metadata.view());
+    let voters: BTreeSet<NodeId> = metadata.status().voters.iter().map(|voter| voter.node).collect();
+    let members = view.nodes().map(|node| node.id).filter(|node| !view.is_removed(*node));
+    let nodes: BTreeSet<NodeId> = members.chain(voters.iter().copied()).chain([state.node]).collect();
+    let (responses, barrier) = tokio::join!(
+        biased;
+        join_all(nodes.into_iter().map(|node| request(&state, node))),
+        state.env.timeout(BARRIER_TIMEOUT, metadata.barrier()),
+    );
+    let (view, responses) = (metadata.view(), BTreeMap::from_iter(responses));
+    let problems = cluster_rules::problems(&Evidence {
+        here: state.node,
+        view: &view,
+        is_current: matches!(barrier, Some(Ok(()))),
+        voters: &voters,
+        leader: metadata.status().leader.map(|leader| leader.node),
+        durations: &state.diagnosis.durations(),
+        responses: &responses,
+    });
+    Arc::new(Survey { problems, responses })
+}
+
+async fn request(state: &AdminState, node: NodeId) -> (NodeId, Response) {
+    let sent = state.env.clock.monotonic();
+    let result =
+        if node == state.node { Ok(state.diagnosis.report().await) } else { state.peers.report(node).await };
+    let response = match result {
+        Ok(report) => Response::Report(report, sent..state.env.clock.monotonic()),
+        Err(error @ (RpcError::Timeout | RpcError::Transport(_))) => Response::Unreachable(error.to_string()),
+        Err(_) => Response::NoReport,
+    };
+    (node, response)
+}
