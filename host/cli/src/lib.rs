@@ -15,8 +15,10 @@ mod cluster;
 mod completions;
 mod config_file;
 mod credentials;
+mod demo;
 mod dev;
 mod dev_tls;
+mod doctor;
 mod local_cluster;
 pub mod logging;
 mod memory;
@@ -61,6 +63,13 @@ enum Command {
     Stream(stream::StreamCommand),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
+    /// List the cluster's problems and their remedies. Exits with 1 if any is an error.
+    ///
+    /// Ask any running node. No quorum is needed.
+    Doctor {
+        #[command(flatten)]
+        admin: client::AdminFlags,
+    },
     /// Create, list and revoke the access tokens of stream clients.
     Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
@@ -120,6 +129,7 @@ async fn run(command: Command) -> Exit {
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
         Command::Stream(command) => stream::run(command, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
+        Command::Doctor { admin } => doctor::run(admin, env).boxed_local(),
         Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),

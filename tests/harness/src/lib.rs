@@ -26,6 +26,7 @@ pub mod minio;
 pub mod nginx;
 pub mod node;
 pub mod openapi;
+pub mod planted;
 pub mod ports;
 pub mod proxy;
 pub mod raw;

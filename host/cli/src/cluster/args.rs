@@ -15,7 +15,7 @@ pub enum Switch {
 /// Cluster administration commands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClusterCommand {
-    /// Show the cluster's leader, members, stream counts and active policy.
+    /// Show the cluster's problems, leader, members, stream counts and active policy.
     Cluster {
         #[command(flatten)]
         admin: AdminFlags,

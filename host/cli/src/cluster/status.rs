@@ -1,12 +1,13 @@
 //! `headwater cluster`, `headwater nodes` and `headwater subscriptions`.
 
 use crate::client::{AdminClient, decode};
+use crate::doctor;
 use crate::output::format::{byte_size, cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
-use headwater_node_api::cluster::{Cluster, StreamCounts};
-use headwater_node_api::nodes::Node;
+use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts};
+use headwater_node_api::diagnosis::ClusterProblem;
+use headwater_node_api::nodes::{Node, NodeState};
 use headwater_node_api::subscriptions::Subscription;
-use serde::de::DeserializeOwned;
 
 const NODE_COLUMNS: [&str; 11] = [
     "ID",
@@ -30,15 +31,30 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         return Ok(());
     }
     let cluster: Cluster = decode(&body)?;
-    out!("leader    node {}", cell(cluster.leader));
+    let diagnosis = doctor::problems(client).await;
+    match &diagnosis {
+        Ok(problems) if problems.is_empty() => out!("problems  none"),
+        Ok(problems) => out!("problems  {}\n{}", doctor::summary(problems), doctor::render(problems)),
+        Err(error) => out!("problems  unknown: {}", sanitize(&format!("{error:#}"))),
+    }
+    let problems = diagnosis.unwrap_or_default();
+    let is_stale = cluster.stale || !cluster.quorum || has_lost_quorum(&problems);
+    let stale = if is_stale { " (stale)" } else { "" };
+    match cluster.leader {
+        Some(leader) if is_unreachable(&problems, leader) => {
+            out!("leader    node {leader} (stale, unreachable)")
+        }
+        Some(leader) => out!("leader    node {leader}{stale}"),
+        None => out!("leader    none"),
+    }
     if !cluster.quorum && cluster.behind.is_none() {
         out!("          without a quorum: streams cannot be created, placed or transferred");
     }
-    out!("voters    {}", cell(cluster.voters));
-    out!("learners  {}", cell(cluster.learners));
-    out!("nodes     {}", cluster.nodes);
+    out!("voters    {}", members(&cluster.voters, &problems));
+    out!("learners  {}", members(&cluster.learners, &problems));
+    out!("nodes     {}{stale}", cluster.nodes);
     let StreamCounts { total, unplaced, placed, opened, closed } = cluster.streams;
-    out!("streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {closed} closed)");
+    out!("streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {closed} closed){stale}");
     out!("transfers {}", cluster.transfers);
     let policy = cluster.policy;
     out!(
@@ -55,7 +71,10 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         super::balance::print_summary(client).await;
     }
     let digest = short_digest(&cluster.state_digest);
-    out!("state     {digest} at index {} ({})", cluster.applied_index, cell(cluster.standing));
+    match cluster.standing {
+        Consistency::Consistent => out!("state     {digest} at index {}{stale}", cluster.applied_index),
+        standing => out!("state     {digest} at index {} ({})", cluster.applied_index, cell(standing)),
+    }
     if let Some(reason) = cluster.behind {
         out!("          {reason}");
     }
@@ -72,36 +91,59 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     Ok(())
 }
 
+fn has_lost_quorum(problems: &[ClusterProblem]) -> bool {
+    problems.iter().any(|problem| problem.code == "quorum_lost")
+}
+
+fn is_unreachable(problems: &[ClusterProblem], node: u64) -> bool {
+    problems.iter().any(|problem| problem.code == "node_unreachable" && problem.node == Some(node))
+}
+
+fn members(ids: &[u64], problems: &[ClusterProblem]) -> String {
+    let missing: Vec<_> = ids.iter().filter(|id| is_unreachable(problems, **id)).collect();
+    if missing.is_empty() { cell(ids) } else { format!("{} (unreachable: {})", cell(ids), cell(missing)) }
+}
+
 pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
-    list(client, "/admin/nodes", NODE_COLUMNS, node_row, as_json).await
-}
-
-pub async fn subscriptions(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
-    list(client, "/admin/subscriptions", SUBSCRIPTION_COLUMNS, subscription_row, as_json).await
-}
-
-async fn list<T: DeserializeOwned, const N: usize>(
-    client: &AdminClient,
-    path: &str,
-    columns: [&str; N],
-    row: fn(T) -> [String; N],
-    as_json: bool,
-) -> anyhow::Result<()> {
-    let body = client.get(path).await?;
+    let body = client.get("/admin/nodes").await?;
     if as_json {
         print_json(&body);
         return Ok(());
     }
-    let rows: Vec<_> = decode::<Vec<T>>(&body)?.into_iter().map(row).map(Vec::from).collect();
-    print_table(&columns, &rows);
+    // Older releases have no diagnosis.
+    let problems = doctor::problems(client).await.unwrap_or_default();
+    let rows = decode::<Vec<Node>>(&body)?.into_iter().map(|node| node_row(node, &problems).into());
+    print_table(&NODE_COLUMNS, &Vec::from_iter(rows));
+    if !problems.is_empty() {
+        note!("the cluster has {}: run `headwater doctor`", doctor::summary(&problems));
+    }
     Ok(())
 }
 
-fn node_row(node: Node) -> [String; 11] {
+pub async fn subscriptions(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+    let body = client.get("/admin/subscriptions").await?;
+    if as_json {
+        print_json(&body);
+        return Ok(());
+    }
+    let rows = decode::<Vec<Subscription>>(&body)?.into_iter().map(|it| subscription_row(it).into());
+    print_table(&SUBSCRIPTION_COLUMNS, &Vec::from_iter(rows));
+    Ok(())
+}
+
+/// The recorded state, followed by the reasons to doubt it. One word, so that scripts can split the row.
+fn node_state(node: &Node, problems: &[ClusterProblem]) -> String {
+    let is_stale = (node.stale || has_lost_quorum(problems)) && node.state != NodeState::Removed;
+    let unreachable = if is_unreachable(problems, node.id) { ",unreachable" } else { "" };
+    format!("{}{unreachable}{}", cell(&node.state), if is_stale { ",stale" } else { "" })
+}
+
+fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 11] {
+    let state = node_state(&node, problems);
     let (appends, bytes) = node.load.map(|load| (load.appends, byte_size(load.bytes))).unzip();
     [
         cell(node.id),
-        cell(node.state),
+        state,
         cell(node.slots),
         cell(node.assigned),
         cell(node.placed),
@@ -131,7 +173,7 @@ mod tests {
                 "id": 1, "epoch": 9, "state": "silent", "slots": 2, "assigned": 7, "placed": 3, "opened": 4,
                 "draining": false, "labels": { "zone": "a" }, "load": load,
             });
-            node_row(decode(&node).unwrap()).join(" ")
+            node_row(decode(&node).unwrap(), &[]).join(" ")
         };
         let load = json!({ "appends": 120, "bytes": 3 << 20, "open": 4, "memory": 0, "placed_since": 0 });
         assert_eq!(row(load), "1 silent 2 7 3 4 120 3.0 MiB false - zone=a");
