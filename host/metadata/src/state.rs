@@ -73,6 +73,8 @@ pub(crate) struct Derived {
     pub(crate) placed: OrdMap<NodeId, OrdSet<StreamId>>,
     pub(crate) open: OrdMap<Session, OrdSet<StreamId>>,
     pub(crate) refused: OrdSet<StreamId>,
+    /// Damaged streams that are not deleted.
+    pub(crate) damaged: OrdSet<StreamId>,
     pub(crate) totals: Totals,
     /// Pending transfers by source and by target.
     pub(crate) leaving: OrdSet<(NodeId, StreamId)>,
@@ -241,6 +243,7 @@ impl State {
         }
         if !stream.deleted {
             derived.count(id, stream.ownership);
+            derived.damaged.extend(stream.damaged.then_some(id));
         }
         derived.transferring(id, None, stream.transfer);
         derived.expiring(id, None, expires_at(&stream));
@@ -255,11 +258,16 @@ impl State {
             let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, expires_at(it));
             let old = seen(stream);
             change(stream);
-            (old, seen(stream))
+            (old, seen(stream), stream.damaged && !stream.deleted)
         });
-        let Some((old, new)) = changed else {
+        let Some((old, new, damaged)) = changed else {
             return;
         };
+        if damaged {
+            self.derived.damaged.insert(id);
+        } else if self.derived.damaged.contains(&id) {
+            self.derived.damaged.remove(&id);
+        }
         let (owner, transfer, deleted, life) = old;
         let (new_owner, new_transfer, new_deleted, new_life) = new;
         if (owner, deleted) != (new_owner, new_deleted) {
@@ -312,6 +320,7 @@ impl State {
         if !stream.deleted {
             self.derived.uncount(id, stream.ownership);
         }
+        self.derived.damaged.remove(&id);
         self.ambiguous.remove(&id);
         self.approvals.remove(&id);
         self.history.remove(id);

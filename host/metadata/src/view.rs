@@ -191,6 +191,12 @@ impl State {
         }
     }
 
+    /// Streams that reject appends until an operator accepts a loss.
+    #[doc(hidden)]
+    pub fn damaged(&self) -> impl ExactSizeIterator<Item = StreamId> {
+        self.derived.damaged.iter().copied()
+    }
+
     /// Pending transfers, by source.
     pub fn transfers(&self) -> impl Iterator<Item = &Arc<Stream>> {
         self.derived.leaving.iter().filter_map(|(_, id)| self.stream(*id))
