@@ -1,8 +1,8 @@
 //! Plans a rebalance with a policy that is not active.
 
+use crate::Controller;
 use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
-use crate::Controller;
 use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
 use headwater_policy::Planner;

@@ -39,7 +39,8 @@ mod tests {
     use serde_json::Value;
 
     fn message() -> impl Strategy<Value = Value> {
-        let leaf = prop_oneof![r#"[a,"\\\[\]{}\n]{0,6}"#.prop_map(Value::from), any::<u8>().prop_map(Value::from)];
+        let leaf =
+            prop_oneof![r#"[a,"\\\[\]{}\n]{0,6}"#.prop_map(Value::from), any::<u8>().prop_map(Value::from)];
         leaf.prop_recursive(3, 12, 3, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
