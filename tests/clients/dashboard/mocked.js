@@ -95,6 +95,8 @@ await inBrowser(async (page) => {
     0,
   )
   assert.equal(await card(page, "Nodes").getByText("Unknown").count(), 99)
+  await sees(card(page, "Placement"), "Last known")
+  assert.equal(await page.locator("main button:enabled").count(), 0)
 
   step("a sampled preview")
   responses.cluster = cluster

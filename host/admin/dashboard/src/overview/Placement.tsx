@@ -4,6 +4,7 @@ import { count, percent } from "../lib/format"
 import { Columns, Legend } from "../placement/Columns"
 import { RebalanceButton, RebalanceStatus, useRebalance } from "../placement/Rebalance"
 import { fairShares, type Share } from "../placement/shares"
+import { useSession } from "../shell/session"
 import { Card } from "../ui/Card"
 
 const LEGEND = [
@@ -12,6 +13,7 @@ const LEGEND = [
 ]
 
 export function Placement({ nodes }: { nodes: Resource<Node[]> }) {
+  const { hasQuorum } = useSession()
   const progress = useRebalance()
   const shares = fairShares(nodes.data ?? [])
   const columns = shares.map(({ node, share, isSkewed }) => {
@@ -19,7 +21,12 @@ export function Placement({ nodes }: { nodes: Resource<Node[]> }) {
     return { id: node.id, share, labels: node.labels, counts: [node.assigned - excess, excess] }
   })
   return (
-    <Card title="Placement" subtitle={nodes.data && describe(shares)} source={nodes} actions={<RebalanceButton />}>
+    <Card
+      title="Placement"
+      subtitle={nodes.data && (hasQuorum ? describe(shares) : "Last known, before the quorum was lost.")}
+      source={nodes}
+      actions={<RebalanceButton />}
+    >
       <RebalanceStatus progress={progress} />
       <Columns label="Streams by node" columns={columns} groups={LEGEND} />
       <Legend groups={LEGEND} hasShare />

@@ -12,15 +12,16 @@ interface Props {
   children: ComponentChildren
 }
 
-/** A button that needs the operator role. */
+/** A button that needs the operator role and a quorum. */
 export function Action({ onClick, primary, disabled, label, children }: Props) {
-  const { isOperator } = useSession()
+  const { isOperator, hasQuorum } = useSession()
+  const obstacle = !isOperator ? "Requires the operator's token" : !hasQuorum ? "Requires a quorum" : undefined
   return (
     <button
       type="button"
       class={primary ? "action primary" : "action"}
-      disabled={!isOperator || disabled}
-      title={isOperator ? undefined : "Requires the operator's token"}
+      disabled={obstacle !== undefined || disabled}
+      title={obstacle}
       aria-label={label}
       onClick={onClick}
     >
