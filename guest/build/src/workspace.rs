@@ -100,7 +100,9 @@ impl Workspace {
         // The lock file does not tell a member's development dependencies from the others; manifests do.
         for member in [policy, "sdk"] {
             let manifest = fs::read_to_string(self.root.join(format!("guest/{member}/Cargo.toml")))?;
-            next.extend(dependency_names(&manifest));
+            next.extend(
+                dependency_names(&manifest).into_iter().flat_map(|name| direct_references(&lock, name)),
+            );
         }
         while let Some(reference) = next.pop() {
             let candidates: Vec<_> = lock.iter().filter(|package| package.is(&reference)).collect();
@@ -134,6 +136,14 @@ impl Package {
         let mut words = reference.split(' ');
         words.next() == Some(self.name.as_str()) && words.next().is_none_or(|version| version == self.version)
     }
+}
+
+/// How workspace members refer to a package. Other packages may use other versions of it.
+fn direct_references(lock: &[Package], name: String) -> Vec<String> {
+    let members = lock.iter().filter(|package| package.checksum.is_none());
+    let references = members.flat_map(|member| &member.dependencies);
+    let versioned: Vec<_> = references.filter(|it| it.starts_with(&format!("{name} "))).cloned().collect();
+    if versioned.is_empty() { vec![name] } else { versioned }
 }
 
 fn lock_packages(lock: &str) -> Vec<Package> {
