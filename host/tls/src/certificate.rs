@@ -122,12 +122,15 @@ impl Certificate {
     /// Counts and logs a failed handshake.
     pub(crate) fn handshake_failed(&self, remote: &str, error: &str) {
         count(&self.handshake_failures);
-        match self.files.role {
-            Role::Peer { .. } if self.may_warn() => {
-                tracing::warn!(remote, error, "peer TLS handshake failed")
-            }
-            _ => tracing::debug!(role = self.role(), remote, error, "TLS handshake failed"),
+        if self.is_peer() && self.may_warn() {
+            tracing::warn!(remote, error, "peer TLS handshake failed");
+        } else {
+            tracing::debug!(role = self.role(), remote, error, "TLS handshake failed");
         }
+    }
+
+    pub(crate) fn is_peer(&self) -> bool {
+        matches!(self.files.role, Role::Peer { .. })
     }
 
     /// Limits the rate of warnings.

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, rustls};
 
 /// The first byte of every TLS connection, and of no HTTP request.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -63,7 +63,11 @@ async fn open(
     match acceptor.accept(connection).await {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) => {
-            certificate.handshake_failed(&remote.to_string(), &error.to_string());
+            // A peer reports a rejection with an alert, so one that just disconnects has stopped or timed out.
+            let is_tls_error = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
+            if is_tls_error || !certificate.is_peer() {
+                certificate.handshake_failed(&remote.to_string(), &error.to_string());
+            }
             Err(error)
         }
     }
