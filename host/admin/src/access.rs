@@ -17,7 +17,7 @@ pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
             match bool::from(presented.ct_eq(token.as_bytes()) | presented.ct_eq(&equivalent)) {
                 true => Ok(()),
                 false if headers.contains_key(header::AUTHORIZATION) => reject("invalid bearer token"),
-                false => reject("missing bearer token: pass --token-file FILE to `headwater`"),
+                false => reject("missing bearer token"),
             }
         }
         // If webhooks to loopback are allowed, any client could point a subscription at this listener.
@@ -43,10 +43,7 @@ pub fn check_reader(
     }
     match *method {
         Method::GET => Ok(()),
-        _ => Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "this token is read-only: use the one in --admin-token-file",
-        )),
+        _ => Err(Problem::new(StatusCode::FORBIDDEN, "this token is read-only")),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::durations::{Condition, Durations};
 use super::node_rules::{NO_LEADER, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
-use headwater_metadata::{NodeId, StreamId, View, version};
+use headwater_metadata::{Node, NodeId, StreamId, View, version};
 use headwater_node_api::diagnosis::{ClusterProblem, Severity};
 use headwater_node_peer::{Finding, NodeReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +109,7 @@ fn quorum_at_risk(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
 
 fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
     let Evidence { here, view, voters, .. } = *evidence;
+    let has_lost_quorum = evidence.has_lost_quorum();
     let members = evidence.responses.iter().filter(move |(node, _)| !view.is_removed(**node));
     members.filter_map(move |(&node, response)| {
         let Response::Unreachable(cause) = response else { return None };
@@ -120,9 +121,10 @@ fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterPro
             (false, false) => " (evicted)",
         };
         let message = format!("node {node}{role} is unreachable from node {here}: {cause}");
-        let remedy = format!(
-            "start node {node} or repair the network; if it is gone for good, run `headwater remove {node}`"
-        );
+        let mut remedy = format!("start node {node} or repair the network");
+        if !has_lost_quorum {
+            remedy += &format!("; if it is gone for good, run `headwater remove {node}`");
+        }
         // Without a vote or a session, nothing depends on the node.
         let is_error = is_voter || has_session;
         Some(problem(Some(node), Finding { is_error, ..error("node_unreachable", message, remedy) }))
@@ -207,6 +209,16 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = "see the reasons in `headwater rebalance --status`, then start, undrain or label a node";
         warning("streams_refused", format!("the policy permits no available node for {list}"), remedy)
     });
+    let is_excluded = |node: &Node| node.draining || node.slots == 0;
+    let sessions = || view.nodes().filter(|node| node.live.is_some());
+    let no_candidate = (sessions().next().is_some() && sessions().all(is_excluded)).then(|| {
+        let message = "every running node is draining or has no slots, so no stream can be placed".to_owned();
+        error(
+            "no_candidate",
+            message,
+            "run `headwater undrain ID` or `headwater slots ID 1`, or start another node",
+        )
+    });
     // A new cluster gets its version just before its first node.
     let unfinalized = (view.version() < version::LATEST && view.nodes().next().is_some()).then(|| {
         let (current, latest) = (view.version(), version::LATEST);
@@ -214,7 +226,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
         warning("upgrade_unfinalized", message, remedy)
     });
-    let findings = [damaged, refused, unfinalized].into_iter().flatten();
+    let findings = [damaged, no_candidate, refused, unfinalized].into_iter().flatten();
     stuck_recoveries(evidence).chain(findings.map(|finding| problem(None, finding))).collect()
 }
 

@@ -104,6 +104,7 @@ fn missing_voters_endanger_and_then_lose_the_quorum() {
     case.report(2).findings.push(error(NO_LEADER, String::new(), ""));
     case.expect(&["error quorum_lost", "error node_unreachable 1", "error node_unreachable 3"]);
     case.expect_text("cannot reach nodes 1, 3");
+    assert!(case.problems().iter().all(|it| !it.remedy.contains("remove")), "removal needs a quorum");
 
     let mut five = Case::new(5);
     five.voters.extend([NodeId(4), NodeId(5)]);
@@ -175,6 +176,18 @@ fn damaged_streams_are_named_until_the_loss_is_accepted_or_they_are_deleted() {
     case.propose(Command::AcceptLoss { stream: first, epoch, now_ms: 0 });
     case.expect_text("1 stream: /b");
     case.propose(Command::DeleteStream { stream: second, epoch });
+    case.expect(&[]);
+}
+
+#[test]
+fn some_node_must_accept_streams() {
+    let set = |node, slots, draining| Command::SetNode { node: NodeId(node), slots, labels: None, draining };
+    let mut case = Case::new(2);
+    case.propose(set(1, None, Some(true)));
+    case.expect(&[]);
+    case.propose(set(2, Some(0), None));
+    case.expect(&["error no_candidate"]);
+    case.propose(set(1, None, Some(false)));
     case.expect(&[]);
 }
 

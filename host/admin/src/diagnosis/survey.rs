@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use headwater_metadata::{NodeId, View};
 use headwater_node_api::diagnosis::ClusterProblem;
 use headwater_node_peer::RpcError;
+use headwater_raft::PeerError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub struct Revision {
     activation: u64,
     damaged_streams: usize,
     removed_nodes: usize,
+    has_candidate: bool,
 }
 
 impl Revision {
@@ -35,6 +37,7 @@ impl Revision {
             version: view.version(),
             activation: view.active_policy().index,
             damaged_streams: view.damaged().len(),
+            has_candidate: view.has_candidate(),
             removed_nodes: view.nodes().filter(|node| view.is_removed(node.id)).count(),
         }
     }
@@ -80,6 +83,10 @@ async fn request(state: &AdminState, node: NodeId) -> (NodeId, Response) {
         if node == state.node { Ok(state.diagnosis.report().await) } else { state.peers.report(node).await };
     let response = match result {
         Ok(report) => Response::Report(report, sent..state.env.clock.monotonic()),
+        // The transport's own message is only "http2 error".
+        Err(RpcError::Transport(PeerError::Broken { peer, .. })) => {
+            Response::Unreachable(format!("{peer} stopped responding"))
+        }
         Err(error @ (RpcError::Timeout | RpcError::Transport(_))) => Response::Unreachable(error.to_string()),
         Err(_) => Response::NoReport,
     };

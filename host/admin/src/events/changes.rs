@@ -74,8 +74,7 @@ fn node_changes(old: Option<&Node>, new: &Node, view: &View) -> Vec<String> {
     let Some(old) = old else { return vec!["joined".to_owned()] };
     let is_stopping = |node: &Node| node.live.as_ref().is_some_and(|live| live.leaving);
     let session = match (old.session(), new.session()) {
-        (None, Some(_)) => Some("registered again"),
-        (Some(before), Some(now)) if before != now => Some("restarted"),
+        (before, Some(now)) if before != Some(now) => Some("registered a new session"),
         (Some(ended), None) => Some(match view.retired(ended).map(|retired| retired.why) {
             Some(RetiredBy::Silent) => "was evicted after missed heartbeats",
             _ if is_stopping(old) => "stopped",
