@@ -291,6 +291,15 @@ fn dev_demo_labels_nodes_and_keeps_appending() {
         .await?;
         dev.interrupt()?;
         ensure!(dev.ended().await? == Some(0) && dev.said().contains(" --demo`"), "{}", dev.said());
+
+        let dev = Dev::start_with(&folder, dev.port, &["--demo"])?;
+        eventually("an even placement", || async {
+            let nodes = client.get(format!("{url}admin/nodes")).send().await?.json()?;
+            ensure!(dev.said().contains("Ctrl-C") && (0..3).all(|at| nodes[at]["opened"] == 20), "{nodes}");
+            Ok(())
+        })
+        .await?;
+        drop(dev);
         Ok(fs::remove_dir_all(folder)?)
     });
 }

@@ -7,6 +7,7 @@ use futures_util::future::{join_all, try_join_all};
 use headwater_client::Stream;
 use headwater_env::Env;
 use headwater_node_api::nodes::{Node, UpdateNodeRequest};
+use headwater_node_api::rebalance::RebalanceRequest;
 use serde_json::json;
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ impl Demo {
             });
             streams.extend(try_join_all(opened).await?);
         }
+        // After a restart, the first node to be asked has reopened all streams.
+        admin.submit("/admin/rebalance", &RebalanceRequest::default()).await?;
         Ok(Demo(streams))
     }
 
