@@ -38,6 +38,8 @@ await inBrowser(async (page) => {
   step("activate")
   await button(page, "Activate…").click()
   await confirm(page, "Activate")
+  // The button that had the focus is gone.
+  await page.locator("main:focus").waitFor()
 
   step("rebalance")
   await button(page, "Rebalance…").click()

@@ -23,6 +23,12 @@ interface Props {
   minTop: number
 }
 
+/** Without samples, uPlot passes null bounds. */
+function timeRange(first: number | null, last: number | null): [number, number] {
+  const end = last ?? Date.now() / 1000
+  return [Math.min(first ?? end, end - MIN_SECONDS), end]
+}
+
 /** A time series, below the figures of its latest sample or of the one under the pointer. */
 export function Chart({ samples, series, formatAxis, minTop }: Props) {
   const container = useRef<HTMLDivElement>(null)
@@ -46,7 +52,7 @@ export function Chart({ samples, series, formatAxis, minTop }: Props) {
       legend: { show: false },
       cursor: { y: false, drag: { x: false, y: false } },
       scales: {
-        x: { range: (_, first, last) => [Math.min(first, last - MIN_SECONDS), last] },
+        x: { range: (_, first, last) => timeRange(first, last) },
         y: { range: (_, __, highest) => [0, Math.max(minTop, highest * 1.15)] },
       },
       axes: [

@@ -12,6 +12,7 @@ import { Message, Text } from "../ui/Text"
 import { nodeStatus } from "./nodeStatus"
 
 export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
+  const accepting = nodes.data?.filter(({ state, slots }) => state === "registered" && slots > 0) ?? []
   return (
     <Card title="Nodes" source={nodes}>
       <Table
@@ -29,14 +30,20 @@ export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
         ]}
       >
         {nodes.data?.map((node) => (
-          <Row key={node.id} node={node} />
+          <Row key={node.id} node={node} isLast={accepting.length === 1 && accepting[0] === node} />
         ))}
       </Table>
     </Card>
   )
 }
 
-function Row({ node }: { node: Node }) {
+interface Props {
+  node: Node
+  /** No other node accepts streams. */
+  isLast: boolean
+}
+
+function Row({ node, isLast }: Props) {
   const session = useSession()
   const { label, tone, isUp } = nodeStatus(node, session)
   const load = isUp ? node.load : null
@@ -76,7 +83,7 @@ function Row({ node }: { node: Node }) {
       <td class="number wide">{load ? bytes(load.memory) : "–"}</td>
       <td class="controls">
         {node.state !== "removed" && (
-          <Action label={`${verb} node ${node.id}`} onClick={() => ask(<DrainDialog node={node} />)}>
+          <Action label={`${verb} node ${node.id}`} onClick={() => ask(<DrainDialog node={node} isLast={isLast} />)}>
             {verb}…
           </Action>
         )}
@@ -85,7 +92,7 @@ function Row({ node }: { node: Node }) {
   )
 }
 
-function DrainDialog({ node: { id, draining, assigned } }: { node: Node }) {
+function DrainDialog({ node: { id, draining, assigned }, isLast }: Props) {
   const verb = draining ? "Undrain" : "Drain"
   const confirm = async () => {
     await change("POST", `nodes/${id}`, { draining: !draining })
@@ -96,7 +103,9 @@ function DrainDialog({ node: { id, draining, assigned } }: { node: Node }) {
       <p>
         {draining
           ? "It accepts streams again and its pending transfers are cancelled. Streams that have left return only in a rebalance."
-          : `Its ${plural(assigned, "stream")} will move to other nodes, and it gets no new ones until you undrain it.`}
+          : isLast
+            ? "No other node accepts streams. Its streams cannot move, and new streams will get 503 until you undrain a node."
+            : `Its ${plural(assigned, "stream")} will move to other nodes, and it gets no new ones until you undrain it.`}
       </p>
     </Confirm>
   )

@@ -13,17 +13,18 @@ const LEGEND = [
 ]
 
 export function Placement({ nodes }: { nodes: Resource<Node[]> }) {
-  const { hasQuorum } = useSession()
+  const { hasQuorum, cluster } = useSession()
   const progress = useRebalance()
   const shares = fairShares(nodes.data ?? [])
   const columns = shares.map(({ node, share, isSkewed }) => {
     const excess = isSkewed ? Math.max(0, node.assigned - Math.round(share)) : 0
     return { id: node.id, share, labels: node.labels, counts: [node.assigned - excess, excess] }
   })
+  const policy = cluster.data?.policy.name ?? "native"
   return (
     <Card
       title="Placement"
-      subtitle={nodes.data && (hasQuorum ? describe(shares) : "Last known, before the quorum was lost.")}
+      subtitle={nodes.data && (hasQuorum ? describe(shares, policy) : "Last known, before the quorum was lost.")}
       source={nodes}
       actions={<RebalanceButton />}
     >
@@ -34,13 +35,15 @@ export function Placement({ nodes }: { nodes: Resource<Node[]> }) {
   )
 }
 
-function describe(shares: Share[]): string {
+function describe(shares: Share[], policy: string): string {
   const distance = ({ node, share }: Share) => Math.abs(node.assigned - share)
   const skewed = shares.filter((it) => it.isSkewed).sort((a, b) => distance(b) - distance(a))
   const [worst] = skewed
   if (!worst) return "Even: every node is close to its share by slots."
   const { node, share } = worst
-  const summary = `${skewed.length} of ${shares.length} nodes ${skewed.length === 1 ? "is" : "are"} off their share.`
+  const summary = `${skewed.length} of ${shares.length} nodes ${skewed.length === 1 ? "is off its" : "are off their"} share.`
   if (share === 0) return `${summary} Node ${node.id} takes no streams but still has ${count(node.assigned)}.`
-  return `${summary} Node ${node.id} is ${percent(distance(worst) / share)} ${node.assigned > share ? "above" : "below"}.`
+  const worstCase = `Node ${node.id} is ${percent(distance(worst) / share)} ${node.assigned > share ? "above" : "below"}.`
+  const followsSlots = policy === "native" || policy === "least-ratio"
+  return `${summary} ${worstCase}${followsSlots ? "" : " The active policy may intend this."}`
 }

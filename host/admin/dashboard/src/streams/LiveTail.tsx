@@ -45,7 +45,7 @@ export function LiveTail({ name }: { name: string }) {
     </div>
   )
   return (
-    <Card title="Live tail" source={tail} actions={[formats, actions]}>
+    <Card title="Live tail" source={tail.error?.status === 404 ? undefined : tail} actions={[formats, actions]}>
       {tail.error?.status !== 0 && <Failure error={tail.error} />}
       {payload && <Lines payload={payload} format={format} />}
     </Card>
@@ -60,7 +60,9 @@ function Lines({ payload, format }: { payload: Payload; format: Format }) {
     return (
       <>
         {isPartial && <p class="muted">Earlier data is not shown.</p>}
-        {lines.length === 0 && <p class="muted">No data yet.</p>}
+        {lines.length === 0 && (
+          <p class="muted">{isPartial ? "The last message is larger than 64 KiB." : "No data yet."}</p>
+        )}
         {lines.map((line) => (
           <div class="line">
             <Text>{line}</Text>

@@ -1,5 +1,5 @@
 import { Fragment, type ComponentChildren, type VNode } from "preact"
-import { useId, useLayoutEffect, useRef } from "preact/hooks"
+import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks"
 import { toApiError } from "../api/client"
 import { Store, useStore } from "../lib/store"
 import { useTask } from "./action"
@@ -17,6 +17,17 @@ export function ask(dialog: VNode) {
 export function DialogHost() {
   const shown = useStore(current)
   useLayoutEffect(() => () => current.set(null), [])
+  // The browser refocuses the button that opened a dialog, but the action may have removed or disabled it.
+  useEffect(() => {
+    const main = document.querySelector("main")
+    if (shown || !main || opened === 0) return undefined
+    const observer = new MutationObserver(() => {
+      const focused = document.activeElement
+      if (focused === document.body || focused?.matches(":disabled")) main.focus({ preventScroll: true })
+    })
+    observer.observe(main, { subtree: true, childList: true, attributeFilter: ["disabled"] })
+    return () => observer.disconnect()
+  }, [shown])
   return shown && <Fragment key={shown.key}>{shown.dialog}</Fragment>
 }
 
