@@ -9,6 +9,7 @@ from pathlib import Path
 
 import disk
 import footprint
+import monitoring
 import s3
 import security
 from settings import RESULTS, TARGET, Row, Settings, show
@@ -22,6 +23,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "memory": footprint.memory,
     "tokens": partial(security.costs, security.TOKENS, 60),
     "transports": partial(security.costs, security.TRANSPORTS, 24),
+    "monitoring": monitoring.costs,
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
@@ -41,13 +43,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__)
     parser.add_argument("names", nargs="+", choices=[*BENCHMARKS, "charts"])
     parser.add_argument("--binary", type=Path, default=TARGET / "release/headwater")
+    parser.add_argument("--baseline", type=Path, help="another build for `monitoring`")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
     parser.add_argument("--streams", type=int, help="number of streams for `streams`")
     args = parser.parse_args()
-    if not args.binary.is_file():
-        parser.error(f"{args.binary} does not exist: run `cargo build --release`")
-    settings = Settings(args.binary.resolve(), args.rounds, args.seconds, args.streams)
+    for binary in (args.binary, args.baseline):
+        if binary and not binary.is_file():
+            parser.error(f"{binary} does not exist: run `cargo build --release`")
+    settings = Settings(
+        args.binary.resolve(),
+        args.baseline and args.baseline.resolve(),
+        args.rounds,
+        args.seconds,
+        args.streams,
+    )
     RESULTS.mkdir(parents=True, exist_ok=True)
     for name in args.names:
         if name == "charts":

@@ -2,34 +2,16 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import mean, stdev
 
 import load
-from servers import Server, Testbed
+from compare import STREAMS, Variant, compare
+from servers import Testbed
 from settings import Row, Settings
 
-CONNECTIONS = STREAMS = 64
 # Tokens, TLS and forwarding. The first is the baseline and the second shows the noise.
 TOKENS = (0, 0, 0), (0, 0, 0), (1, 0, 0)
 TRANSPORTS = (0, 0, 0), (0, 0, 0), (0, 1, 0), (0, 0, 1), (1, 1, 1)
-
-
-@dataclass
-class Variant:
-    """A cluster whose last node receives the load and whose first owns the streams."""
-
-    nodes: list[Server]
-    headers: dict[str, str]
-    rounds: list[Row] = field(default_factory=list)
-
-    async def run(self, seconds: int) -> Row:
-        url = self.nodes[-1].url
-        return await load.wrk(url, CONNECTIONS, STREAMS, seconds, self.headers)
-
-    def cpu_seconds(self) -> float:
-        return sum(node.cpu_seconds() for node in self.nodes)
 
 
 async def create_certificates(directory: Path) -> list[str]:
@@ -74,22 +56,6 @@ async def costs(
         for features in table:
             testbed = stack.enter_context(Testbed())
             variants.append(await start(testbed, settings.binary, *features))
-            await variants[-1].run(3)
-        before = [variant.cpu_seconds() for variant in variants]
-        for number in range(settings.rounds or rounds):
-            first = number % len(variants)
-            for variant in variants[first:] + variants[:first]:
-                variant.rounds.append(await variant.run(settings.seconds or 1))
-        for (tokens, tls, forward), variant, cpu in zip(table, variants, before):
-            pairs = zip(variant.rounds, variants[0].rounds, strict=True)
-            ratios = [own["rate"] / baseline["rate"] for own, baseline in pairs]
-            requests = sum(row["requests"] for row in variant.rounds)
-            yield {
-                "tokens": tokens,
-                "tls": tls,
-                "forward": forward,
-                "rate": mean(row["rate"] for row in variant.rounds),
-                "ratio": mean(ratios),
-                "standard_error": stdev(ratios) / len(ratios) ** 0.5,
-                "cpu_us": (variant.cpu_seconds() - cpu) * 1e6 / requests,
-            }
+        rows = await compare(variants, rounds, settings)
+        for (tokens, tls, forward), row in zip(table, rows):
+            yield {"tokens": tokens, "tls": tls, "forward": forward} | row

@@ -17,6 +17,7 @@ class Settings:
     """Command-line options. `None` selects the benchmark's default."""
 
     binary: Path
+    baseline: Path | None
     rounds: int | None
     seconds: int | None
     streams: int | None
