@@ -169,12 +169,15 @@ impl Rollout {
 /// Writes entries until the leader has purged the part of its log that a stopped node needs.
 async fn compact_log(leader: &Node) -> Result<()> {
     let admin = leader.admin();
-    let built = || admin.metric("headwater_raft_snapshots_built_total");
-    // A leader retains the entries of a member that responded recently for ten snapshots.
-    let goal = built().await? + 12.0;
-    while built().await? < goal {
-        for round in 0..SNAPSHOT_EVERY / 4 {
-            admin.set_node(leader.id(), &json!({ "labels": { "round": round.to_string() } })).await?;
+    // A leader retains the entries of a member that responded recently for ten snapshots. After that, it
+    // still postpones a purge while it is trying to send them.
+    for (metric, more) in [("snapshots_built", 12.0), ("log_purges", 1.0)] {
+        let metric = format!("headwater_raft_{metric}_total");
+        let goal = admin.metric(&metric).await? + more;
+        while admin.metric(&metric).await? < goal {
+            for round in 0..SNAPSHOT_EVERY / 4 {
+                admin.set_node(leader.id(), &json!({ "labels": { "round": round.to_string() } })).await?;
+            }
         }
     }
     Ok(())
