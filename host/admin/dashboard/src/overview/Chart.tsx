@@ -23,10 +23,10 @@ interface Props {
   minTop: number
 }
 
-/** Without samples, uPlot passes null bounds. */
-function timeRange(first: number | null, last: number | null): [number, number] {
-  const end = last ?? Date.now() / 1000
-  return [Math.min(first ?? end, end - MIN_SECONDS), end]
+/** Ignores the bounds that uPlot proposes, which span years for a single sample. */
+function timeRange({ data: [times] }: uPlot): [number, number] {
+  const end = times[times.length - 1] ?? Date.now() / 1000
+  return [Math.min(times[0] ?? end, end - MIN_SECONDS), end]
 }
 
 /** A time series, below the figures of its latest sample or of the one under the pointer. */
@@ -52,7 +52,7 @@ export function Chart({ samples, series, formatAxis, minTop }: Props) {
       legend: { show: false },
       cursor: { y: false, drag: { x: false, y: false } },
       scales: {
-        x: { range: (_, first, last) => timeRange(first, last) },
+        x: { range: timeRange },
         y: { range: (_, __, highest) => [0, Math.max(minTop, highest * 1.15)] },
       },
       axes: [
