@@ -3,6 +3,7 @@
 use crate::harness::*;
 use headwater_env::faults;
 use headwater_env::sim::World;
+use headwater_metadata::version::LATEST;
 use headwater_metadata::{Command, NodeId, Outcome, Rejection};
 use headwater_raft::*;
 use std::time::Duration;
@@ -61,7 +62,7 @@ fn bootstrap_version_survives_a_crash_before_the_first_registration() {
         let new = start_bare(world, "n1", &setup).await.unwrap().0;
         let old = with_fault(OLD_BUILD, start_bare(world, "n2", &setup)).await.unwrap().0;
         until(|| new.status().applied > 0 && old.status().applied > 0).await;
-        for (name, version) in [("n1", 15), ("n2", 14)] {
+        for (name, version) in [("n1", LATEST), ("n2", 14)] {
             world.crash(name);
             assert_eq!(start(world, name, &setup).await.metadata.view().version(), version);
         }
@@ -91,21 +92,21 @@ fn finalize_queries_the_running_processes() {
         start_bare(world, "n3", &setup).await.unwrap();
         assert!(blockers(&two).await.starts_with("node 3 has not registered"));
 
-        // The registration now claims version 15, but the process is rolled back.
+        // The registration now claims the newest version, but the process is rolled back.
         restart("n3").await;
         world.kill("n3");
         with_fault(OLD_BUILD, start_bare(world, "n3", &setup)).await.unwrap();
         assert!(blockers(&two).await.starts_with("node 3 supports only"));
         let status = two.metadata.upgrade_status().await;
         let newest: Vec<_> = status.nodes.into_iter().map(|node| node.supported.unwrap().max).collect();
-        assert_eq!((status.version, newest), (14, vec![15, 15, 14]));
+        assert_eq!((status.version, newest), (14, vec![LATEST, LATEST, 14]));
 
         let three = restart("n3").await;
         let results = tokio::join!(one.metadata.finalize_upgrade(), three.metadata.finalize_upgrade());
-        assert_eq!(results, (Ok(15), Ok(15)));
+        assert_eq!(results, (Ok(LATEST), Ok(LATEST)));
         assert_converged(&[&one, &two, &three]).await;
         world.kill("n3");
-        assert_eq!(two.metadata.finalize_upgrade().await, Ok(15));
+        assert_eq!(two.metadata.finalize_upgrade().await, Ok(LATEST));
     });
 }
 
@@ -132,7 +133,7 @@ fn old_builds_are_refused_and_lagging_new_builds_catch_up() {
             let (nodes, setup) = with_fault(OLD_CLUSTER, three(world, short_log)).await;
             assert_converged(&nodes.iter().collect::<Vec<_>>()).await;
             let last = nodes[0].metadata.status().last_log;
-            assert_eq!(finalize_during(&nodes[1], async { world.crash("n3") }).await.0, Ok(15));
+            assert_eq!(finalize_during(&nodes[1], async { world.crash("n3") }).await.0, Ok(LATEST));
 
             world.crash("n2");
             let error = with_fault(OLD_BUILD, start_bare(world, "n2", &setup)).await.err().unwrap();
@@ -145,7 +146,7 @@ fn old_builds_are_refused_and_lagging_new_builds_catch_up() {
             let via_leader = Setup { join: vec!["n1:4637".into()], ..setup.clone() };
             let error = with_fault(OLD_BUILD, start_bare(world, "n4", &via_leader)).await.err().unwrap();
             assert!(
-                matches!(&error, StartError::Refused(why) if why.contains("is at version 15")),
+                matches!(&error, StartError::Refused(why) if why.contains(&format!("is at version {LATEST}"))),
                 "{error}"
             );
 
@@ -169,7 +170,7 @@ fn no_member_joins_between_the_check_and_the_upgrade() {
         let setup = Setup { change: |options| options.join_deadline = Duration::from_secs(2), ..setup };
         let join = with_fault(OLD_BUILD, start_bare(world, "n4", &setup));
         let (finalized, joined) = finalize_during(&nodes[1], join).await;
-        assert_eq!(finalized, Ok(15));
+        assert_eq!(finalized, Ok(LATEST));
         assert!(matches!(joined, Err(StartError::Join(why)) if why.contains("upgrade is being finalized")));
         assert_eq!(nodes[0].metadata.status().learners, []);
     });
@@ -189,7 +190,7 @@ fn rollback_between_the_check_and_the_upgrade_rejects_it() {
         until(|| matches!(*old.metadata.fatal().borrow(), Some(Fatal::Version(_)))).await;
         world.kill("n3");
         sleep(Duration::from_millis(1)).await;
-        assert_eq!(start(world, "n3", &setup).await.metadata.finalize_upgrade().await, Ok(15));
+        assert_eq!(start(world, "n3", &setup).await.metadata.finalize_upgrade().await, Ok(LATEST));
     });
 }
 
@@ -206,7 +207,7 @@ fn proposal_retried_across_the_upgrade_applies_once() {
         };
         let finalize = async {
             let applied = until(|| leader.metadata.view().stream_by_name("/once").is_some());
-            assert_eq!(finalize_during(leader, applied).await.0, Ok(15));
+            assert_eq!(finalize_during(leader, applied).await.0, Ok(LATEST));
             let upgraded_at = leader.metadata.view().index();
             world.reset("n1", "n3");
             world.heal("n1", "n3");

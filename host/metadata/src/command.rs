@@ -11,6 +11,7 @@ use crate::model::*;
 use crate::pin::PinCommand;
 use crate::records::Needs;
 use crate::subscription::command::{Subscribe, Subscribed, SubscriptionError};
+use crate::wal_store::WalStore;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -368,6 +369,8 @@ pub enum Command {
     },
     /// Changes the access tokens or the keys of signed URLs.
     Access(AccessCommand),
+    /// Records that the proposer's WAL is in a separate store. A session does so once, before it opens a stream.
+    UseWalStore(WalStore),
 }
 
 /// The parameters of a new stream.
@@ -689,6 +692,9 @@ pub enum Rejection {
     /// The table of tokens is full.
     #[error("cannot store more than {MAX_TOKENS} tokens: revoke some, or use JWTs")]
     TooManyTokens,
+    /// The session already has a WAL in another store.
+    #[error("session {0} cannot move its WAL to another store: restart the node")]
+    WalInUse(Session),
 }
 
 /// The state of a session.

@@ -50,6 +50,7 @@ mod tests;
 #[doc(hidden)]
 pub mod version;
 mod view;
+mod wal_store;
 
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
@@ -71,3 +72,5 @@ pub use subscription::command::*;
 pub use subscription::glob;
 pub use subscription::model::*;
 pub use view::{Assigned, Effective, View};
+#[doc(hidden)]
+pub use wal_store::{MAX_WAL_STORE_URL, WalStore};

@@ -19,6 +19,7 @@ use crate::removal::Removal;
 use crate::state::State;
 use crate::subscription::model::{SigningKey, Subscription};
 use crate::version::{self, V14, V15};
+use crate::wal_store::WalStore;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
@@ -85,6 +86,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             tokens: state.tokens.map().clone().into_iter().collect(),
             revocations: state.revocations,
             url_keys: state.url_keys.map().clone().into_iter().collect(),
+            wal_stores: state.wal_stores.map().clone().into_iter().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -189,6 +191,7 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.tokens = image.added.tokens.into_iter().collect();
     state.revocations = image.added.revocations;
     state.url_keys = image.added.url_keys.into_iter().collect();
+    state.wal_stores = image.added.wal_stores.into_iter().collect();
     state
 }
 
@@ -253,6 +256,7 @@ extension! {
         16 => tokens: Vec<(TokenId, Arc<Token>)>,
         17 => revocations: u64,
         18 => url_keys: Vec<(u64, UrlKey)>,
+        19 => wal_stores: Vec<(Session, WalStore)>,
     }
 }
 

@@ -20,6 +20,7 @@ use crate::removal::Removal;
 use crate::subscription::follow::Following;
 use crate::subscription::model::{SigningKey, Subscription};
 use crate::version::V14;
+use crate::wal_store::WalStore;
 use imbl::{OrdMap, OrdSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub struct State {
     pub(crate) retired: Table<Session, Retired>,
     pub(crate) removed: Table<NodeId, Removal>,
     pub(crate) addresses: Table<NodeId, Addresses>,
+    pub(crate) wal_stores: Table<Session, WalStore>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     pub(crate) unlinked: Table<ObjectKey, ()>,
@@ -152,6 +154,7 @@ impl State {
             retired: Table::new(),
             removed: Table::new(),
             addresses: Table::new(),
+            wal_stores: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             unlinked: Table::new(),
@@ -188,6 +191,7 @@ impl State {
         sums.add(self.retired.sums());
         sums.add(self.removed.sums());
         sums.add(self.addresses.sums());
+        sums.add(self.wal_stores.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());

@@ -8,8 +8,10 @@ use crate::state::State;
 pub const V14: u32 = 14;
 /// The first version with an extensible encoding.
 pub const V15: u32 = 15;
+/// Adds separate WAL stores, batched forwarding and shared live reads.
+pub const V16: u32 = 16;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V15;
+pub const LATEST: u32 = V16;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {
@@ -92,6 +94,7 @@ impl Command {
             ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
+            UseWalStore(_) => V16,
         }
     }
 }

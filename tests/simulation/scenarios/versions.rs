@@ -24,7 +24,7 @@ async fn start_at_version_14(cluster: &mut Cluster) -> Result<Load> {
 }
 
 async fn finalize_and_verify(cluster: &Cluster, load: Load) -> Result<()> {
-    ensure!(cluster.parts(2).metadata.finalize_upgrade().await? == 15);
+    ensure!(cluster.parts(2).metadata.finalize_upgrade().await? == LATEST);
     cluster.open_stream("/after").await?;
     load.progress(10).await?;
     cluster.verify_load(load).await
@@ -66,7 +66,10 @@ fn leader_crash_at_each_step_of_finalizing_loses_nothing() {
             cluster.wait_for_crash(leader).await;
             cluster.restart(leader).await?;
             let version = cluster.parts(leader).metadata.view().version();
-            ensure!(version == if point.ends_with("checked") { 14 } else { 15 }, "{version} after {point}");
+            ensure!(
+                version == if point.ends_with("checked") { 14 } else { LATEST },
+                "{version} after {point}"
+            );
             finalize_and_verify(cluster, load).await
         });
     }
@@ -105,11 +108,11 @@ fn member_that_missed_the_upgrade_catches_up() {
             cluster.isolate(lagging);
             cluster.fail_point(leader, point, "off");
         });
-        ensure!(finalized? == 15 && cluster.parts(lagging).metadata.view().version() == 14);
+        ensure!(finalized? == LATEST && cluster.parts(lagging).metadata.view().version() == 14);
         // The next leader needs the vote of the lagging member.
         cluster.power_cut(leader);
         cluster.rejoin(lagging);
-        until(|| cluster.parts(lagging).metadata.view().version() == 15).await;
+        until(|| cluster.parts(lagging).metadata.view().version() == LATEST).await;
         cluster.restart(leader).await?;
         finalize_and_verify(cluster, load).await
     });

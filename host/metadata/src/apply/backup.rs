@@ -40,6 +40,7 @@ impl State {
             self.change_subscription(id, &[], |subscription| subscription.wake = None);
         }
         self.retired = Table::new();
+        self.wal_stores = Table::new();
         self.derived.unrecovered.clear();
         self.unlinked = Table::new();
         self.clear_pins();

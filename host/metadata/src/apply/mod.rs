@@ -24,6 +24,7 @@ mod subscriptions;
 mod transfer;
 mod trim;
 mod upgrade;
+mod wal_store;
 
 use crate::command::*;
 use crate::decision::{Config, Settings, Trigger};
@@ -263,6 +264,7 @@ impl Apply<'_> {
             ReadmitNode { node } => self.readmit_node(*node),
             PruneSessions { sessions } => self.prune_sessions(sessions),
             Advertise { addresses } => self.advertise(addresses),
+            UseWalStore(store) => self.use_wal_store(store),
             Access(command) => self.access(command),
             Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),

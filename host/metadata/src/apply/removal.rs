@@ -36,6 +36,7 @@ impl Apply<'_> {
         for session in sessions {
             if self.state.retired(*session).is_some_and(|ended| self.state.is_prunable(ended)) {
                 self.state.retired.remove(session);
+                self.state.wal_stores.remove(session);
                 done = Done::Applied(Answer::Done);
             }
         }

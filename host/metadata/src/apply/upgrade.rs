@@ -3,6 +3,7 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::state::State;
+use crate::version::V15;
 
 /// Checks the sessions again, because an older build may have registered since the leader's check.
 pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
@@ -14,8 +15,10 @@ pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
     }
     let before = state.clone();
     state.version = version;
-    state.reindex_subscriptions(&before);
-    state.first_v15_stream.get_or_insert(state.next_stream);
+    if before.version < V15 {
+        state.reindex_subscriptions(&before);
+        state.first_v15_stream = Some(state.next_stream);
+    }
     Ok(Done::Applied(Answer::Done))
 }
 

@@ -26,6 +26,7 @@ mod subscriptions;
 mod transfers;
 mod trims;
 mod upgrades;
+mod wal_stores;
 
 use crate::decision::{PlaceRequest, Verdict};
 use crate::*;

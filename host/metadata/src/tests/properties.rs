@@ -288,7 +288,10 @@ fn run_steps(steps: &[Step], enforced: bool) -> (Cluster, Writer) {
     let mut cluster = Cluster::default();
     let mut writer = Writer::default();
     for node in 1..=NODES {
-        let register = Register { info: NodeInfo { protocol: 2, ..info(node, 1) }, ..registration(node, 1) };
+        let register = Register {
+            info: NodeInfo { protocol: version::to_protocol(version::LATEST).into(), ..info(node, 1) },
+            ..registration(node, 1)
+        };
         writer.entries.push(Entry::Register(register.clone()));
         applied(cluster.register(register));
     }

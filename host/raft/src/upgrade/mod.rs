@@ -19,5 +19,8 @@ pub(crate) fn bootstrap_version(max: u32) -> u32 {
     headwater_env::fail_point_blocking!("raft.bootstrap.v14", {
         return version::V14;
     });
+    headwater_env::fail_point_blocking!("raft.bootstrap.v15", {
+        return version::V15;
+    });
     max
 }

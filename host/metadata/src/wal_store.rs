@@ -1,0 +1,37 @@
+//! The location of a session's WAL, if that is not the shared store.
+
+use crate::digest::{EntryHash, Sums, hash};
+use crate::model::Session;
+use crate::state::State;
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of a WAL store's URL.
+pub const MAX_WAL_STORE_URL: usize = 2048;
+
+/// A separate store for WALs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalStore {
+    /// The random id that the store holds. It identifies the store, which may have many addresses.
+    pub id: u128,
+    /// The address that the session used, without credentials.
+    pub url: String,
+}
+
+impl EntryHash<Session> for WalStore {
+    fn hash_entry(&self, session: &Session) -> Sums {
+        Sums::fencing(hash("wal store", &(session, self)))
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    /// Where a session's WAL is. `None` means the shared store. Known until the session is pruned.
+    pub fn wal_store(&self, session: Session) -> Option<&WalStore> {
+        self.wal_stores.get(&session)
+    }
+
+    /// All live and retired sessions that have a separate WAL store.
+    pub fn wal_stores(&self) -> impl Iterator<Item = (Session, &WalStore)> {
+        self.wal_stores.map().iter().map(|(session, store)| (*session, store))
+    }
+}
