@@ -3,11 +3,10 @@
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from statistics import median
 
 import load
 from servers import Server, Testbed
-from settings import HERE, Row, Settings, show
+from settings import Row, Settings, medians, show
 
 
 async def compare(
@@ -15,7 +14,7 @@ async def compare(
 ) -> Row:
     """Alternates between fresh servers. Returns medians, and their ratio for `key`."""
     runs: dict[str, list[Row]] = {"headwater": [], "electric": []}
-    for number in range(settings.rounds or 5):
+    for number in range(settings.repetitions(5)):
         for name in sorted(runs, reverse=number % 2 == 1):
             with Testbed() as testbed:
                 if name == "electric":
@@ -24,24 +23,28 @@ async def compare(
                     [server] = await testbed.cluster(settings.binary, 1)
                 runs[name].append(await workload(server))
                 show(f"  {name}", runs[name][-1])
-    row = {
-        f"{name}_{column}": median(run[column] for run in rows)
-        for name, rows in runs.items()
-        for column in rows[0]
-    }
+    row = medians(runs)
     return {"ratio": row[f"headwater_{key}"] / row[f"electric_{key}"]} | row
 
 
+APPEND_LOADS = (1, 64), (16, 64), (64, 64), (256, 64), (256, 10_000)
+
+
 async def appends(settings: Settings) -> AsyncIterator[Row]:
+    warm_up, seconds = (1, 2) if settings.quick else (2, 3)
+
     async def workload(connections: int, streams: int, server: Server) -> Row:
         await load.create(server.url, streams)
-        await load.wrk(server.url, connections, streams, 3)
+        await load.wrk(server.url, connections, streams, warm_up)
         before = server.cpu_seconds()
-        row = await load.wrk(server.url, connections, streams, settings.seconds or 5)
+        duration = settings.seconds or seconds
+        row = await load.wrk(server.url, connections, streams, duration)
         row["cpu_us"] = (server.cpu_seconds() - before) * 1e6 / row.pop("requests")
         return row
 
-    for connections, streams in (1, 64), (16, 64), (64, 64), (256, 64), (256, 10_000):
+    for connections, streams in APPEND_LOADS:
+        if not settings.selects(connections) or settings.streams not in (None, streams):
+            continue
         row = await compare(settings, "rate", partial(workload, connections, streams))
         yield {"connections": connections, "streams": streams, **row}
 
@@ -52,16 +55,21 @@ async def catch_up(settings: Settings) -> AsyncIterator[Row]:
         os.sync()
         return await load.read(f"{server.url}/s", mebibytes, times=5)
 
-    for mebibytes in 64, 640:
+    for mebibytes in filter(settings.selects, (64, 640)):
         row = await compare(settings, "mb_per_s", partial(workload, mebibytes))
         yield {"mib": mebibytes, **row}
 
 
 async def delivery(settings: Settings) -> AsyncIterator[Row]:
     async def workload(readers: int, count: int, server: Server) -> Row:
-        script = HERE / "delivery.mjs"
-        return await load.measure("node", script, f"{server.url}/s", readers, count)
+        async with load.sse_readers(f"{server.url}/s", readers) as deliver:
+            before = server.cpu_seconds()
+            row = await deliver(count)
+            cpu = server.cpu_seconds() - before
+        return row | {"cpu_us": cpu * 1e6 / readers / count}
 
     for readers, count in (1, 300), (1000, 60):
+        if not settings.selects(readers):
+            continue
         row = await compare(settings, "p50_ms", partial(workload, readers, count))
         yield {"readers": readers, **row}

@@ -3,6 +3,8 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from statistics import median
 
 import load
 from servers import Testbed
@@ -47,6 +49,26 @@ async def replica(settings: Settings) -> AsyncIterator[Row]:
         await load.wrk(owner.url, 256, 10_000, settings.seconds or 15)
         runs, cpu = await owner.metric(name) - runs, other.cpu_seconds() - cpu
         yield {"runs": runs, "cpu_us_per_run": cpu * 1e6 / runs}
+
+
+async def idle_readers(settings: Settings) -> AsyncIterator[Row]:
+    """The resident memory of an SSE reader that has received a few events."""
+    count, sizes = 5000, []
+    for _ in range(settings.rounds or (1 if settings.quick else 3)):
+        with Testbed() as testbed:
+            [node] = await testbed.cluster(settings.binary, 1)
+            resident = []
+            async with AsyncExitStack() as stack:
+                # The first group uses up the memory that startup has freed.
+                for name, readers in ("first", 2000), ("second", count):
+                    group = load.sse_readers(f"{node.url}/{name}", readers)
+                    deliver = await stack.enter_async_context(group)
+                    await deliver(3)
+                    # The allocator returns freed memory after a delay.
+                    await asyncio.sleep(1.5)
+                    resident.append(node.memory())
+            sizes.append((resident[1] - resident[0]) / count / 1024)
+    yield {"readers": count, "kib_each": median(sizes)}
 
 
 async def memory(settings: Settings) -> AsyncIterator[Row]:

@@ -4,7 +4,8 @@ import asyncio
 import json
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 
 import aiohttp
 from settings import HERE, MIB, Row
@@ -72,6 +73,37 @@ async def fill(url: str, mebibytes: int, connections: int = 4) -> None:
 
 async def read(url: str, mebibytes: int, times: int = 1) -> Row:
     return await measure("node", HERE / "catch-up.mjs", url, mebibytes * MIB, times)
+
+
+@asynccontextmanager
+async def sse_readers(
+    url: str, readers: int, read_url: str | None = None
+) -> AsyncIterator[Callable[[int], Awaitable[Row]]]:
+    """Connects readers. Yields a function that appends and returns the delivery delay."""
+    pipe = asyncio.subprocess.PIPE
+    arguments = str(HERE / "delivery.mjs"), url, read_url or url, str(readers)
+    process = await asyncio.create_subprocess_exec(
+        "node", *arguments, stdin=pipe, stdout=pipe
+    )
+    stdin, stdout = process.stdin, process.stdout
+    assert stdin and stdout
+
+    async def report() -> Row:
+        if not (line := await asyncio.wait_for(stdout.readline(), 120)):
+            raise RuntimeError(f"the readers of {read_url or url} failed")
+        return dict(json.loads(line))
+
+    async def deliver(appends: int) -> Row:
+        stdin.write(f"{appends}\n".encode())
+        return await report()
+
+    try:
+        await report()
+        yield deliver
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.wait()
 
 
 async def paced(

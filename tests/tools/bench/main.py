@@ -9,6 +9,7 @@ from pathlib import Path
 
 import disk
 import footprint
+import forwarding
 import monitoring
 import s3
 import security
@@ -18,6 +19,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "appends": disk.appends,
     "catch-up": disk.catch_up,
     "delivery": disk.delivery,
+    "forwarded-appends": forwarding.appends,
+    "remote-readers": forwarding.readers,
+    "idle-readers": footprint.idle_readers,
     "streams": footprint.streams,
     "replica": footprint.replica,
     "memory": footprint.memory,
@@ -46,7 +50,16 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="another build for `monitoring`")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
-    parser.add_argument("--streams", type=int, help="number of streams for `streams`")
+    parser.add_argument("--streams", type=int, help="for `streams` and `appends`")
+    parser.add_argument(
+        "--only",
+        type=int,
+        nargs="+",
+        default=(),
+        metavar="N",
+        help="only the rows with this many connections, readers or MiB",
+    )
+    parser.add_argument("--quick", action="store_true", help="fewer and shorter runs")
     args = parser.parse_args()
     for binary in (args.binary, args.baseline):
         if binary and not binary.is_file():
@@ -57,6 +70,8 @@ def main() -> None:
         args.rounds,
         args.seconds,
         args.streams,
+        args.only,
+        args.quick,
     )
     RESULTS.mkdir(parents=True, exist_ok=True)
     for name in args.names:

@@ -70,8 +70,8 @@ class Server:
         return float(text.partition(f"\n{name} ")[2].split()[0])
 
     def cpu_seconds(self) -> float:
-        stat = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2]
-        return sum(map(int, stat.split()[11:13])) / os.sysconf("SC_CLK_TCK")
+        # The id that clock_getcpuclockid(3) returns. /proc only counts in steps of 10 ms.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def memory(self, field: str = "VmRSS") -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()

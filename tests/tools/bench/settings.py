@@ -1,8 +1,10 @@
 """Paths, options and output shared by the benchmarks."""
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import median
 
 HERE = Path(__file__).resolve().parent
 TARGET = Path(os.environ["TARGET"])
@@ -21,6 +23,24 @@ class Settings:
     rounds: int | None
     seconds: int | None
     streams: int | None
+    only: Sequence[int] = ()
+    quick: bool = False
+
+    def selects(self, size: int) -> bool:
+        """Whether to measure the row with this number of connections, readers or MiB."""
+        return not self.only or size in self.only
+
+    def repetitions(self, default: int) -> int:
+        return self.rounds or (min(default, 3) if self.quick else default)
+
+
+def medians(runs: dict[str, list[Row]]) -> Row:
+    """The median of each column, prefixed with the name of its variant."""
+    return {
+        f"{name}_{column}": median(run[column] for run in rows)
+        for name, rows in runs.items()
+        for column in rows[0]
+    }
 
 
 def show(label: str, row: Row) -> None:
