@@ -7,6 +7,7 @@ import load
 from servers import Testbed, free_port
 from settings import HERE, MIB, TARGET, Row
 
+DELAY_MS = 30
 KEY, SECRET = "bench-access-key", "bench-secret-key"
 CURL_OPTIONS = [
     *("-sSf", "--no-progress-meter", "--noproxy", "*", "-o", os.devnull),
@@ -39,7 +40,7 @@ class Bucket(Testbed):
         self.spawn(
             "minio", [program, "server", f"--address=127.0.0.1:{minio}", data], minio
         )
-        proxy = ["node", str(HERE / "proxy.mjs"), str(port), str(minio), "30"]
+        proxy = ["node", str(HERE / "proxy.mjs"), str(port), str(minio), str(DELAY_MS)]
         await self.spawn("proxy", proxy, port).ready("/minio/health/cluster")
         url = f"{self.endpoint}/bench"
         await load.output("curl", *CURL_OPTIONS, "--retry", 5, "-XPUT", url)

@@ -13,6 +13,7 @@ import forwarding
 import monitoring
 import s3
 import security
+import wal_store
 from settings import RESULTS, TARGET, Row, Settings, show
 
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
@@ -32,6 +33,11 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
     "s3-failover": s3.failover,
+    "wal-store": wal_store.everything,
+    "database-latency": wal_store.database_latency,
+    "database-rate": wal_store.database_rate,
+    "first-token-s3": wal_store.first_token_s3,
+    "first-token-disk": wal_store.first_token_disk,
 }
 
 
