@@ -40,9 +40,9 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
     check_outcome(result)
 }
 
-/// Waits until a restore would keep the changes in the local view.
+/// Waits until a restore would keep the changes in the local view, even without the WAL store.
 pub async fn wait_for_archive(state: &AdminState) -> Result<(), Problem> {
-    let archived = state.metadata.archive_observable().await;
+    let archived = state.metadata.archive(state.metadata.last_observable()).await;
     archived
         .map_err(|error| Problem::unavailable(format!("{error}; the change may be in effect, so retry it")))
 }

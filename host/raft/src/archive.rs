@@ -1,17 +1,26 @@
 //! Connects callers that wait for the metadata archive with the archiver, which lives in another crate.
+//!
+//! An entry is *archived* once it is in the shared store. It is *restorable* once it is archived, or logged in this
+//! node's separate WAL store. See `docs/design/archive.md`.
+
+mod recent;
+
+pub use recent::RecentSource;
 
 use crate::core::Core;
 use crate::metadata::Metadata;
 use crate::types::point;
 use crate::wire;
+use futures_util::future::OptionFuture;
 use headwater_metadata::version::V15;
-use headwater_metadata::{Digest, Entry, LogPoint, StreamId};
+use headwater_metadata::{Digest, Entry, LogPoint, Session, StreamId};
 use headwater_node_transport::Lane;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -21,6 +30,13 @@ pub(crate) const ARCHIVE_PATH: &str = "/archive";
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The leader archives unobservable entries once this many are waiting, before the log is purged.
 const MAX_UNARCHIVED_ENTRIES: u64 = 500;
+/// How long an entry that nothing waits for stays unarchived, so that one write covers many.
+const LAZY_DELAY: Duration = Duration::from_secs(1);
+/// Once a deferred entry is this old, callers wait for the shared store. Limits what a lost WAL store takes along.
+const MAX_LAG: Duration = Duration::from_secs(3);
+/// Entries that are deferred within this time share a timestamp.
+const DEFERRED_RESOLUTION: Duration = Duration::from_millis(100);
+const MAX_DEFERRED: usize = 64;
 
 /// The archive did not reach an index in time. It keeps trying.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -33,7 +49,14 @@ pub(crate) struct ArchiveProgress {
     has_archiver: AtomicBool,
     requested: watch::Sender<u64>,
     archived: watch::Sender<u64>,
-    /// Streams and offset lineages with lower ids are archived.
+    /// Indexes to archive without haste, and the time of each request. Both ascend.
+    deferred: watch::Sender<VecDeque<(u64, Duration)>>,
+    /// The number of [`RecentSource`]s.
+    wals: AtomicUsize,
+    /// The highest index that was requested from a [`RecentSource`].
+    wanted: watch::Sender<u64>,
+    restorable: watch::Sender<u64>,
+    /// Streams and offset lineages with lower ids are restorable.
     next_stream: AtomicU64,
     last_error: Mutex<Option<String>>,
 }
@@ -44,16 +67,58 @@ fn raise(value: &watch::Sender<u64>, to: u64) {
 
 /// Requests `index` and returns the archived index once it is at least that.
 async fn wait(core: &Core, index: u64) -> Result<u64, NotArchived> {
-    let progress = &core.archive;
-    raise(&progress.requested, index);
-    let mut archived = progress.archived.subscribe();
-    let reached =
-        async { archived.wait_for(|archived| *archived >= index).await.map(|archived| *archived).ok() };
+    raise(&core.archive.requested, index);
+    wait_until(core, &core.archive.archived, index).await
+}
+
+async fn wait_until(core: &Core, progress: &watch::Sender<u64>, index: u64) -> Result<u64, NotArchived> {
+    let mut progress = progress.subscribe();
+    let reached = async { progress.wait_for(|reached| *reached >= index).await.map(|reached| *reached).ok() };
     core.env.timeout(ARCHIVE_TIMEOUT, reached).await.flatten().ok_or_else(|| {
         NotArchived(
-            progress.last_error.lock().clone().unwrap_or_else(|| "the store is not responding".into()),
+            core.archive.last_error.lock().clone().unwrap_or_else(|| "the store is not responding".into()),
         )
     })
+}
+
+/// Has `index` archived after [`LAZY_DELAY`], unless that happens earlier.
+fn defer(core: &Core, index: u64) {
+    if *core.archive.archived.borrow() >= index {
+        return;
+    }
+    let now = core.env.clock.monotonic();
+    core.archive.deferred.send_if_modified(|deferred| {
+        let is_full = deferred.len() == MAX_DEFERRED;
+        match deferred.back_mut() {
+            Some((last, _)) if *last >= index => return false,
+            Some((last, since)) if is_full || now < *since + DEFERRED_RESOLUTION => *last = index,
+            _ => deferred.push_back((index, now)),
+        }
+        true
+    });
+}
+
+/// The highest deferred index and the age of the oldest request, unless all are archived.
+fn backlog(core: &Core) -> Option<(u64, Duration)> {
+    let archived = *core.archive.archived.borrow();
+    let deferred = core.archive.deferred.borrow();
+    let (_, since) = deferred.iter().find(|(index, _)| *index > archived)?;
+    Some((deferred.back()?.0, core.env.clock.monotonic().saturating_sub(*since)))
+}
+
+/// The highest deferred index, if the archive lags too much.
+fn overdue(core: &Core) -> Option<u64> {
+    backlog(core).filter(|(_, age)| *age >= MAX_LAG).map(|(index, _)| index)
+}
+
+fn has_wal(core: &Core) -> bool {
+    core.archive.wals.load(Ordering::Relaxed) > 0
+}
+
+fn record_restorable(core: &Core, index: u64) {
+    let next_stream = core.published.creations.next_stream_at(index);
+    core.archive.next_stream.fetch_max(next_stream.0, Ordering::Relaxed);
+    raise(&core.archive.restorable, index);
 }
 
 /// Serves a follower's request.
@@ -66,23 +131,69 @@ pub(crate) async fn handle_archive(core: &Core, index: u64) -> Result<u64, Strin
 
 #[doc(hidden)]
 impl Metadata {
-    /// Waits until the archive covers `index`, which must be committed. Returns immediately before the cluster
-    /// is finalized, or if this member has no archiver.
+    /// Waits until the archive in the shared store covers `index`, which must be committed. Returns immediately
+    /// before the cluster is finalized, or if this member has no archiver.
     pub async fn archive(&self, index: u64) -> Result<(), NotArchived> {
-        // Planted bug: the restore simulation must find it.
-        headwater_env::fail_point!("bug.skip_archive", {
-            return Ok(());
-        });
-        let has_archiver = self.core.archive.has_archiver.load(Ordering::Relaxed);
-        if self.archived() >= index || !has_archiver || self.view().version() < V15 {
+        if self.archived() >= index || !self.waits_for_archive() {
             return Ok(());
         }
         wait(&self.core, index).await.map(drop)
     }
 
-    /// Waits until the archive covers every change in the local view that a client could observe.
+    /// Like [`Metadata::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
+    pub async fn make_restorable(&self, index: u64) -> Result<(), NotArchived> {
+        let (core, progress) = (&*self.core, &self.core.archive);
+        if *progress.restorable.borrow() >= index || !self.waits_for_archive() {
+            return Ok(());
+        }
+        if has_wal(core) && overdue(core).is_none() {
+            // If the WAL store fails, the shared store releases the caller.
+            defer(core, index);
+            raise(&progress.wanted, index);
+        } else {
+            raise(&progress.requested, index);
+        }
+        wait_until(core, &progress.restorable, index).await.map(drop)
+    }
+
+    /// Waits until every change in the local view that a client could observe is restorable.
     pub async fn archive_observable(&self) -> Result<(), NotArchived> {
-        self.archive(self.core.published.observable()).await
+        self.make_restorable(self.last_observable()).await
+    }
+
+    /// Waits until a restore can adopt the first open of a stream: until the creation of `id`, the registration of
+    /// `session` and the cluster version are restorable.
+    pub async fn archive_creation(&self, id: StreamId, session: Session) -> Result<(), NotArchived> {
+        let core = &*self.core;
+        let needed = {
+            let view = self.view();
+            let live = view.sessions().find(|live| live.session == session);
+            let known = core.published.creations.index_of(id).zip(live);
+            known.map_or(view.index(), |(created, live)| created.max(live.registered_index))
+        };
+        // If the WAL store is lost, a restore can name only the streams that the archive shows as open.
+        if let Some(index) = overdue(core).filter(|_| has_wal(core)) {
+            self.archive(index).await?;
+        }
+        self.make_restorable(needed).await
+    }
+
+    /// Has a committed index archived within about a second.
+    pub fn archive_later(&self, index: u64) {
+        defer(&self.core, index);
+    }
+
+    /// The index of the last change that a client could observe.
+    pub fn last_observable(&self) -> u64 {
+        self.core.published.observable()
+    }
+
+    fn waits_for_archive(&self) -> bool {
+        // Planted bug: the restore simulation must find it.
+        headwater_env::fail_point_blocking!("bug.skip_archive", {
+            return false;
+        });
+        self.core.archive.has_archiver.load(Ordering::Relaxed) && self.view().version() >= V15
     }
 
     /// The highest index that this member knows to be archived.
@@ -107,7 +218,7 @@ impl Metadata {
         self.core.published.observable().saturating_sub(self.archived())
     }
 
-    /// Whether this member knows that the creation of a stream or offset lineage is archived.
+    /// Whether this member knows that the creation of a stream or offset lineage is restorable.
     pub fn is_archived(&self, id: StreamId) -> bool {
         id.0 < self.core.archive.next_stream.load(Ordering::Relaxed)
     }
@@ -135,34 +246,46 @@ impl ArchiveSource {
     pub async fn next_target(&self) -> u64 {
         let core = &self.0;
         let (mut requested, mut views) = (core.archive.requested.subscribe(), core.published.subscribe());
+        let mut deferred = core.archive.deferred.subscribe();
         loop {
             let (archived, applied) = (*core.archive.archived.borrow(), *views.borrow_and_update());
             let mut target = *requested.borrow_and_update();
-            if core.is_leader() {
-                let is_overdue = applied > archived + MAX_UNARCHIVED_ENTRIES;
-                target = target.max(if is_overdue { applied } else { core.published.observable() });
+            if has_wal(core) {
+                // Followers do this too. They learn how far the archive is, which keeps their recent segments short.
+                defer(core, core.published.observable());
+            } else if core.is_leader() {
+                target = target.max(core.published.observable());
+            }
+            if core.is_leader() && applied > archived + MAX_UNARCHIVED_ENTRIES {
+                target = applied;
+            }
+            deferred.mark_unchanged();
+            let mut delay = None;
+            match backlog(core) {
+                Some((index, age)) if age >= LAZY_DELAY => target = target.max(index),
+                Some((_, age)) => delay = Some(core.env.clock.sleep(LAZY_DELAY - age)),
+                None => {}
             }
             let target = target.min(applied);
             if target > archived && core.published.view().version() >= V15 {
                 return target;
             }
-            // Both senders live in `core`, so neither call fails.
+            // The senders live in `core`, so no call fails.
             tokio::select! {
                 biased;
                 _ = requested.changed() => {}
                 _ = views.changed() => {}
+                _ = deferred.changed() => {}
+                Some(()) = OptionFuture::from(delay) => {}
             }
         }
     }
 
     /// Releases the callers that wait for an index up to `index`.
     pub fn record_progress(&self, index: u64) {
-        // In this order, because the observable index is never behind the view.
-        let next_stream = self.0.published.view().next_stream_id();
-        if self.0.published.observable() <= index {
-            self.0.archive.next_stream.fetch_max(next_stream.0, Ordering::Relaxed);
-        }
         raise(&self.0.archive.archived, index);
+        self.0.archive.deferred.send_modify(|deferred| deferred.retain(|(deferred, _)| *deferred > index));
+        record_restorable(&self.0, index);
         self.0.archive.last_error.lock().take();
     }
 

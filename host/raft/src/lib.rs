@@ -49,7 +49,7 @@ mod votes;
 mod wire;
 
 #[doc(hidden)]
-pub use archive::{ArchiveSource, CommittedEntries, NotArchived};
+pub use archive::{ArchiveSource, CommittedEntries, NotArchived, RecentSource};
 #[doc(hidden)]
 pub use callbacks::Callbacks;
 pub use compat::*;

@@ -2,7 +2,7 @@
 
 use crate::{Metadata, NoQuorum, NotArchived, ProposeError, Unavailable};
 use headwater_env::BoxFuture;
-use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, StreamId, View};
+use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, Session, StreamId, View};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -25,12 +25,25 @@ pub trait Log: Send + Sync + 'static {
     fn archive(&self, _index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
     }
-    /// Waits until the metadata archive, if there is one, covers all observable changes in the local view.
+    /// Like [`Log::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
+    #[doc(hidden)]
+    fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        self.archive(index)
+    }
+    /// Waits until a restore can adopt the first open, by `session`, of the stream with this offset lineage.
+    #[doc(hidden)]
+    fn archive_creation(&self, _id: StreamId, _session: Session) -> BoxFuture<'_, Result<(), NotArchived>> {
+        self.archive(self.view().index())
+    }
+    /// Has a committed index archived within about a second.
+    #[doc(hidden)]
+    fn archive_later(&self, _index: u64) {}
+    /// Waits until all observable changes in the local view are restorable.
     #[doc(hidden)]
     fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
     }
-    /// Whether the creation of a stream or offset lineage is known to be archived.
+    /// Whether the creation of a stream or offset lineage is known to be restorable.
     #[doc(hidden)]
     fn is_archived(&self, _id: StreamId) -> bool {
         false
@@ -69,6 +82,18 @@ impl Log for Metadata {
 
     fn archive(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(Metadata::archive(self, index))
+    }
+
+    fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(Metadata::make_restorable(self, index))
+    }
+
+    fn archive_creation(&self, id: StreamId, session: Session) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(Metadata::archive_creation(self, id, session))
+    }
+
+    fn archive_later(&self, index: u64) {
+        Metadata::archive_later(self, index);
     }
 
     fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {

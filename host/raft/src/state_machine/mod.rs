@@ -4,6 +4,7 @@
 //! entries that call a policy can block, and they run off the async workers.
 
 pub(crate) mod cache;
+mod creations;
 #[cfg(feature = "faults")]
 mod planted;
 pub(crate) mod publish;
@@ -143,7 +144,7 @@ impl StateMachine {
             self.published.policy_changed();
         }
         self.generation += 1;
-        self.published.record_observable(self.state.index());
+        self.published.record_observable(&self.state);
         self.published.recent.clear();
         self.published.recent.record(&self.state);
     }
@@ -267,7 +268,7 @@ impl StateMachine {
             if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
         let outcomes = self.apply_entry(id.index, proposal.0.clone()).await?;
         if proposal.0.is_observable(&outcomes) {
-            self.published.record_observable(id.index);
+            self.published.record_observable(&self.state);
         }
         self.published.recent.record(&self.state);
         Ok((Applied { outcomes }, puts))

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
+use super::creations::Creations;
 use super::recent::Recent;
 use crate::callbacks::Callbacks;
 use crate::types::{LogId, point};
@@ -28,14 +29,18 @@ pub(crate) struct Published {
     observable: AtomicU64,
     /// Digests after the last entries.
     pub(crate) recent: Recent,
+    pub(crate) creations: Creations,
 }
 
 impl Published {
     pub(crate) fn new(state: &State, last: Option<LogId>) -> Published {
         let recent = Recent::default();
         recent.record(state);
+        let creations = Creations::default();
+        creations.record(state);
         Published {
             recent,
+            creations,
             view: ArcSwap::from_pointee(state.view()),
             last: Mutex::new(last),
             applied: watch::Sender::new(last.map_or(0, |id| id.index)),
@@ -63,8 +68,9 @@ impl Published {
     }
 
     /// Called before an observable change is published.
-    pub(super) fn record_observable(&self, index: u64) {
-        self.observable.fetch_max(index, Ordering::AcqRel);
+    pub(super) fn record_observable(&self, state: &State) {
+        self.creations.record(state);
+        self.observable.fetch_max(state.index(), Ordering::AcqRel);
     }
 
     /// The index of the last observable change. May be slightly ahead of the view.
