@@ -1,24 +1,24 @@
 //! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
 
+mod unarchived;
+
 use crate::backup::TailWriter;
 use crate::scan::damage::Damage;
 use crate::scan::wal;
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::future::join_all;
 use headwater_env::Env;
-use headwater_metadata::{Epoch, NodeId, Retired, Session, State};
+use headwater_metadata::{Epoch, NodeId, Session, State};
 use headwater_node_archive::{Archive, ArchiveError};
 use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
-use headwater_store::wal::seal::{is_lost, seal};
 use headwater_store::{Generation, Store, StoreError};
 use std::path::PathBuf;
 use std::time::Duration;
+use unarchived::Unarchived;
 
 /// How long running nodes get to elect a leader before they count as having no quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// Sealing reads the whole uncommitted WAL and retries indefinitely.
-const SEAL_TIMEOUT: Duration = Duration::from_secs(300);
 
 type Progress<'a> = &'a (dyn Fn(&str) + Sync);
 
@@ -114,12 +114,9 @@ impl Restore {
             crate::backup::seal(&store, &state).await?;
         }
         // Only now are the sessions and their trim points final.
+        let by = Session { node: options.node, epoch: Epoch(env.now_ms()) };
+        seal_wals(&store, &state, by, progress).await?.adopt(&mut state);
         let mut state = state.into_restored(options.node);
-        let sessions: Vec<&Retired> = state.unrecovered().collect();
-        for (done, session) in sessions.iter().enumerate() {
-            progress(&format!("sealing write-ahead log {} of {}", done + 1, sessions.len()));
-            seal_wal(&store, session, Session { node: options.node, epoch: Epoch(env.now_ms()) }).await?;
-        }
         if is_older_copy && previous.is_some() {
             branch(&store, &mut state, progress).await?;
         }
@@ -233,14 +230,16 @@ async fn check_wals(store: &Store, state: &State) -> Result<Vec<Damage>> {
     Ok(missing)
 }
 
-async fn seal_wal(store: &Store, retired: &Retired, by: Session) -> Result<()> {
-    if is_lost(store, retired.session, retired.wal).await? {
-        return Ok(());
+/// Seals all WALs. An `Open` precedes the end of its session, so only those of live sessions are read.
+async fn seal_wals(store: &Store, state: &State, by: Session, progress: Progress<'_>) -> Result<Unarchived> {
+    let (wals, mut unarchived) = (Vec::from_iter(wal::unrecovered(state)), Unarchived::default());
+    for (done, wal) in wals.iter().enumerate() {
+        progress(&format!("sealing write-ahead log {} of {}", done + 1, wals.len()));
+        match wal.seal(store, by).await? {
+            _ if !wal.is_live => {}
+            Some(log) => wal.scan(store, &log, |group| unarchived.push(wal.session, group)).await?,
+            None => unarchived.note_unknown_loss(),
+        }
     }
-    let sealing = seal(store, retired.session, retired.nonce, retired.wal, retired.progress.trim, by);
-    let sealed = store.env().timeout(SEAL_TIMEOUT, sealing).await;
-    sealed.with_context(|| {
-        format!("timed out sealing the WAL of session {}; rerun the restore", retired.session)
-    })??;
-    Ok(())
+    Ok(unarchived)
 }

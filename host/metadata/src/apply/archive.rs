@@ -3,8 +3,8 @@
 use super::sessions::evict;
 use super::{Apply, CommandResult, Done};
 use crate::archive::ArchiveFloor;
-use crate::command::Answer;
-use crate::model::{NodeId, RetiredBy, Session};
+use crate::command::{Answer, SessionState};
+use crate::model::{NodeId, Ownership, RetiredBy, Session, Stream, StreamEpoch, StreamId};
 use crate::state::State;
 use crate::version::V15;
 
@@ -21,6 +21,29 @@ impl Apply<'_> {
 
 #[doc(hidden)]
 impl State {
+    /// Applies a first `Open` that the archive lacks, given that the WAL of `session` has a record of the stream at
+    /// epoch 1. That proves the committed `Open`, so placement is not checked again.
+    pub fn adopt_first_open(&mut self, session: Session, id: StreamId) {
+        // An `Open` precedes the end of its session, so a state with that end has it.
+        let is_live = self.session_state(session) == SessionState::Registered;
+        if is_live && self.stream(id).is_some_and(|stream| is_unopened(stream)) {
+            self.approvals.remove(&id);
+            self.change_stream(id, |stream| {
+                stream.ownership = Ownership::Opened(session);
+                stream.epoch = StreamEpoch(1);
+                stream.transfer = None;
+            });
+        }
+    }
+
+    /// Invalidates the offsets that lost records of unarchived first opens may have had.
+    pub fn branch_unopened(&mut self) {
+        let unopened = self.streams.scan().filter(|stream| is_unopened(stream) && !stream.eof);
+        for id in Vec::from_iter(unopened.map(|stream| stream.id)) {
+            self.start_lineage(id);
+        }
+    }
+
     /// The initial state of a cluster that `node` restores from this state. All sessions await recovery.
     pub fn into_restored(mut self, node: NodeId) -> State {
         let index = self.index + 1;
@@ -37,4 +60,8 @@ impl State {
         self.readmit(node);
         self
     }
+}
+
+fn is_unopened(stream: &Stream) -> bool {
+    stream.epoch == StreamEpoch(0) && !stream.deleted
 }

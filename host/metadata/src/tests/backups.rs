@@ -40,3 +40,21 @@ fn detach_commits_tails_and_removes_sessions() {
     let stream = state.stream(id).unwrap();
     assert_eq!((&stream.losses[..], stream.damaged), (&[(Position(5), id)][..], false));
 }
+
+#[test]
+fn only_the_first_open_of_a_live_session_is_adopted() {
+    let (mut cluster, by) = upgraded();
+    let [new, deleted, released] = ["/new", "/deleted", "/released"].map(|name| cluster.create(by, name));
+    applied(cluster.delete(by, deleted, 0));
+    applied(cluster.open(by, released, 0));
+    applied(cluster.close(by, released, 1, 0));
+    let mut state = cluster.state;
+    state.adopt_first_open(session(2, 10), new);
+    assert_eq!(state.totals().opened, 0);
+    for id in [new, deleted, released] {
+        state.adopt_first_open(by, id);
+    }
+    invariants::check(&state);
+    assert_eq!(Vec::from_iter(state.open_in(by)), [new]);
+    assert_eq!(state.stream(new).unwrap().epoch, StreamEpoch(1));
+}

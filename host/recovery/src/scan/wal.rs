@@ -1,4 +1,4 @@
-//! Reads the uncommitted part of a WAL without disturbing its writer.
+//! Reads the uncommitted part of a WAL. Only sealing disturbs its writer.
 
 use super::damage::Damage;
 use anyhow::{Context, Result};
@@ -7,7 +7,7 @@ use headwater_metadata::{Session, State, View, WalFormat, WalSeq};
 use headwater_node_stream::recover::offline::{TailReplay, WalTail};
 use headwater_store::recover::{Replayed, try_replay};
 use headwater_store::wal::peek;
-use headwater_store::wal::seal::SealedLog;
+use headwater_store::wal::seal::{SealedLog, is_lost, seal};
 use headwater_store::{Store, layout};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// The part of a session's WAL that may hold uncommitted records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PendingWal {
-    session: Session,
+    pub session: Session,
+    /// Whether the state lacks the end of the session.
+    pub is_live: bool,
     nonce: u128,
     format: WalFormat,
     trim: WalSeq,
@@ -33,10 +35,17 @@ pub fn pending(state: &State) -> Vec<PendingWal> {
 pub fn unrecovered(state: &State) -> impl Iterator<Item = PendingWal> {
     let live = state.sessions().filter_map(|live| {
         let trim = state.progress(live.session)?.trim;
-        Some(PendingWal { session: live.session, nonce: live.nonce, format: live.info.wal, trim })
+        Some(PendingWal {
+            session: live.session,
+            is_live: true,
+            nonce: live.nonce,
+            format: live.info.wal,
+            trim,
+        })
     });
     let retired = state.unrecovered().map(|retired| PendingWal {
         session: retired.session,
+        is_live: false,
         nonce: retired.nonce,
         format: retired.wal,
         trim: retired.progress.trim,
@@ -62,6 +71,32 @@ impl PendingWal {
     /// Determines the range to replay. Returns `None` if the WAL's directory is missing.
     pub async fn locate(&self, store: &Store) -> Result<Option<SealedLog>> {
         Ok(self.timeout(store, peek(store, self.session, self.nonce, self.format, self.trim)).await??)
+    }
+
+    /// Seals the WAL. Returns `None` if its directory is lost, which fences its writer too.
+    pub async fn seal(&self, store: &Store, by: Session) -> Result<Option<SealedLog>> {
+        if is_lost(store, self.session, self.format).await? {
+            return Ok(None);
+        }
+        let sealing = seal(store, self.session, self.nonce, self.format, self.trim, by);
+        let sealed = store.env().timeout(TIMEOUT, sealing).await;
+        let timed_out =
+            || format!("timed out sealing the WAL of session {}; rerun the restore", self.session);
+        Ok(Some(sealed.with_context(timed_out)??))
+    }
+
+    /// Passes each group of a range to `visit`.
+    pub async fn scan(
+        &self,
+        store: &Store,
+        range: &SealedLog,
+        mut visit: impl FnMut(&Replayed),
+    ) -> Result<()> {
+        let mut groups = try_replay(store, range);
+        while let Some(group) = self.timeout(store, groups.try_next()).await?? {
+            visit(&group);
+        }
+        Ok(())
     }
 
     /// Replays a located range. Confirming each lost group takes seconds, so replay ends at the first one if
