@@ -8,6 +8,7 @@
 
 mod described;
 mod generated;
+mod mixed;
 mod suite;
 
 use anyhow::ensure;
