@@ -6,9 +6,10 @@ use headwater_node_http::fuzz;
 use std::sync::LazyLock;
 
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
+    Ok("batches") => fuzz::batches,
     Ok("json") => fuzz::json,
     Ok("requests") => fuzz::requests,
-    _ => panic!("set FUZZ_TARGET to json or requests"),
+    _ => panic!("set FUZZ_TARGET to batches, json or requests"),
 });
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| TARGET(input));

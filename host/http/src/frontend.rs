@@ -1,6 +1,7 @@
 //! The entry point of every request.
 
 use crate::access::{self, Credential, Gate};
+use crate::batch::Channels;
 use crate::body::Body;
 use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
@@ -14,10 +15,10 @@ use crate::response;
 use crate::route::{PolicyInput, Router};
 use crate::settings::Settings;
 use crate::shared::Shared;
-use crate::upload::Upload;
+use crate::upload::{Source, Upload};
 use crate::{cors, spelling};
 use arc_swap::ArcSwapOption;
-use headwater_env::{BoxFuture, Env, boxed, count};
+use headwater_env::{Env, boxed, count};
 use headwater_metadata::{NodeId, canonical_name};
 use headwater_node_auth::{Authenticator, Denial, Permission};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
@@ -76,6 +77,7 @@ impl Dependencies {
         let last_id = env.entropy.u64().into();
         let shared = Shared {
             node,
+            channels: Channels::new(env.clone(), peers.clone()),
             log,
             peers,
             policies,
@@ -161,38 +163,15 @@ impl Frontend {
     /// Handles a client request.
     pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
         count(&self.shared.counters.requests);
-        self.clone().respond(Sender::Client, request)
+        self.clone().respond(Sender::Client, request.map(Source::Wire))
     }
 
-    /// Handles a request that another node forwarded.
-    pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
-        Box::pin(self.respond_to_peer(request))
-    }
-
-    async fn respond_to_peer(&self, request: Request<Incoming>) -> Response<ForwardBody> {
-        count(&self.shared.counters.relayed_here);
-        let in_flight = self.shared.forwarded.token();
-        let response = self.clone().respond(Sender::Peer, request).await;
-        // The request ends with the body of its response.
-        let ends = move |error| {
-            let _ = &in_flight;
-            error
-        };
-        response.map(|body| body.map_err(ends).boxed_unsync())
-    }
-
-    /// Waits for all forwarded requests to finish.
-    pub async fn relayed_end(&self) {
-        self.shared.forwarded.close();
-        self.shared.forwarded.wait().await;
-    }
-
-    async fn respond(self, sender: Sender, request: Request<Incoming>) -> Response<Body> {
-        let (head, incoming) = request.into_parts();
+    pub(crate) async fn respond(self, sender: Sender, request: Request<Source>) -> Response<Body> {
+        let (head, body) = request.into_parts();
         let id = response::request_id(&head.headers, || self.shared.next_id());
         let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
         let deadline = observation.started + self.timeout(sender, &head.headers);
-        let mut upload = Upload::new(&head, incoming, self.shared.clone(), deadline);
+        let mut upload = Upload::new(&head, body, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
             "request",
             id = id.to_str().unwrap_or_default(),

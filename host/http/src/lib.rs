@@ -3,13 +3,14 @@
 //! 1. `conn` accepts the connection and enforces its timeouts.
 //! 2. `frontend` assigns a request id and a deadline, `access` checks the credential, and `request` parses the
 //!    headers.
-//! 3. `route` decides whether to serve, redirect or forward it.
+//! 3. `route` decides whether to serve, redirect or forward it. `batch` carries small appends to their owner.
 //! 4. `handlers` runs the stream or subscription operation.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 //! 6. `observation` records the latency and ends the span.
 
 mod access;
 mod admission;
+mod batch;
 mod body;
 pub mod compat;
 mod compression;

@@ -1,7 +1,19 @@
-//! Receives the client requests that other nodes forward.
+//! Receives what other nodes send to the frontend: client requests, batches of appends and wake events.
 
+use crate::access::WakeEvent;
+use crate::batch;
 use crate::frontend::{Frontend, starting};
+use crate::request::Sender;
+use crate::upload::Source;
+use headwater_env::{BoxFuture, count};
+use headwater_metadata::version::V16;
+use headwater_node_peer::ForwardBody;
+use headwater_node_protocol::headers::names;
+use headwater_node_subscriptions::WAKE_METHOD;
 use headwater_node_transport::{Service, Transport};
+use http::{Method, Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 
 /// Responds 503 to forwarded requests, until [`register_frontend`] is called.
 pub fn register_starting(transport: &Transport) {
@@ -15,4 +27,45 @@ pub fn register_frontend(transport: &Transport, frontend: Frontend) {
         let frontend = frontend.clone();
         Box::pin(async move { frontend.serve_forward(request).await })
     });
+}
+
+impl Frontend {
+    /// Handles a request that another node forwarded.
+    pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
+        // Messages of version 16 are served at any version, because the sender may have learned it first.
+        match request.method().as_str() {
+            batch::METHOD => Box::pin(async { batch::serve(self.clone(), request.into_body()) }),
+            _ => Box::pin(self.respond_to_peer(request)),
+        }
+    }
+
+    async fn respond_to_peer(&self, mut request: Request<Incoming>) -> Response<ForwardBody> {
+        count(&self.shared.counters.relayed_here);
+        if self.is_wake_event(&request) {
+            *request.method_mut() = Method::POST;
+            request.extensions_mut().insert(WakeEvent);
+        }
+        let in_flight = self.shared.forwarded.token();
+        let response = self.clone().respond(Sender::Peer, request.map(Source::Wire)).await;
+        // The request ends with the body of its response.
+        let ends = move |error| {
+            let _ = &in_flight;
+            error
+        };
+        response.map(|body| body.map_err(ends).boxed_unsync())
+    }
+
+    /// Before version 16, a wake event is a POST without the deadline that every forwarded request has.
+    fn is_wake_event(&self, request: &Request<Incoming>) -> bool {
+        request.method() == WAKE_METHOD
+            || (request.method() == Method::POST
+                && !request.headers().contains_key(names::TIME_LEFT)
+                && self.shared.log.view().version() < V16)
+    }
+
+    /// Waits for all forwarded requests to finish.
+    pub async fn relayed_end(&self) {
+        self.shared.forwarded.close();
+        self.shared.forwarded.wait().await;
+    }
 }

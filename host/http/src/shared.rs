@@ -1,5 +1,6 @@
 //! State shared by all requests of a frontend.
 
+use crate::batch::Channels;
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
@@ -29,6 +30,7 @@ pub struct Shared {
     pub node: NodeId,
     pub log: Arc<dyn Log>,
     pub peers: Arc<dyn Peers>,
+    pub channels: Channels,
     pub policies: Arc<Policies>,
     pub watermarks: Arc<Watermarks>,
     pub subscriptions: Subscriptions,

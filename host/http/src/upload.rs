@@ -74,9 +74,19 @@ pub struct Upload {
     pub credential: Option<Credential>,
 }
 
+/// Where a request body comes from.
+pub enum Source {
+    /// The connection.
+    Wire(Incoming),
+    /// A batch of forwarded appends.
+    Received(Bytes),
+}
+
 enum State {
     /// Not read.
     Wire(Incoming),
+    /// Complete, but not admitted to the memory budget.
+    Received(Bytes),
     /// Buffered, with its share of the memory budget.
     Memory(Bytes, OwnedSemaphorePermit),
     /// Forwarded or absent.
@@ -86,13 +96,17 @@ enum State {
 impl Upload {
     pub(super) fn new(
         head: &request::Parts,
-        incoming: Incoming,
+        source: Source,
         shared: Arc<Shared>,
         deadline: Duration,
     ) -> Upload {
         let held_back = head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
-        Upload { place: State::Wire(incoming), held_back, http2, deadline, shared, credential: None }
+        let place = match source {
+            Source::Wire(incoming) => State::Wire(incoming),
+            Source::Received(bytes) => State::Received(bytes),
+        };
+        Upload { place, held_back, http2, deadline, shared, credential: None }
     }
 
     /// The request's monotonic deadline.
@@ -109,7 +123,7 @@ impl Upload {
     pub fn is_empty(&self) -> bool {
         match &self.place {
             State::Wire(incoming) => incoming.is_end_stream(),
-            State::Memory(bytes, _) => bytes.is_empty(),
+            State::Received(bytes) | State::Memory(bytes, _) => bytes.is_empty(),
             State::Gone => true,
         }
     }
@@ -126,21 +140,48 @@ impl Upload {
 
     /// Buffers the whole body. Later calls return the same bytes.
     pub async fn read(&mut self) -> Result<Bytes, UploadError> {
-        self.check_length(self.shared.settings.memory.max_body())?;
-        if let State::Wire(incoming) = &mut self.place {
-            self.held_back = false;
-            let read = read_whole(incoming, &self.shared, self.deadline).await;
-            self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
-            let (bytes, permit, waited) = read?;
-            let length = bytes.len();
-            self.deadline += waited;
-            self.place = State::Memory(bytes, permit);
-            self.account(length, waited)?;
+        let is_new = !matches!(self.place, State::Memory(..));
+        let bytes = self.buffer().await?;
+        if is_new {
+            add(&self.shared.counters.uploaded_bytes, bytes.len() as u64);
         }
+        Ok(bytes)
+    }
+
+    /// Whether the body is known to have at most `limit` bytes, and can be buffered without asking the client for
+    /// it or waiting for memory.
+    pub fn is_small(&self, limit: usize) -> bool {
         match &self.place {
-            State::Memory(bytes, _) => Ok(bytes.clone()),
-            State::Wire(_) | State::Gone => Ok(Bytes::new()),
+            State::Wire(incoming) => {
+                let limit = limit.min(self.shared.uploads.available_permits() / 2);
+                !self.held_back && incoming.size_hint().upper().is_some_and(|length| length <= limit as u64)
+            }
+            State::Received(bytes) | State::Memory(bytes, _) => bytes.len() <= limit,
+            State::Gone => true,
         }
+    }
+
+    /// Like [`Upload::read`], for a body that its owner will count.
+    pub async fn buffer(&mut self) -> Result<Bytes, UploadError> {
+        self.check_length(self.shared.settings.memory.max_body())?;
+        let (bytes, permit, waited) = match &mut self.place {
+            State::Wire(incoming) => {
+                self.held_back = false;
+                let read = read_whole(incoming, &self.shared, self.deadline).await;
+                self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
+                read?
+            }
+            State::Received(bytes) => {
+                let permit = reserve(&self.shared, bytes.len(), self.deadline).await?;
+                (std::mem::take(bytes), permit, Duration::ZERO)
+            }
+            State::Memory(bytes, _) => return Ok(bytes.clone()),
+            State::Gone => return Ok(Bytes::new()),
+        };
+        self.deadline += waited;
+        self.place = State::Memory(bytes.clone(), permit);
+        self.account(bytes.len(), waited)?;
+        Ok(bytes)
     }
 
     /// Counts a body that was read. A slow upload must not outlive its credential.
@@ -190,7 +231,7 @@ impl Upload {
                 }
                 _ => incoming.map_err(Into::into).boxed_unsync(),
             },
-            State::Memory(bytes, _permit) => Body::Full(bytes).boxed_unsync(),
+            State::Received(bytes) | State::Memory(bytes, _) => Body::Full(bytes).boxed_unsync(),
             State::Gone => Body::Empty.boxed_unsync(),
         }
     }
@@ -268,7 +309,6 @@ async fn read_whole(
         // Copied, so that a few bytes do not keep a whole receive buffer alive.
         bytes.extend_from_slice(&data);
     }
-    add(&shared.counters.uploaded_bytes, bytes.len() as u64);
     Ok((fitted(bytes), permit, rate.waited))
 }
 

@@ -6,7 +6,7 @@
 
 use super::cluster::unread;
 use super::webhook::SendError;
-use super::{Inner, MAX_WAKE_STREAMS, shown};
+use super::{Inner, MAX_WAKE_STREAMS, WAKE_METHOD, shown};
 use bytes::Bytes;
 use headwater_env::{count, fail_point};
 use headwater_metadata::*;
@@ -239,8 +239,11 @@ impl Inner {
         stream: &Arc<Stream>,
         body: String,
     ) -> Result<(), EventError> {
-        // The owner requires no credential, because this request has no `Headwater-Time-Left`.
-        let request = Request::post(&*stream.name)
+        // Before version 16, the owner recognizes a wake event by its lack of `Headwater-Time-Left`.
+        let method = if self.log.view().version() >= version::V16 { WAKE_METHOD } else { "POST" };
+        let request = Request::builder()
+            .method(method)
+            .uri(&*stream.name)
             .header(header::CONTENT_TYPE, &*stream.content_type)
             .body(Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync())
             .map_err(|why| EventError::Permanent(why.to_string()))?;
@@ -279,6 +282,8 @@ fn classify_response(status: StatusCode, headers: &HeaderMap) -> EventError {
     let after = headers.get(header::RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse::<u64>().ok());
     match after {
         Some(after) if Duration::from_secs(after) <= EVENT_TIMEOUT => EventError::Retryable(why),
+        // The owner has reached version 16 before this node.
+        _ if status == StatusCode::UNAUTHORIZED => EventError::Retryable(why),
         // Without the header the event may have been written. A long delay means a damaged stream awaiting an
         // operator.
         _ => EventError::Permanent(why),
@@ -315,6 +320,8 @@ mod tests {
         assert!(again(Some(1)));
         assert!(!again(Some(60)), "a damaged stream needs an operator");
         assert!(!again(None), "it may have been written");
+        let upgraded = classify_response(StatusCode::UNAUTHORIZED, &HeaderMap::new());
+        assert!(matches!(upgraded, EventError::Retryable(_)));
     }
 
     #[test]

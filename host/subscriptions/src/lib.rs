@@ -38,6 +38,11 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use webhook::Sender;
 
+/// The method of a peer request that appends a wake event, from cluster version 16. It needs no credential. The
+/// frontend never forwards it, so clients cannot send one.
+#[doc(hidden)]
+pub const WAKE_METHOD: &str = "HEADWATER-WAKE";
+
 /// Maximum durable ends in one command.
 const MAX_TAILS: usize = 20_000;
 /// Maximum concurrent deliveries.

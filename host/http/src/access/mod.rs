@@ -18,12 +18,15 @@ use headwater_env::{BoxFuture, Env};
 use headwater_metadata::canonical_name;
 use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
 use headwater_node_protocol::fields;
-use headwater_node_protocol::headers::names;
 use headwater_node_protocol::offset::Offset;
 use headwater_node_protocol::query::{Live, Query};
 use http::{Method, Response, header, request};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Marks an append that a peer sends on its own behalf. It needs no credential.
+#[derive(Clone, Copy)]
+pub struct WakeEvent;
 
 /// Decides whether one request may proceed.
 pub struct Gate<'a> {
@@ -36,7 +39,7 @@ impl Gate<'_> {
     /// Authorizes a request for the stream with this canonical name. Returns `None` if it needs no credential.
     pub async fn stream(&self, name: &str) -> Result<Option<Arc<Grant>>, Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
-        if (is_read && self.auth.is_public(name)) || self.is_wake_event() {
+        if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
             return Ok(None);
         }
         let is_signed = is_read && !self.head.headers.contains_key(header::AUTHORIZATION);
@@ -91,13 +94,6 @@ impl Gate<'_> {
     /// A forwarded request was counted by the node that received it.
     fn admit(&self, grant: &Grant) -> Result<(), Denial> {
         if self.sender == Sender::Client { self.auth.admit(grant) } else { Ok(()) }
-    }
-
-    /// Whether a peer sends this append on its own behalf. Every forwarded request has a deadline.
-    fn is_wake_event(&self) -> bool {
-        self.sender == Sender::Peer
-            && self.head.method == Method::POST
-            && !self.head.headers.contains_key(names::TIME_LEFT)
     }
 }
 

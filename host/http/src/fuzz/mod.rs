@@ -1,13 +1,15 @@
-//! Fuzz targets for the parsers of client input. A target panics when it finds a bug.
+//! Fuzz targets for the parsers of network input. A target panics when it finds a bug.
 //!
 //! `tests/run long fuzz` runs them under libFuzzer. The unit tests replay `tests/tools/fuzz/corpus` and seeded
 //! mutations of it.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "test code")]
 
+mod batches;
 mod json;
 mod requests;
 
+pub use batches::check as batches;
 pub use json::check as json;
 pub use requests::check as requests;
 
@@ -45,12 +47,18 @@ mod tests {
 
     #[test]
     fn corpus_passes() {
+        corpus("batches").iter().for_each(|input| super::batches(input));
         corpus("json").iter().for_each(|input| super::json(input));
         corpus("requests").iter().for_each(|input| super::requests(input));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(1_000))]
+
+        #[test]
+        fn fuzz_batches(input in mutation("batches")) {
+            super::batches(&input);
+        }
 
         #[test]
         fn fuzz_json_bodies(input in mutation("json")) {

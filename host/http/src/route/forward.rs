@@ -5,19 +5,23 @@
 
 use super::client::CLIENT;
 use super::forward_sse;
+use crate::batch;
 use crate::body::Body;
 use crate::error::Problem;
 use crate::response;
 use crate::shared::Shared;
 use crate::upload::Upload;
+use headwater_env::boxed;
 use headwater_metadata::NodeId;
+use headwater_metadata::version::V16;
+use headwater_node_protocol::fields;
 use headwater_node_protocol::headers::names;
 use headwater_node_traces::RequestSpan;
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header, request};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Forwards a request to `node`.
+/// Forwards a request to `node`, in a batch if it is a small append.
 pub async fn forward(
     shared: &Arc<Shared>,
     node: NodeId,
@@ -27,6 +31,29 @@ pub async fn forward(
     client: Option<IpAddr>,
     span: Option<&RequestSpan>,
 ) -> Result<Response<Body>, Problem> {
+    let is_small = head.method == Method::POST && upload.is_small(batch::MAX_BODY);
+    let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
+    if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
+        let body = upload.buffer().await?;
+        let added = Added::new(shared, head, upload, request_id, client, span);
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        let pending = shared.channels.send(owner, target, added.headers(head), &body);
+        if let Some(pending) = pending {
+            return Ok(pending.response().await?.map(Body::Full));
+        }
+    }
+    let added = Added::new(shared, head, upload, request_id, client, span);
+    boxed(move || send_alone(shared, node, head, upload, added)).await
+}
+
+/// Forwards a request as an HTTP/2 request of its own.
+async fn send_alone(
+    shared: &Arc<Shared>,
+    node: NodeId,
+    head: &request::Parts,
+    upload: &mut Upload,
+    added: Added,
+) -> Result<Response<Body>, Problem> {
     let (body, is_delayed) = upload.forward()?;
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();
@@ -34,21 +61,11 @@ pub async fn forward(
     let mut uri = http::uri::Parts::default();
     uri.path_and_query = head.uri.path_and_query().cloned();
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
-    *request.headers_mut() = forwarded_headers(head);
+    *request.headers_mut() = added.headers(head).map(|(name, value)| (name.clone(), value.clone())).collect();
     if is_delayed {
         // Otherwise the owner would wait for the body before it sends a rejection.
         request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
     }
-    request.headers_mut().insert(names::REQUEST_ID, request_id.clone());
-    match client.and_then(|client| HeaderValue::try_from(client.to_string()).ok()) {
-        Some(client) => request.headers_mut().insert(CLIENT, client),
-        None => request.headers_mut().remove(CLIENT),
-    };
-    if let Some(span) = span {
-        span.propagate(request.headers_mut());
-    }
-    let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
-    request.headers_mut().insert(names::TIME_LEFT, u64::try_from(left.as_millis()).unwrap_or(0).into());
     let response = shared.peers.forward(node, request).await?;
     let kind = response.headers().get(header::CONTENT_TYPE);
     let events = crate::request::wants_events(head) && kind == Some(&response::EVENT_STREAM);
@@ -56,76 +73,113 @@ pub async fn forward(
         true => forward_sse::events(body, shared.clone()),
         false => Body::Stream(body),
     });
-    strip(response.headers_mut());
     *response.version_mut() = http::Version::HTTP_11;
     Ok(response)
 }
 
-/// The headers to forward.
-fn forwarded_headers(head: &request::Parts) -> HeaderMap {
-    let mut headers = head.headers.clone();
-    strip(&mut headers);
-    headers.remove(header::EXPECT);
-    // The owner cannot see the client's HTTP version.
-    if !crate::compression::is_supported(head) {
-        headers.remove(header::ACCEPT_ENCODING);
-    }
-    // HTTP/2 carries the host in the URI.
-    let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
-    if let Some(requested) = requested {
-        headers.insert(header::HOST, requested);
-    }
-    headers
+/// The headers that this node sets. They replace the client's.
+struct Added {
+    fixed: [(HeaderName, Option<HeaderValue>); 4],
+    trace: HeaderMap,
 }
 
-/// Removes hop-by-hop headers.
-fn strip(headers: &mut HeaderMap) {
-    let named: Vec<String> = headers
-        .get_all(header::CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .map(|name| name.trim().to_ascii_lowercase())
-        .collect();
-    for name in named {
-        headers.remove(name.as_str());
+impl Added {
+    fn new(
+        shared: &Shared,
+        head: &request::Parts,
+        upload: &Upload,
+        request_id: &HeaderValue,
+        client: Option<IpAddr>,
+        span: Option<&RequestSpan>,
+    ) -> Added {
+        let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
+        let fixed = [
+            (header::HOST, requested_host(head)),
+            (names::REQUEST_ID, Some(request_id.clone())),
+            (CLIENT, client.and_then(|client| HeaderValue::try_from(client.to_string()).ok())),
+            (names::TIME_LEFT, Some(u64::try_from(left.as_millis()).unwrap_or(0).into())),
+        ];
+        let mut trace = HeaderMap::new();
+        if let Some(span) = span {
+            span.propagate(&mut trace);
+        }
+        Added { fixed, trace }
     }
-    for name in
-        ["connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade"]
-    {
-        headers.remove(name);
+
+    /// All headers to forward.
+    fn headers<'a>(
+        &'a self,
+        head: &'a request::Parts,
+    ) -> impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)> {
+        let is_added = move |name: &HeaderName| {
+            self.fixed.iter().any(|(fixed, _)| fixed == name) || self.trace.contains_key(name)
+        };
+        let fixed = self.fixed.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        passed_on(head).filter(move |(name, _)| !is_added(name)).chain(fixed).chain(&self.trace)
     }
+}
+
+/// HTTP/2 carries the host in the URI.
+fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
+    let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
+    requested.or_else(|| head.headers.get(header::HOST).cloned())
+}
+
+/// The client's headers, without those that concern only its connection.
+fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+    let names_others = head.headers.contains_key(header::CONNECTION);
+    head.headers.iter().filter(move |(name, _)| match name.as_str() {
+        "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding"
+        | "upgrade" | "expect" => false,
+        // The owner cannot see the client's HTTP version.
+        "accept-encoding" if !crate::compression::is_supported(head) => false,
+        name => {
+            let mut named = names_others.then(|| fields::list(&head.headers, header::CONNECTION));
+            !named.iter_mut().flatten().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))
+        }
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn head(request: request::Builder) -> request::Parts {
+        request.body(()).unwrap().into_parts().0
+    }
+
     #[test]
     fn hop_by_hop_headers_are_not_forwarded() {
-        let mut headers = HeaderMap::new();
-        for (name, value) in [
-            ("connection", "keep-alive, X-Mine"),
-            ("x-mine", "1"),
-            ("transfer-encoding", "chunked"),
-            ("content-type", "text/plain"),
-            ("content-length", "3"),
-        ] {
-            headers.append(name, HeaderValue::from_static(value));
-        }
-        strip(&mut headers);
-        let left: Vec<_> = headers.keys().map(|name| name.as_str()).collect();
+        let request = Request::post("/a")
+            .header("connection", "keep-alive, X-Mine")
+            .header("x-mine", "1")
+            .header("transfer-encoding", "chunked")
+            .header("content-type", "text/plain")
+            .header("content-length", "3");
+        let head = head(request);
+        let left: Vec<_> = passed_on(&head).map(|(name, _)| name.as_str()).collect();
         assert_eq!(left, ["content-type", "content-length"]);
     }
 
     #[test]
     fn requested_host_is_forwarded() {
-        let requested =
-            |request: request::Builder| forwarded_headers(&request.body(()).unwrap().into_parts().0);
-        assert_eq!(requested(Request::get("http://streams.example/a"))["host"], "streams.example");
-        assert_eq!(
-            requested(Request::get("/a").header("host", "streams.example"))["host"],
-            "streams.example"
-        );
+        for request in
+            [Request::get("http://streams.example/a"), Request::get("/a").header("host", "streams.example")]
+        {
+            assert_eq!(requested_host(&head(request)).unwrap(), "streams.example");
+        }
+    }
+
+    #[test]
+    fn a_client_cannot_set_the_headers_of_the_forwarding_node() {
+        let head = head(Request::post("/a").header(CLIENT, "10.0.0.1").header(names::TIME_LEFT, "1"));
+        let fixed = [
+            (header::HOST, None),
+            (names::REQUEST_ID, None),
+            (CLIENT, None),
+            (names::TIME_LEFT, Some(9.into())),
+        ];
+        let added = Added { fixed, trace: HeaderMap::new() };
+        assert_eq!(Vec::from_iter(added.headers(&head)), [(&names::TIME_LEFT, &HeaderValue::from(9))]);
     }
 }

@@ -1,6 +1,7 @@
 //! Clusters with `--auth required`.
 
 mod jwt;
+mod peers;
 mod revocation;
 mod routes;
 mod tenants;

@@ -1,0 +1,77 @@
+//! What an owner checks of the appends that other nodes send.
+
+use super::{ADMIN_TOKEN, ENTRY, OWNER};
+use crate::harness::{Cluster, until};
+use crate::scenarios::helpers::{BINARY, sleep_ms};
+use crate::scenarios::scenario;
+use anyhow::{Result, ensure};
+use headwater_harness::eventually;
+use headwater_metadata::NodeId;
+use headwater_node::config::Routing;
+use http_body_util::{BodyExt, Full};
+use serde_json::json;
+
+/// The owner's status for a peer's append that has neither a token nor a deadline.
+async fn send_bare(cluster: &Cluster, method: &str) -> Result<u16> {
+    let body = Full::new(bytes::Bytes::from("x")).map_err(|never| match never {}).boxed_unsync();
+    let request =
+        http::Request::builder().method(method).uri("/s").header("content-type", BINARY).body(body)?;
+    Ok(cluster.parts(ENTRY).metadata.forward(NodeId(OWNER), request).await?.status().as_u16())
+}
+
+#[test]
+fn the_owner_checks_the_token_of_each_append_in_a_batch() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        let root = cluster.open_secured(&["/s"]).await?.text;
+        let reader = cluster.token("/", &["read"]).await?.text;
+        cluster.kill(ENTRY);
+        cluster.flags.clear();
+        let mut config = cluster.config(ENTRY);
+        config.routing = Routing::Forward;
+        cluster.try_start(config).await?;
+        cluster.wait_until_serving(ENTRY).await;
+        for (token, status) in [(&*root, 204), ("", 401), ("nonsense", 401), (&*reader, 403), (&*root, 204)] {
+            cluster.call(ENTRY, token, "POST", "/s", "x").await?.expect(status)?;
+        }
+        for method in ["HEADWATER-WAKE", "HEADWATER-APPENDS"] {
+            cluster.call(ENTRY, "", method, "/s", "x").await?.expect(405)?;
+        }
+        ensure!(cluster.call(OWNER, &root, "GET", "/s", "").await?.text() == "first,xx");
+        Ok(())
+    });
+}
+
+#[test]
+fn from_version_16_only_a_wake_event_needs_no_token() {
+    scenario(async |cluster| {
+        cluster.fail_point(1, "raft.bootstrap.v15", "error");
+        cluster.start_secured(&[]).await?;
+        let root = cluster.open_secured(&["/s", "/wake", "/job"]).await?.text;
+        // The owner of `/job` sends its events to the owner of `/wake`.
+        cluster.kill(ENTRY);
+        let mut config = cluster.config(ENTRY);
+        config.slots = 1;
+        cluster.try_start(config).await?;
+        let (cluster, transfer) = (&*cluster, json!({ "stream": "/job", "to": ENTRY }).to_string());
+        eventually("the transfer to start", || async {
+            sleep_ms(100).await;
+            cluster.call_admin(OWNER, ADMIN_TOKEN, "POST", "/admin/transfer", &transfer).await?.expect(202)
+        })
+        .await?;
+        until(|| cluster.owner(ENTRY, "/job") == Some(ENTRY)).await;
+
+        for (events, bare_post) in [(1, 204), (2, 401)] {
+            ensure!(send_bare(cluster, "POST").await? == bare_post);
+            ensure!(send_bare(cluster, "HEADWATER-WAKE").await? == 204);
+            let spec = json!({ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }).to_string();
+            let subscription = format!("/__ds/subscriptions/{events}");
+            cluster.call(ENTRY, &root, "PUT", &subscription, &spec).await?.expect(201)?;
+            cluster.call(ENTRY, &root, "POST", "/job", "work").await?.expect(204)?;
+            until(|| cluster.parts(ENTRY).subscriptions.counters().wake_events == events).await;
+            cluster.parts(OWNER).metadata.finalize_upgrade().await?;
+            cluster.assert_converged().await;
+        }
+        Ok(())
+    });
+}
