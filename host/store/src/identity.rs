@@ -35,6 +35,22 @@ impl Store {
         self.env().timeout(DELETE_TIMEOUT, self.delete_once(&layout::probe(marker))).await;
     }
 
+    /// Whether the store works, but no longer has the id that this process first saw in it.
+    pub async fn is_replaced(&self) -> Result<bool, StoreError> {
+        let marker = self.create_marker().await?;
+        // A gateway that reports every object as missing does not return the marker in between.
+        let compare = async {
+            Ok::<_, StoreError>(
+                self.cluster_id().await? != self.pinned_cluster()
+                    && self.read_object(&layout::probe(marker)).await?.is_some()
+                    && self.cluster_id().await? != self.pinned_cluster(),
+            )
+        };
+        let is_replaced = compare.await;
+        self.delete_marker(marker).await;
+        is_replaced
+    }
+
     /// Whether a data object exists. Confirming that it does not takes seconds.
     pub async fn has_data(&self, key: ObjectKey) -> Result<bool, StoreError> {
         let path = layout::data(key);

@@ -10,6 +10,11 @@ pub fn cluster() -> Path {
     Path::from("cluster")
 }
 
+/// The object that marks a separate WAL store. It holds the id of the cluster's main store.
+pub(crate) fn wal_store_owner() -> Path {
+    Path::from("wal-store")
+}
+
 /// The object that holds the Raft cluster id after the `number`-th restore.
 pub(crate) fn generation(number: u64) -> Path {
     Path::from(format!("generations/{number}"))

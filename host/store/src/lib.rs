@@ -8,6 +8,7 @@
 //! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
+//! - `wal_store`: separate stores for WALs
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
 //! - `memory`: the size of each cache and queue
@@ -46,6 +47,7 @@ pub mod testing;
 mod throttle;
 mod version;
 pub mod wal;
+mod wal_store;
 mod watermark;
 
 pub use counters::{CounterSnapshot, Counters};
@@ -61,3 +63,5 @@ pub use request::is_full;
 pub use stats::RequestStats;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
+#[doc(hidden)]
+pub use wal_store::StoreOpener;

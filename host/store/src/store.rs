@@ -11,6 +11,7 @@ use crate::redact;
 use crate::request::{Created, Failure, is_full};
 use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
+use crate::wal_store::WalStores;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
@@ -69,6 +70,7 @@ struct Inner {
     /// Prefix of the keys that belong to one generation.
     scope: Path,
     memory: MemoryBudget,
+    wal_stores: WalStores,
 }
 
 /// The first cluster id that this process saw in the store.
@@ -189,6 +191,7 @@ impl Store {
                 raced: Arc::default(),
                 scope: Path::default(),
                 memory: MemoryBudget::default(),
+                wal_stores: WalStores::default(),
             }),
         })
     }
@@ -254,6 +257,7 @@ impl Store {
                 raced: Arc::default(),
                 scope: Path::default(),
                 memory: MemoryBudget::default(),
+                wal_stores: WalStores::default(),
             }),
         }
     }
@@ -275,6 +279,14 @@ impl Store {
     #[doc(hidden)]
     pub fn memory(&self) -> MemoryBudget {
         self.inner.memory
+    }
+
+    pub(crate) fn with_wal_stores(&self, wal_stores: WalStores) -> Store {
+        Store { inner: Arc::new(Inner { wal_stores, ..Inner::clone(&self.inner) }) }
+    }
+
+    pub(crate) fn wal_stores(&self) -> &WalStores {
+        &self.inner.wal_stores
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {

@@ -71,7 +71,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             false => 1,
         },
         group_bytes: shared.settings.object_bytes.min(shared.log.group_bytes()),
-        next: WalSeq(0),
+        next: WalSeq(shared.durable.load(Ordering::Acquire)),
         pending: VecDeque::new(),
         newest: None,
         not_before: Duration::ZERO,
@@ -126,7 +126,7 @@ impl Flusher {
         } else if idle {
             queue.wake_at = Some(0);
             Step::Wait(None)
-        } else if delay.is_zero() || stopping || queue.bytes >= self.group_bytes {
+        } else if delay.is_zero() || stopping || queue.is_urgent || queue.bytes >= self.group_bytes {
             Step::Upload
         } else {
             queue.wake_at = Some(self.group_bytes);
@@ -180,6 +180,7 @@ impl Flusher {
             bytes += size;
         }
         queue.bytes -= bytes;
+        queue.is_urgent &= count < queue.records.len();
         (queue.records.drain(..count).collect(), std::mem::take(&mut queue.proof_waiters))
     }
 

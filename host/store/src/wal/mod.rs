@@ -6,8 +6,9 @@
 //! after a seal is ever acknowledged.
 //!
 //! `writer` is the handle and `flusher` its task. `objects` and `folder` are the backends behind the trait in
-//! `log`. `format` encodes groups, and `seal` fences a WAL.
+//! `log`. `format` encodes groups, and `seal` fences a WAL. `anchor` detects a store that went back in time.
 
+mod anchor;
 mod counters;
 mod flusher;
 pub(crate) mod folder;
@@ -20,6 +21,8 @@ pub mod seal;
 mod writer;
 
 pub use crate::compat::WalOptions;
+#[doc(hidden)]
+pub use anchor::reaches;
 pub use counters::WalCounterSnapshot;
 #[doc(hidden)]
 pub use peek::peek;
@@ -29,6 +32,11 @@ use bytes::Bytes;
 use headwater_metadata::{Position, StreamEpoch, StreamId, WalSeq};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The stream of records that hold metadata. No real stream has this id, so to trimming and recovery they look like
+/// records of a deleted stream.
+#[doc(hidden)]
+pub const METADATA_STREAM: StreamId = StreamId(0);
 
 /// One append as it is logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +94,8 @@ impl Sink for () {
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct WalSettings {
-    /// Maximum uploads in flight. `None` means two on a disk (the second fills the gap between fsyncs; more
-    /// only split groups) and four elsewhere, to hide network latency. A file WAL always uses one.
+    /// Maximum uploads in flight. `None` means two on a disk or in a database (the second fills the gap between
+    /// fsyncs; more only split groups) and four elsewhere, to hide network latency. A file WAL always uses one.
     pub in_flight: Option<usize>,
     /// Records are batched up to this size.
     pub object_bytes: usize,

@@ -48,7 +48,9 @@ impl ObjectLog {
     }
 
     async fn delete_range(&self, from: WalSeq, below: WalSeq) -> bool {
-        let numbers: Vec<u64> = (from.0..below.0).collect();
+        // The anchor is deleted with the next trim.
+        let kept = u64::from(self.store.keeps_anchors());
+        let numbers: Vec<u64> = (from.0.saturating_sub(kept)..below.0.saturating_sub(kept)).collect();
         for chunk in numbers.chunks(500) {
             let paths = chunk.iter().map(|seq| layout::wal(self.session, WalSeq(*seq))).collect();
             if let Err(failure) = self.store.delete_many(paths).await {

@@ -5,13 +5,14 @@ use super::flusher;
 use super::folder::FolderLog;
 use super::log::Log;
 use super::objects::ObjectLog;
-use super::{Extent, Record, Sink, WalError, WalSettings};
+use super::{Extent, METADATA_STREAM, Record, Sink, WalError, WalSettings};
 use crate::Store;
 use crate::header::Version;
+use bytes::Bytes;
 use headwater_env::task::spawn_critical;
 use headwater_env::{Clock, add};
 use headwater_metadata::version::V15;
-use headwater_metadata::{Session, WalSeq};
+use headwater_metadata::{Position, Session, StreamEpoch, WalSeq};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -75,6 +76,8 @@ pub(super) struct Queue {
     /// The value of `bytes` at which the flusher can start a group. `None` if it needs no wakeup.
     pub wake_at: Option<usize>,
     pub proof_waiters: Vec<Responder>,
+    /// A queued record must not wait for the interval.
+    pub is_urgent: bool,
     pub closing: bool,
     pub abandoned: bool,
     pub ended: Option<WalError>,
@@ -120,8 +123,8 @@ fn flatten_result(
 }
 
 impl Wal {
-    /// Starts a session's WAL at sequence number 0, in the format chosen by [`Store::prepare_log`] (objects
-    /// by default). Call once per session.
+    /// Starts a session's WAL in the format chosen by [`Store::prepare_log`] (objects by default), after the
+    /// group that [`Store::anchor_log`] wrote. Call once per session.
     #[doc(hidden)]
     pub fn spawn(
         store: &Store,
@@ -130,7 +133,9 @@ impl Wal {
         settings: WalSettings,
         sink: Arc<dyn Sink>,
     ) -> Wal {
-        let log: Box<dyn Log> = match store.take_folder(session) {
+        let folder = store.take_folder(session);
+        let first = u64::from(folder.is_none() && store.wal_stores().is_separate);
+        let log: Box<dyn Log> = match folder {
             Some((folder, path)) => Box::new(FolderLog::new(store, session, folder, path)),
             None => Box::new(ObjectLog { store: store.clone(), session, nonce }),
         };
@@ -146,7 +151,7 @@ impl Wal {
             counters: WalCounters::default(),
             queue: Mutex::default(),
             wake: Notify::new(),
-            durable: AtomicU64::new(0),
+            durable: AtomicU64::new(first),
             ended: watch::Sender::new(None),
             ledger: Mutex::default(),
             deleted: tokio::sync::Mutex::default(),
@@ -205,6 +210,22 @@ impl Wal {
         Ticket { receiver: receive }
     }
 
+    /// Logs a record of [`METADATA_STREAM`] without waiting for the interval, and resolves once it is durable. The
+    /// caller sets the timeout.
+    #[doc(hidden)]
+    pub async fn log_metadata(&self, bytes: Bytes) -> Result<WalSeq, WalError> {
+        let (stream, epoch, start) = (METADATA_STREAM, StreamEpoch(0), Position(0));
+        let record = Record { stream, epoch, start, bytes, eof: false, meta: Bytes::new() };
+        let permit = self.reserve(record.size()).await?;
+        let ticket = self.submit(permit, record);
+        {
+            let mut queue = self.shared.queue.lock();
+            queue.is_urgent = !queue.records.is_empty();
+        }
+        self.shared.wake.notify_one();
+        ticket.await
+    }
+
     /// The first sequence number that is not known to be durable.
     pub fn durable(&self) -> WalSeq {
         WalSeq(self.shared.durable.load(Ordering::Acquire))
@@ -241,6 +262,12 @@ impl Wal {
                 *deleted = trim.0;
             }
         }
+    }
+
+    /// Waits for a running deletion, and skips later ones until the result is dropped.
+    #[doc(hidden)]
+    pub async fn suspend_deletion(&self) -> impl Sized + Send + '_ {
+        self.shared.deleted.lock().await
     }
 
     /// Proves that the WAL was unsealed at some point after this call.
@@ -283,6 +310,15 @@ impl Wal {
         self.shared.wake.notify_one();
         // The sender lives as long as this handle.
         let _ = self.ended().wait_for(Option::is_some).await;
+    }
+
+    /// Stops the WAL without flushing. Returns true if no further record will be reported as durable, and false
+    /// if the WAL had already failed.
+    #[doc(hidden)]
+    pub async fn abandon(&self) -> bool {
+        self.shared.queue.lock().abandoned = true;
+        self.shared.wake.notify_one();
+        self.ended().wait_for(Option::is_some).await.is_ok_and(|end| *end == Some(WalError::Shutdown))
     }
 
     /// Returns a snapshot of the counters.

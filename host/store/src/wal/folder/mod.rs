@@ -17,7 +17,7 @@ mod segment;
 mod writer;
 
 pub(crate) use peek::{open_either, peek};
-pub(crate) use read::read;
+pub(crate) use read::{reaches, read};
 pub(crate) use seal::{delete, seal};
 pub(super) use writer::FolderLog;
 

@@ -23,20 +23,37 @@ use std::sync::Arc;
 /// Attempts, over about five seconds, before data counts as unreadable.
 const MAX_ATTEMPTS: u32 = 8;
 
+/// Opens a WAL directory, sealed or not. A bucket has none.
+async fn open_folder(store: &Store, session: Session) -> io::Result<Box<dyn Folder>> {
+    let paths = [layout::log_folder(session), layout::sealed_folder(session)];
+    let [Some(live), Some(sealed)] = paths.map(|path| store.file_path(&path)) else {
+        return Err(io::ErrorKind::NotFound.into());
+    };
+    let disk = store.env().disk.clone();
+    retry(store, move || open_either(&*disk, &live, &sealed)).await
+}
+
+fn is_gone(opened: &io::Result<Box<dyn Folder>>) -> bool {
+    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+/// Whether the directory exists and its groups go on until `end`. Replay reports unreadable ones.
+pub(crate) async fn reaches(store: &Store, session: Session, nonce: u128, end: u64) -> bool {
+    let opened = open_folder(store, session).await;
+    let is_present = !is_gone(&opened);
+    let Ok(folder) = opened else { return is_present };
+    let Ok(mut reader) = SegmentReader::new(store, folder.into(), session, nonce, end).await else {
+        return true;
+    };
+    while reader.step().await.is_some() {}
+    !reader.has_lost_tail
+}
+
 /// Streams the groups of a sealed WAL. Anything written past the end marker is ignored.
 pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group> {
     let SealedLog { session, nonce, from, end, .. } = *log;
     let open = async move {
-        let path = store.file_path(&layout::sealed_folder(session))?;
-        let live = store.file_path(&layout::log_folder(session))?;
-        let open = || {
-            let (disk, live, path) = (store.env().disk.clone(), live.clone(), path.clone());
-            retry(store, move || open_either(&*disk, &live, &path))
-        };
-        let is_gone = |opened: &io::Result<Box<dyn Folder>>| {
-            opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-        };
-        let folder = store.confirm_loss_with_retry(open, is_gone).await.ok()?;
+        let folder = store.confirm_loss_with_retry(|| open_folder(store, session), is_gone).await.ok()?;
         SegmentReader::new(store, folder.into(), session, nonce, from.0).await.ok()
     };
     let files = stream::once(open).flat_map(|reader| {

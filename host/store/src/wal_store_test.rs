@@ -1,0 +1,67 @@
+use super::*;
+use crate::Kind;
+use headwater_env::sim::World;
+use object_store::memory::InMemory;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+
+/// Stores that come into being when their URL is first opened.
+type Network = Arc<Mutex<BTreeMap<String, Arc<InMemory>>>>;
+
+async fn cluster(network: &Network, url: &str, id: u128) -> Store {
+    let (network, env) = (network.clone(), World::new(id as u64).env("n1"));
+    let open = move |url: &str| {
+        let objects = network.lock().entry(url.to_owned()).or_default().clone();
+        Ok::<_, StoreError>(Store::from_object_store(objects, Kind::S3, env.clone()))
+    };
+    let store = open(url).unwrap().with_opener(Arc::new(open));
+    store.claim_cluster(id).await.unwrap();
+    store
+}
+
+async fn claim(store: &Store, url: &str) -> Result<WalStore, StoreError> {
+    let claimed = store.claim_wal_store(url, &store.open_wal_store(url)?).await?;
+    Ok(claimed.own_wal_store().unwrap().0.clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_empty_store_or_the_clusters_own_is_claimed() {
+    let network = Network::default();
+    let (one, two) = (cluster(&network, "s3://one", 1).await, cluster(&network, "s3://two", 2).await);
+    let location = claim(&one, "s3://wal").await.unwrap();
+    assert_eq!(claim(&one, "s3://wal").await.unwrap(), location);
+    let backup = one.open_wal_store("s3://backup").unwrap();
+    backup.create_object(&layout::backup_entry(0), "entry".into()).await.unwrap();
+    for (url, cause) in [
+        ("s3://wal", "a WAL store of cluster"),
+        ("s3://one", "the --store of a cluster"),
+        ("s3://two", "the --store of a cluster"),
+        ("s3://backup", "holds a backup"),
+    ] {
+        let error = claim(&two, url).await.unwrap_err().to_string();
+        assert!(error.contains(url) && error.contains(cause), "{error}");
+    }
+    assert!(!one.is_wal_store().await.unwrap() && !backup.is_wal_store().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_location_resolves_only_to_the_store_with_its_id() {
+    let network = Network::default();
+    let store = cluster(&network, "s3://main", 1).await;
+    let location = claim(&store, "s3://wal").await.unwrap();
+    let id_at = async |store: &Store, location: Option<&WalStore>| {
+        let found = store.wal_store(location).await.map_err(|error| error.to_string())?;
+        Ok::<_, String>(found.cluster_id().await.unwrap().unwrap())
+    };
+    assert_eq!(id_at(&store, None).await, Ok(1));
+    assert_eq!(id_at(&store, Some(&location)).await, Ok(location.id));
+
+    let moved = network.lock().remove("s3://wal").unwrap();
+    network.lock().insert("s3://moved".to_owned(), moved);
+    assert!(id_at(&store, Some(&location)).await.unwrap_err().contains("s3://wal: it is empty"));
+    assert!(store.with_wal_store("s3://wal").await.is_err());
+    claim(&store, "s3://wal").await.unwrap();
+    assert!(id_at(&store, Some(&location)).await.unwrap_err().contains("another store"));
+    let redirected = store.with_wal_store("s3://moved").await.unwrap();
+    assert_eq!(id_at(&redirected, Some(&location)).await, Ok(location.id));
+}
