@@ -5,7 +5,7 @@
 //! another command forgets it. Only the leader collects, but concurrent collectors are safe.
 
 use crate::Controller;
-use headwater_metadata::{Command, ObjectKey, Retired, Session, View};
+use headwater_metadata::{Command, ObjectKey, Retired, Session, View, WalStore};
 use headwater_node_stream::Streams;
 use headwater_node_stream::relocate::LostObjects;
 use headwater_store::{collect as store, recover};
@@ -20,12 +20,14 @@ const GRACE_PERIOD: Duration = Duration::from_secs(60);
 const BATCH_SIZE: usize = 500;
 /// A probe object older than this is abandoned.
 const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
+/// A failing WAL store delays garbage collection in the main store by at most this.
+const WAL_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Collects garbage until cancelled.
 pub async fn run(controller: Arc<Controller>) {
     let mut seen: BTreeMap<ObjectKey, Duration> = BTreeMap::new();
     let mut sessions = Sessions::default();
-    let (mut probes, mut probed) = (BTreeSet::new(), Duration::ZERO);
+    let (mut probes, mut wal_probes, mut probed) = (BTreeSet::new(), BTreeSet::new(), Duration::ZERO);
     loop {
         controller.env.clock.sleep(INTERVAL).await;
         let now = controller.env.clock.monotonic();
@@ -45,6 +47,10 @@ pub async fn run(controller: Arc<Controller>) {
         if now >= probed + PROBE_MAX_AGE {
             probed = now;
             store::delete_probes(&controller.store, &mut probes).await;
+            if let Some((_, wal_store)) = controller.store.own_wal_store() {
+                let delete = store::delete_probes(wal_store, &mut wal_probes);
+                controller.env.timeout(WAL_STORE_TIMEOUT, delete).await;
+            }
         }
         // No delay between batches, because a busy cluster produces more than one batch per interval.
         while collect(&controller, &mut seen).await {}
@@ -158,8 +164,28 @@ async fn note_reached(controller: &Controller) -> bool {
 async fn delete_log(controller: &Controller, view: &View, ended: &Retired) -> bool {
     match view.keeps_log(ended) {
         true => ended.unexplained,
-        false => recover::delete_rest(&controller.store, ended.session, ended.wal).await,
+        false => match view.wal_store(ended.session) {
+            None => recover::delete_rest(&controller.store, ended.session, ended.wal).await,
+            Some(location) => delete_separate_log(controller, view, ended, location).await,
+        },
     }
+}
+
+/// Tries only once in a WAL store that no node uses any more, because it may have been switched off.
+async fn delete_separate_log(
+    controller: &Controller,
+    view: &View,
+    ended: &Retired,
+    location: &WalStore,
+) -> bool {
+    let delete = async {
+        let Ok(wal_store) = controller.store.wal_store(Some(location)).await else { return false };
+        store::delete_unfinished(&wal_store, ended.session).await;
+        recover::delete_rest(&wal_store, ended.session, ended.wal).await
+    };
+    let is_deleted = controller.env.timeout(WAL_STORE_TIMEOUT, delete).await == Some(true);
+    let mut in_use = view.sessions().filter_map(|live| view.wal_store(live.session));
+    is_deleted || !in_use.any(|it| it.id == location.id)
 }
 
 #[cfg(test)]

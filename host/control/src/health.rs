@@ -21,11 +21,17 @@ const SUCCESS_SAMPLES: u32 = 10;
 /// Monitors the store until cancelled.
 pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
     let (mut health, lease) = (Health::default(), controller.metadata.lease());
+    let (store, mut durable) = (&controller.store, streams.wal().durable());
+    let wal_store = store.own_wal_store().map(|(_, wal_store)| wal_store);
     loop {
         controller.env.clock.sleep(INTERVAL).await;
-        let retries = controller.store.counters().snapshot().retries;
+        let retries = wal_store.into_iter().chain([store]).map(|it| it.counters().snapshot().retries).sum();
+        // A node needs both stores, so progress in a separate one counts only while the main one works.
+        if wal_store.is_none() || !store.is_failing() {
+            durable = streams.wal().durable();
+        }
         let before = health.seen;
-        let seen = health.sample(retries, streams.wal().durable());
+        let seen = health.sample(retries, durable);
         if (seen == StoreHealth::Fails) != (before == StoreHealth::Fails) {
             let works = seen != StoreHealth::Fails;
             tracing::warn!(works, "the shared store {}", if works { "has recovered" } else { "is failing" });
@@ -33,6 +39,9 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         lease.store_seen(seen);
         if health.retry_ttl > 0 || (health.success_ttl < SUCCESS_SAMPLES / 2 && lease.shall_try_store()) {
             // The result shows up in the following samples.
+            if wal_store.is_some() {
+                store.test_write().await;
+            }
             controller.env.timeout(INTERVAL, streams.wal().prove()).await;
         }
     }

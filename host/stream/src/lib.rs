@@ -142,7 +142,7 @@ impl Streams {
         let Parts { log, store, cache, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
         let registry = Arc::new(Registry::new(signal.clone()));
-        let wal = Wal::spawn(&store, session, nonce, settings.wal.clone(), registry.clone());
+        let wal = Wal::spawn(store.for_wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &store, counters.clone())),
@@ -264,6 +264,12 @@ impl Streams {
     /// Returns false if `limit` expires, leaving the rest to recovery.
     pub fn shutdown(&self, limit: Duration) -> BoxFuture<'_, bool> {
         Box::pin(self.inner.shutdown(limit))
+    }
+
+    /// Starts to commit the durable records without waiting for a trigger.
+    #[doc(hidden)]
+    pub fn request_commit(&self) {
+        self.inner.signal.request();
     }
 
     /// Deletes one batch of expired streams that are not open, and returns the batch size. One node suffices,

@@ -310,6 +310,19 @@ impl OpenStream {
         });
     }
 
+    /// Forgets the records that are not durable, once the WAL can no longer report any.
+    pub fn discard_undurable(&self) {
+        let state = &mut *self.state.lock();
+        if state.durable == state.pending.len() {
+            return;
+        }
+        state.pending.truncate(state.durable);
+        state.tail.writers = state.base.clone();
+        state.pending.iter().for_each(|pending| state.tail.writers.apply(&pending.meta));
+        // This also wakes a release that waits for them.
+        self.published.send_modify(|p| (state.tail.end, state.tail.eof) = (p.durable, p.eof));
+    }
+
     /// Whether something is durable and not committed.
     pub fn has_uncommitted(&self) -> bool {
         self.state.lock().durable > 0

@@ -23,11 +23,26 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_env::{add, count, fail_point};
 use headwater_metadata::{Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, WalFormat};
 use headwater_store::recover::{Replayed, delete_log, try_replay};
+use headwater_store::wal::reaches;
 use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
-use headwater_store::{Kind, StoreError};
+use headwater_store::{Kind, Store, StoreError};
 use replay::{Replay, ReplayedStreams, is_open_in};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a session without open streams waits for its separate WAL store.
+const OPTIONAL_SEAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The WAL of a retired session after fencing.
+enum FencedWal {
+    /// It is sealed in this store and replayed.
+    Sealed(Store, SealedLog),
+    /// It is lost, or is out of reach and not needed.
+    Unavailable,
+    /// Another node has recovered and deleted it.
+    Recovered,
+}
 
 /// Statistics of a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,21 +99,18 @@ impl Inner {
             return Ok(Recovery::default());
         }
         let (mut replay, mut batches) = (Replay::new(&view, retired), Batch::split(self, &view, retired));
-        let is_unsealable = record.wal == WalFormat::Files && self.store.kind() != Kind::File;
-        let log = match self.seal_and_replay(record, &mut replay, &mut batches).await {
-            Ok(None) => return Ok(Recovery::default()),
-            Ok(log) => log,
-            // The store was copied from a directory to a bucket. Without open streams, there is nothing to fence.
-            Err(_) if is_unsealable && view.open_count(retired) == 0 => None,
-            Err(error) => {
-                if !is_lost(&self.store, retired, record.wal).await? {
-                    return Err(error);
-                }
-                tracing::error!(session = %retired, %error, "the WAL directory is lost");
-                replay.lost(None);
-                None
+        let fencing = self.fence(record, &mut replay, &mut batches);
+        let fenced = match view.wal_store(retired) {
+            // There is nothing to fence or replay, so a WAL store that was switched off must not block this.
+            Some(_) if view.open_count(retired) == 0 => {
+                let fenced = self.env.timeout(OPTIONAL_SEAL_TIMEOUT, fencing).await;
+                fenced.and_then(Result::ok).unwrap_or(FencedWal::Unavailable)
             }
+            _ => fencing.await?,
         };
+        if matches!(fenced, FencedWal::Recovered) {
+            return Ok(Recovery::default());
+        }
         let unknown = replay.unknown;
         if unknown > 0 {
             add(&self.counters.unknown_records, unknown);
@@ -115,10 +127,10 @@ impl Inner {
         // A concurrent recovery may have found a loss that this one did not see.
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
             tracing::error!(session = %retired, streams = ended.lost.len(), "retaining the WAL until an operator accepts the data loss or deletes the damaged streams");
-        } else if let Some(log) = log
+        } else if let FencedWal::Sealed(store, log) = fenced
             && note_reached(&*self.log, &self.store).await
         {
-            delete_log(&self.store, &log).await;
+            delete_log(&store, &log).await;
         }
         count(&self.counters.recoveries);
         tracing::info!(session = %retired, ?recovery, "recovered a session");
@@ -129,24 +141,64 @@ impl Inner {
         self.log.view().retired(retired).is_none_or(|record| record.recovered)
     }
 
+    /// Seals and replays the WAL in the store that the session recorded.
+    async fn fence(
+        &self,
+        retired: &Retired,
+        replay: &mut Replay<'_>,
+        batches: &mut [Batch<'_>],
+    ) -> Result<FencedWal, RecoverError> {
+        let (view, session) = (replay.view, retired.session);
+        let store = self.store.wal_store(view.wal_store(session)).await?;
+        let is_unsealable = retired.wal == WalFormat::Files && store.kind() != Kind::File;
+        let sealed = self.seal_and_replay(&store, retired, replay, batches).await;
+        match sealed {
+            Ok(log) => Ok(log.map_or(FencedWal::Recovered, |log| FencedWal::Sealed(store, log))),
+            // The store was copied from a directory to a bucket, or the session ended before it recorded its WAL
+            // store. Without open streams, there is nothing to fence.
+            Err(_) if is_unsealable && view.open_count(session) == 0 => Ok(FencedWal::Unavailable),
+            Err(error) => {
+                if !is_lost(&store, session, retired.wal).await? {
+                    return Err(error);
+                }
+                tracing::error!(%session, %error, "the WAL directory is lost");
+                replay.lost(None);
+                Ok(FencedWal::Unavailable)
+            }
+        }
+    }
+
     /// Returns `None` if another node has finished the recovery and deleted the WAL.
     async fn seal_and_replay(
         &self,
+        store: &Store,
         retired: &Retired,
         replay: &mut Replay<'_>,
         batches: &mut [Batch<'_>],
     ) -> Result<Option<SealedLog>, RecoverError> {
         let session = retired.session;
-        let mut sealer = Sealer::new(&self.store, session, retired.nonce, retired.wal, retired.progress.trim);
+        let mut sealer = Sealer::new(store, session, retired.nonce, retired.wal, retired.progress.trim);
         while let Some(records) = sealer.next_group().await? {
             replay.push_records(&records)?;
             self.spill_if_full(replay, batches).await?;
         }
         let from = sealer.position();
+        // A file WAL reports an early end by itself.
+        let needs_anchor = retired.wal == WalFormat::Objects && replay.view.wal_store(session).is_some();
+        if needs_anchor
+            && from == retired.progress.trim
+            && !reaches(store, session, retired.nonce, retired.wal, from).await?
+        {
+            if self.barrier().await.is_ok() && self.is_recovered(session) {
+                return Ok(None);
+            }
+            tracing::error!(%session, "the WAL store is older than the metadata: it has lost this session's WAL");
+            replay.lost(None);
+        }
         let log = sealer.seal(self.session).await?;
         fail_point!("recover.sealed");
         tracing::info!(%session, from = %log.from, end = %log.end, "sealed the WAL of a retired session");
-        let mut groups = try_replay(&self.store, &SealedLog { from, ..log });
+        let mut groups = try_replay(store, &SealedLog { from, ..log });
         while let Some(group) = groups.try_next().await? {
             if let Replayed::Damaged { object, reason, .. } = &group {
                 if self.barrier().await.is_ok() && self.is_recovered(session) {

@@ -327,9 +327,23 @@ impl Inner {
         self.registry.all().into_iter().filter(is_idle).collect()
     }
 
+    /// Stops waiting for a separate WAL store after `delay`. The streams are then released at their durable end,
+    /// so that no successor needs that store. Records that reach it later belong to an earlier stream epoch.
+    /// Never resolves.
+    async fn abandon_wal(&self, delay: Duration) {
+        if self.store.own_wal_store().is_some() {
+            self.env.clock.sleep(delay).await;
+            while self.wal.abandon().await {
+                self.registry.all().iter().for_each(|stream| stream.discard_undurable());
+                self.env.clock.sleep(Duration::from_millis(100)).await;
+            }
+        }
+        std::future::pending().await
+    }
+
     pub(crate) async fn shutdown(self: &Arc<Self>, limit: Duration) -> bool {
         self.stopping.send_replace(true);
-        let flushed = self.env.timeout(limit, async {
+        let release = async {
             loop {
                 let all = self.registry.all();
                 if all.is_empty() || *self.ended.borrow() {
@@ -340,6 +354,13 @@ impl Inner {
                 }
             }
             self.wal.shutdown().await;
+        };
+        let flushed = self.env.timeout(limit, async {
+            tokio::select! {
+                biased;
+                () = release => {}
+                () = self.abandon_wal(limit / 2) => {}
+            }
         });
         let done = flushed.await.is_some() && self.registry.len() == 0;
         self.ended.send_replace(true);

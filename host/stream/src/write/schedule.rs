@@ -85,7 +85,10 @@ impl Inner {
         let reserved = capacity.saturating_sub(self.memory.available_permits() as u64);
         // Records of deleted streams take space in the WAL but not in memory.
         let waiting = reserved.max(self.signal.bytes.load(Ordering::Relaxed));
-        let trigger = trigger_bytes(self.store.kind(), self.registry.dirty_len() as u64, capacity);
+        // Large runs pay off if they are written to a disk, and are affordable if recovery reads them from one.
+        let kind =
+            if self.store.kind() == Kind::File { self.store.for_wal().kind() } else { self.store.kind() };
+        let trigger = trigger_bytes(kind, self.registry.dirty_len() as u64, capacity);
         (self.signal.is_requested() || waiting >= trigger) && self.registry.is_dirty()
     }
 
