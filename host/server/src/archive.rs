@@ -6,31 +6,28 @@ use crate::{Components, NodeError};
 use headwater_env::Env;
 use headwater_metadata::LogPoint;
 use headwater_node_archive::{Archive, ArchiveError, archiver};
-use headwater_raft::StartError;
+use headwater_raft::{ClusterId, StartError};
 use headwater_store::Store;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node looks for a quorum before it suggests a restore.
 const HINT_DELAY: Duration = Duration::from_secs(5);
 
-/// The last entry that the store knows to be committed. Fails if a restore has replaced the cluster.
-pub async fn committed(env: &Env, store: &Store, archive: &Archive) -> Result<Option<LogPoint>, NodeError> {
+/// The last entry that the store knows to be committed. Fails if a restore has replaced the cluster, or if the
+/// store is older than the data directory.
+pub async fn committed(
+    env: &Env,
+    store: &Store,
+    data: &Path,
+    cluster: ClusterId,
+) -> Result<Option<LogPoint>, NodeError> {
+    let archive = Archive::new(store, cluster);
     if retry(env, || archive.is_superseded()).await? {
         return Err(StartError::Refused(ArchiveError::Superseded.to_string()).into());
     }
-    let archived = || async {
-        match archive.last_entry().await {
-            Ok(last) => Ok(last),
-            Err(ArchiveError::Store(error)) => Err(error),
-            // The node can still vote. Its archiver stops at the same object.
-            Err(error) => {
-                tracing::error!(%error, "cannot read the end of the metadata archive");
-                Ok(None)
-            }
-        }
-    };
-    let archived = retry(env, archived).await?;
+    let archived = position::check(env, data, cluster, &archive).await?;
     Ok(archived.max(retry(env, || store.reached()).await?))
 }
 

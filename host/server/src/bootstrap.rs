@@ -70,6 +70,11 @@ pub async fn resolve_cluster(
     join: &[String],
 ) -> Result<(), BootstrapError> {
     let in_store = retry(env, || current_cluster(store)).await?;
+    if retry(env, || store.is_wal_store()).await? {
+        let reason =
+            "--store is a WAL store; pass it as --wal-store, and the cluster's store as --store".into();
+        return Err(StoreError::Failed { what: "open".into(), reason }.into());
+    }
     if in_store.is_none() {
         refuse_backup(env, store).await?;
     }

@@ -25,6 +25,7 @@ mod startup;
 mod store_check;
 mod store_probe;
 mod tls;
+mod wal_store;
 
 pub use bootstrap::BootstrapError;
 pub use headwater_node_control::memory as resident_memory;

@@ -5,7 +5,7 @@
 
 use super::addresses::advertise;
 use super::session::register;
-use super::{Components, NodeError, Phase, policy_sync, store_check};
+use super::{Components, NodeError, Phase, policy_sync, store_check, wal_store};
 use headwater_env::Listener;
 use headwater_env::task::critical;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
@@ -34,6 +34,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Block size of the read cache.
 const CACHE_BLOCK: u64 = 256 << 10;
 
+/// The commit trigger for a store that takes thousands of WAL groups per second, and replays them as fast.
+const FAST_WAL_COMMIT_OBJECTS: u64 = 4_096;
+
+/// How long a node tries to commit its streams after a store has lost data.
+const RESCUE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Only warns, because the other node's record may be stale after a restart with new addresses.
 fn warn_of_shared_address(parts: &Components, session: Session) {
     let view = parts.metadata.view();
@@ -58,6 +64,8 @@ enum End {
     Diverged,
     /// The raft member has stopped.
     Fatal(Fatal),
+    /// A store has lost what was durable in it.
+    Loss(StoreError),
 }
 
 /// The lease of one session.
@@ -91,7 +99,6 @@ pub async fn serve(
     let mut stop = pin!(stop);
     let cache = BlockCache::new(&parts.store, parts.store.memory().block_cache(), CACHE_BLOCK);
     let named_addresses = BTreeMap::from_iter(parts.settings.client.advertise_named.clone());
-    let wal_interval = parts.settings.wal_interval(parts.store.kind());
     let mut continues = None;
     // Accept now, so that requests before registration get 503 instead of hanging.
     let mut front = JoinSet::new();
@@ -99,18 +106,27 @@ pub async fn serve(
     loop {
         parts.phase.send_replace(Phase::Registering);
         let session = start_session(parts, epoch, continues, stop.as_mut()).await?;
-        let Some(session) = session else { return Ok(Exit::Done) };
+        let Some((session, may_serve)) = session else { return Ok(Exit::Done) };
+        if !may_serve {
+            let why = *parts.metadata.session_end().borrow();
+            if let Some(exit) = exit_code(parts, End::Over(why), session)? {
+                return Ok(exit);
+            }
+            (continues, epoch) = (Some(session.epoch), next_epoch(parts, session));
+            continue;
+        }
         parts.warn_of_ignored_flags();
         // Before the node is ready, because the operator may then remove the old secret.
         parts.subscriptions.reseal_key().await;
         if bootstrapped {
             parts.install_builtin_policy().await;
         }
-        let (streams, mut tasks) = start_serving(parts, &cache, wal_interval, session, continues).await;
+        let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
         tasks.spawn(advertise(parts.env.clone(), parts.metadata.under(session), named_addresses.clone()));
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
-            let until = parts.env.clock.monotonic() + parts.settings.process.drain_timeout;
-            if !parts.settings.process.drain_timeout.is_zero() {
+            let timeout = parts.settings.process.drain_timeout;
+            let until = (!timeout.is_zero()).then(|| parts.env.clock.monotonic() + timeout);
+            if let Some(until) = until {
                 drain(parts, &streams, session, until).await;
             }
             tasks.shutdown().await;
@@ -118,14 +134,22 @@ pub async fn serve(
             return Ok(Exit::Done);
         };
         tasks.shutdown().await;
+        if let End::Loss(error) = &end {
+            tracing::error!(%error, "a store has lost data; committing the open streams and exiting");
+            let until = parts.env.clock.monotonic() + RESCUE_TIMEOUT;
+            shut_down(parts, &streams, session, &mut front, Some(until)).await;
+        }
         parts.phase.send_replace(Phase::Registering);
         abandon_streams(parts).await;
         if let Some(exit) = exit_code(parts, end, session)? {
             return Ok(exit);
         }
-        continues = Some(session.epoch);
-        epoch = Epoch(parts.env.now_ms().max(session.epoch.0 + 1));
+        (continues, epoch) = (Some(session.epoch), next_epoch(parts, session));
     }
+}
+
+fn next_epoch(parts: &Components, ended: Session) -> Epoch {
+    Epoch(parts.env.now_ms().max(ended.epoch.0 + 1))
 }
 
 /// Stops serving the current session's streams without flushing them.
@@ -140,14 +164,17 @@ pub async fn abandon_streams(parts: &Components) {
 async fn start_serving(
     parts: &Arc<Components>,
     cache: &BlockCache,
-    wal_interval: Duration,
     session: Session,
     continues: Option<Epoch>,
 ) -> (Streams, JoinSet<()>) {
     let mut settings = crate::memory::stream_settings(parts.store.memory());
     settings.idle_close = parts.settings.storage.idle_close;
     settings.max_open = parts.settings.storage.max_open;
-    settings.wal.interval = wal_interval;
+    let wal_store = parts.store.for_wal();
+    settings.wal.interval = parts.settings.wal_interval(wal_store.kind());
+    if parts.store.own_wal_store().is_some() {
+        settings.commit_objects = FAST_WAL_COMMIT_OBJECTS;
+    }
     let stream_parts = headwater_node_stream::Parts {
         log: Arc::new(parts.metadata.under(session)),
         store: parts.store.clone(),
@@ -169,6 +196,15 @@ async fn start_serving(
     let mut tasks = JoinSet::new();
     tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
+    if parts.store.own_wal_store().is_some() {
+        let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
+        tasks.spawn(store_check::position::record_wal(
+            parts.env.clone(),
+            data,
+            cluster,
+            streams.wal().clone(),
+        ));
+    }
     if let Some(epoch) = continues {
         tasks.spawn(control::collect_after(controller, Session { epoch, ..session }));
     }
@@ -185,6 +221,7 @@ async fn start_serving(
 fn exit_code(parts: &Components, end: End, session: Session) -> Result<Option<Exit>, NodeError> {
     let why = match end {
         End::Fatal(why) => return Err(NodeError::Fatal(why)),
+        End::Loss(error) => return Err(error.into()),
         End::Over(Some(RetiredBy::Replaced)) => {
             tracing::error!(%session, "replaced by a later process of this node; exiting");
             return Ok(Some(Exit::Replaced));
@@ -204,13 +241,14 @@ fn exit_code(parts: &Components, end: End, session: Session) -> Result<Option<Ex
     Ok(None)
 }
 
-/// Repairs the local state if needed, verifies the store and registers. Returns `None` on shutdown.
+/// Repairs the local state if needed, verifies the stores and registers. Returns the session and whether it may
+/// serve, or `None` on shutdown.
 async fn start_session(
     parts: &Components,
     epoch: Epoch,
     continues: Option<Epoch>,
     stop: Pin<&mut impl Future<Output = ()>>,
-) -> Result<Option<Session>, NodeError> {
+) -> Result<Option<(Session, bool)>, NodeError> {
     let registration = parts.registration();
     let mut fatal = parts.metadata.fatal();
     let registered = async {
@@ -220,8 +258,10 @@ async fn start_session(
         }
         catch_up(parts).await;
         store_check::verify(parts).await?;
-        let session = register(&parts.env, &parts.metadata, &parts.store, &registration, epoch, continues);
-        Ok::<_, NodeError>(session.await?)
+        store_check::wal_store::verify(parts, None).await?;
+        let store = parts.store.for_wal();
+        let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
+        Ok::<_, NodeError>((session, wal_store::record(parts, session).await?))
     };
     tokio::select! {
         biased;
@@ -256,11 +296,18 @@ async fn catch_up(parts: &Components) {
     }
 }
 
-/// Waits until the store accepts writes. Otherwise the node would be assigned streams and evicted repeatedly.
+async fn probe_stores(parts: &Components) -> Result<(), StoreError> {
+    if let Some((_, wal_store)) = parts.store.own_wal_store() {
+        wal_store.probe().await?;
+    }
+    parts.store.probe().await
+}
+
+/// Waits until the stores accept writes. Otherwise the node would be assigned streams and evicted repeatedly.
 async fn wait_for_store(parts: &Components) {
     parts.phase.send_replace(Phase::Probing);
     let mut logged = false;
-    while let Err(why) = parts.store.probe().await {
+    while let Err(why) = probe_stores(parts).await {
         // A full store affects all nodes, and only running nodes can free space.
         if matches!(why, StoreError::Full(_)) {
             break;
@@ -298,6 +345,7 @@ async fn session_ends(
         // The WAL was sealed or failed. The next registration detects a replacement.
         Ok(_) = over.wait_for(|over| *over) => End::Over(None),
         () = stop => return None,
+        error = store_check::watch::loss(parts, streams) => End::Loss(error),
     })
 }
 
@@ -349,24 +397,24 @@ async fn drain(parts: &Components, streams: &Streams, session: Session, until: D
     }
 }
 
-/// Finishes requests, releases streams and retires the session, so that no recovery is needed. With
-/// `--drain-timeout 0s` the streams stay assigned and the next session recovers them from the WAL.
+/// Finishes requests, releases streams and retires the session, so that no recovery is needed. Without a
+/// deadline, the streams stay assigned and the next session recovers them from the WAL.
 async fn shut_down(
     parts: &Components,
     streams: &Streams,
     session: Session,
     front: &mut JoinSet<()>,
-    until: Duration,
+    until: Option<Duration>,
 ) {
     parts.phase.send_replace(Phase::Draining);
     parts.frontend.stop();
     let finished = async { tokio::join!(front.join_next(), parts.frontend.relayed_end()) };
-    if parts.settings.process.drain_timeout.is_zero() {
+    let Some(until) = until else {
         tracing::info!(%session, open = streams.open_count(), "shutting down: keeping streams for the next start");
         parts.env.timeout(SHUTDOWN_TIMEOUT, finished).await;
         streams.shutdown(Duration::ZERO).await;
         return;
-    }
+    };
     let left = || until.saturating_sub(parts.env.clock.monotonic());
     tracing::info!(%session, open = streams.open_count(), "shutting down: flushing and releasing streams");
     parts.env.timeout(left() / 2, finished).await;

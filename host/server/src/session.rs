@@ -68,7 +68,7 @@ pub fn first_epoch(clock: Epoch, metadata: &Metadata) -> Epoch {
 }
 
 /// Registers at `epoch`, or at the next free one when a process of the same millisecond has it.
-/// Waits for a quorum as long as it takes.
+/// Starts the WAL in `store`. Waits for a quorum as long as it takes.
 pub async fn register(
     env: &Env,
     metadata: &Metadata,
@@ -97,6 +97,14 @@ pub async fn register(
                     WalFormat::Objects
                 }
             };
+            match store.anchor_log(session, who.nonce, info.wal).await {
+                Ok(()) => {}
+                Err(StoreError::Taken { .. }) => {
+                    epoch = Epoch(epoch.0 + 1);
+                    continue;
+                }
+                Err(error) => return Err(SessionError::Stopped(format!("cannot start the WAL: {error}"))),
+            }
             prepared = Some(session);
             if let Err(error) = metadata.record_epoch(epoch.0).await {
                 tracing::warn!(%error, "failed to record the session's epoch in the data directory");

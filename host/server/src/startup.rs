@@ -8,7 +8,7 @@ use crate::peer_service::LocalService;
 use crate::settings::Settings;
 use crate::store_probe::{probe, publish};
 use crate::tls::Tls;
-use crate::{Node, NodeError, archive, bootstrap, policy_sync, secret, session, store_check};
+use crate::{Node, NodeError, archive, bootstrap, policy_sync, secret, session, wal_store};
 use arc_swap::ArcSwapOption;
 use headwater_env::task::critical;
 use headwater_env::{BoxFuture, Env, Listener};
@@ -210,10 +210,12 @@ impl Startup {
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
         let store = store.scoped_to(cluster.0);
         let peers = archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, join)).await?;
-        let archive = Archive::new(&store, cluster);
-        let reached = archive::committed(env, &store, &archive).await?;
-        store_check::position::check(env, &settings.node.data, cluster, &archive).await?;
-        Ok(Storage { store, archive, peers, reached })
+        let reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
+        let store = match settings.wal_store() {
+            Some(url) => wal_store::open(env, &store, url, dir.has_log()).await?,
+            None => store,
+        };
+        Ok(Storage { archive: Archive::new(&store, cluster), store, peers, reached })
     }
 
     /// Starts the peer transport and Raft, and joins the cluster if necessary.

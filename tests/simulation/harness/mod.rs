@@ -7,6 +7,7 @@ mod remote_store;
 mod restore;
 mod store_copy;
 mod system_clock;
+mod wal_store;
 mod webhooks;
 mod writer;
 
@@ -61,6 +62,11 @@ pub struct Cluster {
     pub base_store_latency: Duration,
     /// `serve` flags that [`ServeConfig`] lacks, for the nodes started from now on.
     pub flags: Vec<&'static str>,
+    /// `--wal-store` of the nodes started from now on.
+    pub wal_store: Option<&'static str>,
+    /// Like `base_store_latency`, for WAL stores.
+    pub wal_store_latency: Duration,
+    wal_stores: wal_store::WalStores,
     wal: Wal,
     configure: Box<dyn Fn(&mut ServeConfig)>,
     pub node_faults: BTreeMap<u64, Faults>,
@@ -120,6 +126,9 @@ impl Cluster {
             max_store_latency_ms: 0,
             base_store_latency: Duration::ZERO,
             flags: Vec::new(),
+            wal_store: None,
+            wal_store_latency: Duration::ZERO,
+            wal_stores: wal_store::WalStores::default(),
             wal,
             configure: Box::new(|_| {}),
             node_faults: BTreeMap::new(),
@@ -193,7 +202,8 @@ impl Cluster {
         let (process, env, store) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
-        let settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
+        let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
+        settings.storage.wal_store = self.wal_store.map(str::to_owned);
         let started = process.spawn(async move {
             let node = headwater_node_server::start(settings, env, Some(store)).await?;
             let parts = node.parts().clone();
@@ -223,18 +233,19 @@ impl Cluster {
         for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
             arm(&process, &name, &action);
         }
-        let store = self.store_of(node, &env).wrapped(|objects| {
-            Arc::new(RemoteStore {
-                inner: self.node_faults.entry(node).or_default().wrap(objects),
-                world: self.world.clone(),
-                machine: machine.to_owned(),
-                process: process.state.clone(),
-                main_runtime: Handle::current(),
-                base_latency: self.base_store_latency,
-                max_latency_ms: self.max_store_latency_ms,
-                random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
-            })
-        });
+        let store = self.store_of(node, &env);
+        let remote = RemoteStore {
+            inner: self.node_faults.entry(node).or_default().wrap(store.objects().clone()),
+            world: self.world.clone(),
+            machine: machine.to_owned(),
+            process: process.state.clone(),
+            main_runtime: Handle::current(),
+            base_latency: self.base_store_latency,
+            max_latency_ms: self.max_store_latency_ms,
+            random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
+        };
+        let opener = self.opener(node, &env, remote.clone());
+        let store = store.wrapped(|_| Arc::new(remote)).with_opener(opener);
         (process, env, store)
     }
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 /// The objects of a store, and the directory of its file WALs.
 #[derive(Clone)]
 pub struct StoreLocation {
-    objects: Arc<InMemory>,
-    root: PathBuf,
+    pub(super) objects: Arc<InMemory>,
+    pub(super) root: PathBuf,
 }
 
 impl StoreLocation {
@@ -39,8 +39,7 @@ impl Cluster {
     /// A copy of the cluster's store at this instant.
     pub fn copy_store(&self) -> StoreLocation {
         let root = self.empty_store().root;
-        let wals = Path::new(SHARED_MOUNT).join("files");
-        copy(&*self.world.env("operator").disk, &wals, &root.join("files"));
+        copy_files(&*self.world.env("operator").disk, SHARED_MOUNT.as_ref(), &root);
         StoreLocation { objects: Arc::new(self.objects.fork()), root }
     }
 
@@ -60,12 +59,22 @@ impl Cluster {
     }
 
     fn open(&self, location: &StoreLocation, env: &Env) -> Store {
-        let objects = self.faults.wrap(location.objects.clone());
-        match self.wal {
+        self.wal.open(self.faults.wrap(location.objects.clone()), &location.root, env)
+    }
+}
+
+impl Wal {
+    pub(super) fn open(self, objects: Arc<dyn ObjectStore>, root: &Path, env: &Env) -> Store {
+        match self {
             Wal::Objects => Store::from_object_store(objects, Kind::S3, env.clone()),
-            Wal::Files => Store::with_file_wal(objects, &location.root, env.clone()),
+            Wal::Files => Store::with_file_wal(objects, root, env.clone()),
         }
     }
+}
+
+/// Copies the file WALs of one store to another.
+pub(super) fn copy_files(disk: &dyn Disk, from: &Path, to: &Path) {
+    copy(disk, &from.join("files"), &to.join("files"));
 }
 
 fn copy(disk: &dyn Disk, from: &Path, to: &Path) {

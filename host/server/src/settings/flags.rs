@@ -45,6 +45,10 @@ pub struct StorageFlags {
     /// memory:// (single node, not persistent).
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = crate::input::store_url)]
     pub store: String,
+    /// Separate store for this node's write-ahead log, such as a database with lower latency than --store. Every
+    /// node must be able to reach it. Change it by rolling restart.
+    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL", value_parser = crate::input::store_url)]
+    pub wal_store: Option<String>,
     /// Write-ahead log format on a file:// store.
     #[arg(long, env = "HEADWATER_WAL_FORM", value_enum, default_value_t)]
     pub wal_form: WalForm,

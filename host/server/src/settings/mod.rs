@@ -14,7 +14,7 @@ use crate::tls::TlsFlags;
 use access::AuthFlags;
 use clap::Args;
 use flags::{AdminFlags, ClientFlags, ClusterFlags, NodeFlags, ProcessFlags, StorageFlags, TelemetryFlags};
-use headwater_metadata::NodeId;
+use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
 use headwater_node_api::values::{advertise_listener, advertised, labels, peer, show_duration};
 use headwater_node_protocol::limits;
 use headwater_store::Kind;
@@ -109,6 +109,12 @@ impl Settings {
         if self.storage.store.starts_with("memory:") && !self.cluster.join.is_empty() {
             return invalid("--join requires a shared store, but memory:// is local to one process");
         }
+        if self.wal_store().is_some_and(|url| url.starts_with("memory:")) {
+            return invalid("--wal-store memory:// would lose acknowledged appends at exit; omit the flag");
+        }
+        if self.wal_store().is_some_and(|url| url.len() > MAX_WAL_STORE_URL) {
+            return invalid(format!("--wal-store must be at most {MAX_WAL_STORE_URL} bytes long"));
+        }
         if !self.cluster.peer.ip().is_loopback() && self.cluster.cluster_secret_file.is_none() {
             return invalid(format!(
                 "the peer listener {} is not on a loopback address: set --cluster-secret-file, with the same \
@@ -168,6 +174,12 @@ impl Settings {
 
     pub(crate) fn wal_interval(&self, store: Kind) -> Duration {
         self.storage.wal_interval.unwrap_or(if store == Kind::S3 { S3_WAL_INTERVAL } else { Duration::ZERO })
+    }
+
+    /// The URL of the WAL store, if it is a separate one.
+    pub(crate) fn wal_store(&self) -> Option<&str> {
+        let store = self.storage.store.trim_end_matches('/');
+        self.storage.wal_store.as_deref().filter(|url| url.trim_end_matches('/') != store)
     }
 
     pub(crate) fn frontend(&self) -> headwater_node_http::Settings {

@@ -120,6 +120,15 @@ fn defaults_match_the_frontend() {
 }
 
 #[test]
+fn a_wal_store_is_separate_and_durable() {
+    let config = ServeConfig::local(NodeId(1), "/data", "s3://bucket/prefix");
+    let with = |url| settings(config.clone(), &["--wal-store", url]).unwrap();
+    assert_eq!(with("s3://bucket/wal").wal_store(), Some("s3://bucket/wal"));
+    assert_eq!(with("s3://bucket/prefix/").wal_store(), None);
+    assert!(with("memory://").check().unwrap_err().0.contains("--wal-store"));
+}
+
+#[test]
 fn invalid_values_name_the_flag() {
     let config = ServeConfig::local(NodeId(1), "/data", "memory://");
     for flag in [

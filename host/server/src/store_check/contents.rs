@@ -20,7 +20,8 @@ impl Required {
         let wals = live.chain(state.unrecovered().map(|ended| (ended.session, ended.wal)));
         let wals =
             wals.filter(|(session, format)| *format == WalFormat::Files && state.open_count(*session) > 0);
-        let wals = wals.map(|(session, _)| Required::WalDirectory(session));
+        let wals = wals.map(|(session, _)| session).filter(|session| state.wal_store(*session).is_none());
+        let wals = wals.map(Required::WalDirectory);
         state.newest_objects().map(Required::Data).chain(wals).collect()
     }
 

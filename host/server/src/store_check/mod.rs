@@ -4,11 +4,15 @@
 //! - `position`: before Raft starts, the archive must reach as far as this data directory has seen it
 //! - `peers`, `verdict`: before each registration, the peers must see what this node writes
 //! - `contents`: if no peer serves yet, the store must have the newest objects of the metadata
+//! - `wal_store`: the last two for a separate WAL store
+//! - `watch`: while the node serves, a store must keep what it has made durable
 
 mod contents;
 mod peers;
 pub mod position;
 mod verdict;
+pub mod wal_store;
+pub mod watch;
 
 pub use peers::respond;
 

@@ -4,11 +4,12 @@ use super::verdict::{self, Comparison, Verdict};
 use crate::Components;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_metadata::version::V15;
-use headwater_metadata::{Epoch, Register, Session};
+use headwater_metadata::{Epoch, NodeId, Register, Session};
 use headwater_node_archive::Archive;
 use headwater_node_peer::{RpcError, StoreMatch, compare_store};
 use headwater_raft::{Member, RegisterError};
 use headwater_store::{Store, StoreError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Includes the peer's requests to the store.
@@ -25,29 +26,63 @@ pub async fn compare(parts: &Components) -> Verdict {
         Err(StoreError::Full(_)) => None,
         Err(error) => return Verdict::Undecided(error.to_string()),
     };
+    let decided = ask_members(parts, marker, Comparison::decides).await;
+    if let Some(marker) = marker {
+        parts.store.delete_marker(marker).await;
+    }
+    decided.unwrap_or_else(|all| verdict::by_majority(&all))
+}
+
+/// Like [`compare`] for a WAL store, which only the sessions of the nodes in `users` have recorded.
+pub async fn compare_wal_stores(parts: &Components, store: &Store, users: &BTreeSet<NodeId>) -> Verdict {
+    if users.is_empty() {
+        return Verdict::Agreed;
+    }
+    let marker = match store.create_marker().await {
+        Ok(marker) => marker,
+        Err(error) => return Verdict::Undecided(error.to_string()),
+    };
+    let decides = |it: &Comparison| it.decides().filter(|_| users.contains(&it.node));
+    let decided = ask_members(parts, Some(marker), decides).await;
+    store.delete_marker(marker).await;
+    decided.unwrap_or_else(|all| verdict::among_users(&all, users))
+}
+
+/// Returns the first verdict that a single response decides, or else all responses.
+async fn ask_members(
+    parts: &Components,
+    marker: Option<u128>,
+    decides: impl Fn(&Comparison) -> Option<Verdict>,
+) -> Result<Verdict, Vec<Comparison>> {
+    let status = parts.metadata.status();
     let members = status.voters.iter().chain(&status.learners);
     let mut pending: FuturesUnordered<_> =
         members.map(|member| compare_with(parts, *member, status.voters.contains(member), marker)).collect();
     let mut all = Vec::new();
-    let verdict = loop {
-        let Some(comparison) = pending.next().await else { break verdict::by_majority(&all) };
-        if let Some(verdict) = comparison.decides() {
-            break verdict;
+    while let Some(comparison) = pending.next().await {
+        if let Some(verdict) = decides(&comparison) {
+            return Ok(verdict);
         }
         all.push(comparison);
-    };
-    drop(pending);
-    if let Some(marker) = marker {
-        parts.store.delete_marker(marker).await;
     }
-    verdict
+    Err(all)
+}
+
+/// Markers have random names, so the peer need not say to which of its stores it wrote one.
+async fn has_marker(store: &Store, marker: u128) -> Result<bool, StoreError> {
+    let in_main = store.has_marker(marker).await;
+    match store.own_wal_store() {
+        Some((_, wal_store)) if !matches!(in_main, Ok(true)) => {
+            Ok(wal_store.has_marker(marker).await? || in_main?)
+        }
+        _ => in_main,
+    }
 }
 
 /// Looks for a peer's marker. `None` means that the peer's store is full, so it could not write one.
 pub async fn respond(store: &Store, marker: Option<u128>) -> StoreMatch {
     let result = match marker {
-        Some(marker) => store
-            .has_marker(marker)
+        Some(marker) => has_marker(store, marker)
             .await
             .map(|found| if found { StoreMatch::Same } else { StoreMatch::Different }),
         None => match store.create_marker().await {

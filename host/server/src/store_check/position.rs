@@ -1,64 +1,121 @@
-//! Records in the data directory how far the archive has reached. A store whose archive ends earlier is older.
+//! Records in the data directory how far the archive, and a WAL in a separate store, have reached. A store in
+//! which they end earlier is older.
 
 use headwater_env::Env;
+use headwater_metadata::{Epoch, LogPoint, NodeId, Session, WalSeq};
 use headwater_node_archive::{Archive, ArchiveError};
 use headwater_raft::{ClusterId, Metadata};
-use headwater_store::StoreError;
+use headwater_store::{StoreError, Wal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const FILE: &str = "archived";
-/// Minimum time between two writes of the file.
-const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+const ARCHIVE_FILE: &str = "archived";
+/// Minimum time between two writes of the archive's position.
+const ARCHIVE_INTERVAL: Duration = Duration::from_millis(200);
+const WAL_FILE: &str = "logged";
+const WAL_INTERVAL: Duration = Duration::from_secs(1);
 /// The end of the archive is found by listing, which may be stale.
 const ATTEMPTS: u32 = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Fails if the archive ends before the recorded position.
-pub async fn check(env: &Env, data: &Path, cluster: ClusterId, archive: &Archive) -> Result<(), StoreError> {
+/// Where the archive ends.
+pub enum ArchiveEnd {
+    /// At the expected index or later. `None` if it is empty or damaged, which says nothing about the store's age.
+    Expected(Option<LogPoint>),
+    /// At this earlier index.
+    Early(u64),
+}
+
+/// Finds the end of an archive that has reached `expected` before.
+pub async fn find_end(env: &Env, archive: &Archive, expected: u64) -> Result<ArchiveEnd, StoreError> {
+    let look = || async {
+        match archive.last_entry().await {
+            Ok(last) => Ok(match last.map_or(0, |point| point.index) {
+                index if index < expected => ArchiveEnd::Early(index),
+                _ => ArchiveEnd::Expected(last),
+            }),
+            Err(ArchiveError::Store(error)) => Err(error),
+            // The node can still vote. Its archiver stops at the same object.
+            Err(error) => {
+                tracing::error!(%error, "cannot read the end of the metadata archive");
+                Ok(ArchiveEnd::Expected(None))
+            }
+        }
+    };
+    for _ in 1..ATTEMPTS {
+        match crate::store_probe::retry(env, look).await? {
+            ArchiveEnd::Early(_) => env.clock.sleep(RETRY_INTERVAL).await,
+            end => return Ok(end),
+        }
+    }
+    crate::store_probe::retry(env, look).await
+}
+
+/// Returns the last archived entry. Fails if that is before the recorded position.
+pub async fn check(
+    env: &Env,
+    data: &Path,
+    cluster: ClusterId,
+    archive: &Archive,
+) -> Result<Option<LogPoint>, StoreError> {
+    #[allow(unused_mut, reason = "only the fail point changes it")]
+    let mut recorded = read_archive(env, data, cluster);
     // Planted bug: see tests/simulation/workloads/planted.rs.
     headwater_env::fail_point!("bug.skip_store_check", {
-        return Ok(());
+        recorded = 0;
     });
-    let Some(recorded) = read(env, data, cluster) else { return Ok(()) };
-    let mut found = 0;
-    for _ in 0..ATTEMPTS {
-        let last = crate::store_probe::retry(env, || async {
-            match archive.last_entry().await {
-                Ok(last) => Ok(Some(last.map_or(0, |point| point.index))),
-                Err(ArchiveError::Store(error)) => Err(error),
-                // A damaged archive says nothing about the store's age.
-                Err(_) => Ok(None),
-            }
-        });
-        match last.await? {
-            Some(index) if index < recorded => found = index,
-            _ => return Ok(()),
-        }
-        env.clock.sleep(RETRY_INTERVAL).await;
+    match find_end(env, archive, recorded).await? {
+        ArchiveEnd::Expected(last) => Ok(last),
+        ArchiveEnd::Early(found) => Err(super::outdated(&format!(
+            "its archive ends at log entry {found}, but {} records entry {recorded}",
+            data.join(ARCHIVE_FILE).display()
+        ))),
     }
-    Err(super::outdated(&format!(
-        "its archive ends at log entry {found}, but {} records entry {recorded}",
-        data.join(FILE).display()
-    )))
 }
 
 /// A missing or unreadable file requires nothing.
-fn read(env: &Env, data: &Path, cluster: ClusterId) -> Option<u64> {
-    let text = String::from_utf8(env.disk.read(&data.join(FILE)).ok()?).ok()?;
-    text.strip_prefix(&format!("{cluster} "))?.trim_end().parse().ok()
+fn read<const N: usize>(env: &Env, file: &Path, cluster: ClusterId) -> Option<[u64; N]> {
+    let text = String::from_utf8(env.disk.read(file).ok()?).ok()?;
+    let numbers = text.strip_prefix(&format!("{cluster} "))?.split_whitespace().map(|it| it.parse().ok());
+    numbers.collect::<Option<Vec<u64>>>()?.try_into().ok()
 }
 
-/// Keeps the file up to date until cancelled.
+async fn write(env: &Env, file: PathBuf, cluster: ClusterId, numbers: String) {
+    let (disk, text) = (env.disk.clone(), format!("{cluster} {numbers}\n"));
+    if let Err(error) = env.blocking(move || disk.write_atomic(&file, text.as_bytes())).await {
+        tracing::debug!(%error, "failed to record a position in the data directory");
+    }
+}
+
+fn read_archive(env: &Env, data: &Path, cluster: ClusterId) -> u64 {
+    read(env, &data.join(ARCHIVE_FILE), cluster).map_or(0, |[index]| index)
+}
+
+/// The last session that had a separate WAL store, and how far its WAL was durable.
+pub fn read_wal(env: &Env, data: &Path, cluster: ClusterId) -> Option<(Session, WalSeq)> {
+    let [node, epoch, end] = read(env, &data.join(WAL_FILE), cluster)?;
+    Some((Session { node: NodeId(node), epoch: Epoch(epoch) }, WalSeq(end)))
+}
+
+/// Keeps the archive's position up to date until cancelled.
 pub async fn record(env: Env, data: PathBuf, metadata: Metadata) {
     let cluster = metadata.status().cluster;
-    let mut recorded = read(&env, &data, cluster).unwrap_or(0);
+    let mut recorded = read_archive(&env, &data, cluster);
     loop {
         recorded = metadata.archived_beyond(recorded).await;
-        let (disk, path, text) = (env.disk.clone(), data.join(FILE), format!("{cluster} {recorded}\n"));
-        if let Err(error) = env.blocking(move || disk.write_atomic(&path, text.as_bytes())).await {
-            tracing::debug!(%error, "failed to record the position of the archive");
+        write(&env, data.join(ARCHIVE_FILE), cluster, recorded.to_string()).await;
+        env.clock.sleep(ARCHIVE_INTERVAL).await;
+    }
+}
+
+/// Keeps a WAL's position up to date until cancelled.
+pub async fn record_wal(env: Env, data: PathBuf, cluster: ClusterId, wal: Wal) {
+    let (Session { node, epoch }, mut recorded) = (wal.session(), WalSeq(0));
+    loop {
+        env.clock.sleep(WAL_INTERVAL).await;
+        let end = wal.durable();
+        if std::mem::replace(&mut recorded, end) != end {
+            write(&env, data.join(WAL_FILE), cluster, format!("{} {} {}", node.0, epoch.0, end.0)).await;
         }
-        env.clock.sleep(WRITE_INTERVAL).await;
     }
 }

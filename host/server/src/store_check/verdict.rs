@@ -60,6 +60,16 @@ pub fn by_majority(all: &[Comparison]) -> Verdict {
     Verdict::Undecided(causes.join("; "))
 }
 
+/// Decides for a WAL store when none of its `users` serves. One that does not respond may be serving, unless a
+/// majority has seen the marker.
+pub fn among_users(all: &[Comparison], users: &BTreeSet<NodeId>) -> Verdict {
+    let unknown = all.iter().filter(|it| users.contains(&it.node)).find_map(|it| match &it.result {
+        StoreMatch::Unknown(cause) => Some(format!("node {}: {cause}", it.node)),
+        _ => None,
+    });
+    unknown.filter(|_| by_majority(all) != Verdict::Agreed).map_or(Verdict::Agreed, Verdict::Undecided)
+}
+
 /// `node 1, node 2`.
 pub fn list(nodes: &BTreeSet<NodeId>) -> String {
     Vec::from_iter(nodes.iter().map(|node| format!("node {node}"))).join(", ")

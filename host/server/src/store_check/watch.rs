@@ -1,0 +1,66 @@
+//! Detects that a store goes back in time while the node runs, as a database does in a failover to an
+//! asynchronous replica.
+//!
+//! Each round looks for what was newest one round earlier. Later writes succeed on the older state, so the newest
+//! object proves nothing.
+
+use crate::Components;
+use headwater_metadata::{WalFormat, WalSeq};
+use headwater_node_stream::Streams;
+use headwater_store::{StoreError, wal};
+use std::future::pending;
+use std::time::Duration;
+
+const WAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Resolves once a store is confirmed to have lost what was durable in it.
+pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
+    let (store, session) = (parts.store.for_wal(), streams.session());
+    // A file WAL checks its directory with every write.
+    let has_objects =
+        parts.metadata.view().sessions().any(|it| it.session == session && it.info.wal == WalFormat::Objects);
+    if !has_objects || !store.keeps_anchors() {
+        return pending().await;
+    }
+    let mut end = streams.wal().durable();
+    loop {
+        parts.env.clock.sleep(WAL_INTERVAL).await;
+        let next = streams.wal().durable();
+        match has_lost(parts, streams, end).await {
+            Ok(true) => break,
+            Ok(false) => end = next,
+            Err(why) => tracing::debug!(%why, "failed to look for the newest WAL group"),
+        }
+    }
+    let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
+    let Some((location, _)) = parts.store.own_wal_store() else { return super::outdated(&evidence) };
+    let reason = format!(
+        "{evidence}, so it was emptied or has gone back in time. This node has tried to commit them to --store. \
+         Start it again; if it then refuses the WAL store, run `headwater restore --allow-missing-wals`"
+    );
+    StoreError::Failed { what: format!("keep the WAL in --wal-store {}", location.url), reason }
+}
+
+/// Whether the session's WAL, which was durable up to `end`, is confirmed to end earlier.
+async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow::Result<bool> {
+    let (store, session) = (parts.store.for_wal(), streams.session());
+    let trim = || parts.metadata.view().progress(session).map(|progress| progress.trim);
+    let end = trim().map_or(end, |trim| trim.max(end));
+    if end == WalSeq(0) || store.has_group_before(session, end).await? {
+        return Ok(false);
+    }
+    let _suspended = streams.wal().suspend_deletion().await;
+    if trim().is_none_or(|trim| trim > end) {
+        return Ok(false);
+    }
+    // Before the confirmation, because other nodes may find the loss sooner and take the quorum with them.
+    streams.request_commit();
+    let is_lost = match wal::reaches(store, session, parts.nonce, WalFormat::Objects, end).await {
+        Ok(reaches) => !reaches,
+        Err(_) if store.is_replaced().await? => true,
+        Err(error) => return Err(error.into()),
+    };
+    // A successor deletes the WAL of an evicted session.
+    parts.metadata.barrier().await?;
+    Ok(is_lost && trim().is_some())
+}
