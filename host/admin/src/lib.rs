@@ -23,6 +23,7 @@ mod resources;
 mod router;
 mod routes;
 mod state;
+mod wal_stores;
 
 pub use body::Body;
 pub use diagnosis::{Diagnosis, DiagnosisSources};

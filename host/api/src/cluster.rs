@@ -58,6 +58,22 @@ pub struct Cluster {
     pub recoveries: Vec<String>,
     /// The active policy.
     pub policy: PolicyStatus,
+    /// The separate WAL stores that the cluster needs. Any other can be switched off.
+    #[serde(default)]
+    pub wal_stores: Vec<WalStoreUse>,
+}
+
+/// A separate WAL store, and what depends on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WalStoreUse {
+    /// The URL that one of its sessions used.
+    pub url: String,
+    /// The nodes that write their WAL to it.
+    pub nodes: Vec<u64>,
+    /// Ended sessions whose WAL has not been replayed yet.
+    pub recoveries: u64,
+    /// WALs that are retained because records were lost.
+    pub retained: u64,
 }
 
 string_enum! {

@@ -44,6 +44,8 @@ pub struct Node {
     /// Null unless the node is draining or stopping.
     #[schema(required)]
     pub drain: Option<Drain>,
+    /// URL of the separate store that holds its WAL. Null if that is the shared store, or without a session.
+    pub wal_store: Option<String>,
 }
 
 string_enum! {

@@ -278,7 +278,10 @@ fn stuck_recoveries(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProb
             roughly(lasted),
             streams(evidence.view.open_count(session))
         );
-        let remedy = "check the store, and look for `session recovery failed` in the nodes' logs";
+        let location = evidence.view.wal_store(session);
+        let wal_store = location.map_or(String::new(), |it| format!(" and the WAL store {}", it.url));
+        let remedy =
+            format!("check the store{wal_store}, and look for `session recovery failed` in the nodes' logs");
         (lasted > delay).then(|| problem(Some(session.node), error("recovery_stuck", message, remedy)))
     })
 }

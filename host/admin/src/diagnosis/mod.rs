@@ -3,6 +3,7 @@
 //! - `observe`, `durations`: what a node knows about itself, and since when
 //! - `node_rules`: turns that into the findings of its report. Pure
 //! - `damage_rule`: the finding for stored data that the node could not read. Pure
+//! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `survey`: collects the reports of all nodes
 //! - `cluster_rules`: turns the reports and the metadata into problems. Pure
 //! - `cached`: shares work between callers
@@ -15,6 +16,7 @@ mod node_rules;
 mod observe;
 mod survey;
 mod text;
+mod wal_store_rule;
 
 pub use observe::{Diagnosis, DiagnosisSources};
 pub use survey::{is_stale, survey};

@@ -25,6 +25,8 @@ pub struct Facts {
     pub consistency: ConsistencyStatus,
     pub behind: Option<Behind>,
     pub store: StoreCondition,
+    /// The URL and the condition of a separate WAL store.
+    pub wal_store: Option<(String, StoreCondition)>,
     pub overload: Overload,
     /// The number of blocked transfers by reason.
     pub blocked_transfers: BTreeMap<String, u64>,
@@ -68,6 +70,7 @@ pub fn unreachable(durations: &Durations) -> Vec<NodeId> {
 
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = store(&facts.store);
+    findings.extend(facts.wal_store.iter().flat_map(|(url, condition)| wal_store(url, condition)));
     findings.extend(overload(facts.overload));
     findings.extend(divergence(facts.consistency));
     findings.extend(failing_policy(&facts.policy));
@@ -92,6 +95,22 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         warning("store_slow", format!("the store takes {} for a small request", roughly(latency)), remedy)
     });
     [failing, full, slow].into_iter().flatten().collect()
+}
+
+fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {
+    let rename = |it: Finding| {
+        let remedy = match it.code.as_str() {
+            "store_full" => "give the WAL store more space".to_owned(),
+            _ => it.remedy.replacen("the store", "the WAL store", 1),
+        };
+        Finding {
+            code: format!("wal_{}", it.code),
+            message: format!("--wal-store {url}: {}", it.message),
+            remedy,
+            ..it
+        }
+    };
+    store(condition).into_iter().map(rename).collect()
 }
 
 fn overload(overload: Overload) -> Vec<Finding> {

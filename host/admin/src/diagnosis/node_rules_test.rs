@@ -12,6 +12,7 @@ fn healthy() -> Facts {
         consistency: ConsistencyStatus::Sound,
         behind: None,
         store: StoreCondition::default(),
+        wal_store: None,
         overload: Overload::default(),
         blocked_transfers: BTreeMap::new(),
         policy: PolicyFacts {

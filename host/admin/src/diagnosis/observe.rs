@@ -5,9 +5,10 @@ use super::damage_rule;
 use super::durations::{Condition, Durations, Onsets};
 use super::node_rules::{self, Facts, PolicyFacts};
 use super::survey::{Revision, Survey};
+use super::wal_store_rule;
 use crate::policy_status::{policy_name, policy_problem};
 use arc_swap::ArcSwapOption;
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{NodeId, View};
 use headwater_node_api::Phase;
@@ -60,6 +61,8 @@ pub struct Diagnosis {
     policy_failure: Mutex<Option<PolicyFailure>>,
     store_test: Cached<(), ()>,
     loss_recheck: Cached<(), ()>,
+    wal_store_test: Cached<(), ()>,
+    wal_store_failures: Arc<Mutex<wal_store_rule::Failures>>,
     pub(super) survey: Cached<Revision, Arc<Survey>>,
 }
 
@@ -80,6 +83,8 @@ impl Diagnosis {
             policy_failure: Mutex::default(),
             store_test: Cached::new(STORE_TEST_INTERVAL),
             loss_recheck: Cached::new(STORE_TEST_INTERVAL),
+            wal_store_test: Cached::new(STORE_TEST_INTERVAL),
+            wal_store_failures: Arc::default(),
             survey: Cached::new(SURVEY_LIFETIME),
         }
     }
@@ -154,15 +159,36 @@ impl Diagnosis {
         Box::pin(async {
             let (env, store) = (&self.sources.env, self.sources.store.clone());
             let test = self.store_test.get(env, (), Box::pin(async move { store.test_write().await }));
-            env.timeout(STORE_TEST_WAIT, join(test, self.recheck_lost_data())).await;
+            env.timeout(STORE_TEST_WAIT, join3(test, self.test_wal_stores(), self.recheck_lost_data())).await;
             let facts = self.facts();
+            let mut findings = node_rules::findings(&facts);
+            findings.extend(wal_store_rule::findings(
+                &self.sources.metadata.view(),
+                &self.wal_store_failures.lock(),
+            ));
+            findings.extend(self.damage());
             NodeReport {
-                findings: node_rules::findings(&facts).into_iter().chain(self.damage()).collect(),
+                findings,
                 unreachable: node_rules::unreachable(&facts.durations),
                 traffic: self.traffic(),
                 time_ms: env.now_ms(),
             }
         })
+    }
+
+    async fn test_wal_stores(&self) {
+        let (store, view) = (self.sources.store.clone(), self.sources.metadata.view());
+        let failures = self.wal_store_failures.clone();
+        let test = async move {
+            let own = async {
+                if let Some((_, wal_store)) = store.own_wal_store() {
+                    wal_store.test_write().await;
+                }
+            };
+            let (found, ()) = join(wal_store_rule::test(&store, &view), own).await;
+            *failures.lock() = found;
+        };
+        self.wal_store_test.get(&self.sources.env, (), Box::pin(test)).await;
     }
 
     async fn recheck_lost_data(&self) {
@@ -186,6 +212,7 @@ impl Diagnosis {
             consistency: *metadata.standing().borrow(),
             behind: metadata.status().behind,
             store: store.condition(),
+            wal_store: store.own_wal_store().map(|(location, it)| (location.url.clone(), it.condition())),
             overload: self.sources.frontend.overload(),
             blocked_transfers: movement.held(),
             policy: self.policy_facts(&metadata.view()),

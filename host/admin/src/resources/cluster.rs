@@ -6,10 +6,11 @@ use crate::diagnosis::is_stale;
 use crate::extract::LocalNode;
 use crate::openapi::{Conflict, NotFound};
 use crate::policy_status::{policy_name, without_effect};
+use crate::wal_stores::{self, NeededWalStore};
 use headwater_metadata::{Digest, NodeId, version};
 use headwater_node_api::cluster::{
     Cluster, Consistency, KeepStateNode, KeepStateOutcome, KeepStateRequest, KeepStateResponse, PolicyStatus,
-    StreamCounts,
+    StreamCounts, WalStoreUse,
 };
 use headwater_raft::{ConsistencyStatus, KeepError, KeepStateAction, Member};
 use std::collections::BTreeSet;
@@ -65,7 +66,18 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
             fallbacks: state.policies.counters().fallbacks(),
             without_effect: without_effect(&state, &view),
         },
+        wal_stores: wal_stores::needed(&view).into_iter().map(describe_wal_store).collect(),
     })
+}
+
+fn describe_wal_store(store: NeededWalStore<'_>) -> WalStoreUse {
+    let NeededWalStore { location, nodes, recoveries, retained } = store;
+    WalStoreUse {
+        url: location.url.clone(),
+        nodes: nodes.iter().map(|node| node.0).collect(),
+        recoveries,
+        retained,
+    }
 }
 
 /// Sorted and without duplicates.

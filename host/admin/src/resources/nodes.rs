@@ -135,6 +135,7 @@ fn find(view: &View, id: NodeId) -> Result<&model::Node, Problem> {
 fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) -> Node {
     let assigned = view.assigned(node.id);
     Node {
+        wal_store: node.session().and_then(|session| Some(view.wal_store(session)?.url.clone())),
         id: node.id.0,
         epoch: node.highest.0,
         address: node.live.as_ref().map(|live| live.info.address.to_string()),

@@ -4,7 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::doctor;
 use crate::output::format::{byte_size, cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
-use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts};
+use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts, WalStoreUse};
 use headwater_node_api::diagnosis::ClusterProblem;
 use headwater_node_api::nodes::{Node, NodeState};
 use headwater_node_api::subscriptions::Subscription;
@@ -82,6 +82,9 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(index @ 1..) = cluster.archived_index {
         out!("archive   up to index {index}");
     }
+    for store in &cluster.wal_stores {
+        out!("wal store {}{stale}", wal_store_line(store));
+    }
     if let Some((version, latest)) = cluster.cluster_version.zip(cluster.latest_version) {
         out!("version   {version}");
         if version < latest {
@@ -89,6 +92,15 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         }
     }
     Ok(())
+}
+
+fn wal_store_line(store: &WalStoreUse) -> String {
+    let uses = [
+        (!store.nodes.is_empty()).then(|| format!("nodes: {}", cell(&store.nodes))),
+        (store.recoveries > 0).then(|| format!("pending recoveries: {}", store.recoveries)),
+        (store.retained > 0).then(|| format!("retained WALs: {}", store.retained)),
+    ];
+    format!("{} ({})", sanitize(&store.url), Vec::from_iter(uses.into_iter().flatten()).join("; "))
 }
 
 fn has_lost_quorum(problems: &[ClusterProblem]) -> bool {
@@ -112,8 +124,13 @@ pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     }
     // Older releases have no diagnosis.
     let problems = doctor::problems(client).await.unwrap_or_default();
-    let rows = decode::<Vec<Node>>(&body)?.into_iter().map(|node| node_row(node, &problems).into());
-    print_table(&NODE_COLUMNS, &Vec::from_iter(rows));
+    let nodes: Vec<Node> = decode(&body)?;
+    let wal_column = nodes.iter().any(|node| node.wal_store.is_some()).then_some("WAL STORE");
+    let rows = nodes.into_iter().map(|node| {
+        let wal_store = wal_column.map(|_| cell(&node.wal_store));
+        Vec::from_iter(node_row(node, &problems).into_iter().chain(wal_store))
+    });
+    print_table(&Vec::from_iter(NODE_COLUMNS.into_iter().chain(wal_column)), &Vec::from_iter(rows));
     if !problems.is_empty() {
         note!("the cluster has {}: run `headwater doctor`", doctor::summary(&problems));
     }

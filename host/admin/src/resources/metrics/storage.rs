@@ -1,11 +1,14 @@
-//! Metrics of the shared store, the WAL and the metadata archive.
+//! Metrics of the stores, the WAL and the metadata archive.
 
 use super::Scrape;
 use crate::AdminState;
 use headwater_store::Store;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
-    store(scrape, &state.store);
+    store(scrape, "headwater_store", &state.store);
+    if let Some((_, wal_store)) = state.store.own_wal_store() {
+        store(scrape, "headwater_wal_store", wal_store);
+    }
     wal(scrape, state);
     let help = "Index of the last Raft log entry that this node knows to be archived in the store.";
     scrape.gauge("headwater_archived_index", help).set(state.metadata.archived());
@@ -14,28 +17,30 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     scrape.gauge("headwater_archive_lag_entries", help).set(state.metadata.archive_lag());
 }
 
-fn store(scrape: &mut Scrape, store: &Store) {
-    scrape.fields("headwater_store", store.counters().snapshot().described());
+fn store(scrape: &mut Scrape, prefix: &str, store: &Store) {
+    scrape.fields(prefix, store.counters().snapshot().described());
     let help = "1 while this node's requests to the store are failing.";
-    scrape.gauge("headwater_store_failing", help).set(store.is_failing().into());
+    scrape.gauge(&format!("{prefix}_failing"), help).set(store.is_failing().into());
     let help = "1 while the store rejects this node's writes for lack of space.";
-    scrape.gauge("headwater_store_full", help).set(store.is_full().into());
+    scrape.gauge(&format!("{prefix}_full"), help).set(store.is_full().into());
 
     let methods = store.request_stats();
     let help = "Completed requests to the store by method, including retries.";
-    let mut requests = scrape.counter("headwater_store_requests_total", help);
+    let mut requests = scrape.counter(&format!("{prefix}_requests_total"), help);
     methods.iter().for_each(|it| requests.add(&[("method", it.method)], it.latency.count()));
     let help = "Requests to the store that failed or timed out.";
-    let mut errors = scrape.counter("headwater_store_request_errors_total", help);
+    let mut errors = scrape.counter(&format!("{prefix}_request_errors_total"), help);
     methods.iter().for_each(|it| errors.add(&[("method", it.method)], it.errors));
     let help = "Duration of requests to the store, including failed ones.";
-    let mut durations = scrape.histogram("headwater_store_request_duration_seconds", help);
+    let mut durations = scrape.histogram(&format!("{prefix}_request_duration_seconds"), help);
     methods.iter().for_each(|it| durations.add(&[("method", it.method)], it.latency));
 }
 
 fn wal(scrape: &mut Scrape, state: &AdminState) {
     let help = "Time to make one group of WAL records durable, including retries.";
-    scrape.histogram("headwater_wal_flush_duration_seconds", help).set(state.store.wal_flush_latency());
+    scrape
+        .histogram("headwater_wal_flush_duration_seconds", help)
+        .set(state.store.for_wal().wal_flush_latency());
     let Some(streams) = state.streams.load_full() else { return };
     scrape.fields("headwater_wal", streams.wal().counters().described());
     let (objects, bytes) = streams.wal().backlog();
