@@ -14,6 +14,19 @@ use headwater_metadata::{Position, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A live reader's wait. It renews the TTL when it ends, also if the reader cancels it in order to reconnect.
+struct Waiting<'a> {
+    inner: &'a Inner,
+    stream: &'a OpenStream,
+    _live: LiveReader,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.inner.renew_ttl(self.stream);
+    }
+}
+
 impl Inner {
     pub(crate) async fn follow(
         self: &Arc<Self>,
@@ -38,14 +51,13 @@ impl Inner {
             };
             let stream = in_use.stream().clone();
             self.renew_ttl(&stream);
-            let live = LiveReader::new(stream.clone());
+            let waiting = Waiting { inner: self, stream: &stream, _live: LiveReader::new(stream.clone()) };
             let mut watch = stream.watch();
             let ready = watch.wait_for(|p| {
                 p.durable != from || p.eof || !matches!(p.phase, Phase::Serving | Phase::Flushing)
             });
             drop(self.env.timeout(self.remaining(end), ready).await);
-            self.renew_ttl(&stream);
-            drop(live);
+            drop(waiting);
             // The long-poll wait does not count against the request deadline.
             let deadline = self.deadline();
             let phase = stream.published().phase;
