@@ -55,7 +55,7 @@ async fn sum(cluster: &Cluster, metric: &str) -> Result<f64> {
 fn readers_resume_without_gaps_or_duplicates() {
     run(async {
         let readers = u32::try_from(scale("HEADWATER_READERS", 50, 2_000))?;
-        // Only node 2 ends responses early, so every reader is connected when a stream leaves node 1.
+        // Only node 2 ends responses early, so every reader is connected when node 1 is killed.
         let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).each(|settings| {
             let life = if settings.id == 2 { "3s" } else { "10m" };
             settings.args.extend(["--sse-life", life].map(str::to_owned));
@@ -75,14 +75,13 @@ fn readers_resume_without_gaps_or_duplicates() {
         let mut program = Program::node("readers.js", &arguments)?;
         writer.reach(&mut program).await?;
 
-        // Planned transfers. Each reader is disconnected at a different moment.
-        let before = sum(&cluster, "sent_away").await?;
+        // Planned transfers disconnect nobody.
         for target in [2, 1] {
             move_all(&cluster, &streams, target).await?;
             writer.reach(&mut program).await?;
         }
-        let sent_away = sum(&cluster, "sent_away").await? - before;
-        ensure!(sent_away >= f64::from(readers), "{sent_away} of {readers} readers were disconnected");
+        let sent_away = sum(&cluster, "sent_away").await?;
+        ensure!(sent_away == 0.0, "{sent_away} of {readers} readers were disconnected");
         // An unplanned failover.
         cluster.node(1).kill().await?;
         writer.reach(&mut program).await?;
@@ -140,27 +139,15 @@ fn an_event_source_survives_failover() {
         let (mut raw, head) = event_source(&cluster, stream, None).await?;
         ensure!(head.status == 200, "{head:?}");
         let ended = tokio::spawn(async move { raw.body(&head).await });
-        let node = cluster.node(owner).admin();
-        eventually("the reader", || async {
-            ensure!(node.metric("headwater_http_live_readers").await? >= 1.0, "no live reader");
-            Ok(())
-        })
-        .await?;
         cluster.node(owner).kill().await?;
-        // The response ends cleanly although the owner has died.
-        let text = String::from_utf8(ended.await??)?;
-        let id = field(&text, "id").pop().context("no id")?.to_owned();
-        ensure!(field(&text, "retry").len() == 1 && text.ends_with("\n\n"), "{text:?}");
-
-        // The stream has no owner now.
-        let (mut raw, head) = event_source(&cluster, stream, Some(&id)).await?;
-        ensure!(head.status == 200 && head.header("content-type") == Some("text/event-stream"), "{head:?}");
-        let text = String::from_utf8(raw.body(&head).await?)?;
-        ensure!(field(&text, "retry").len() == 1 && field(&text, "data").is_empty(), "{text:?}");
-
         eventually("the last record", || cluster.client().append(cluster.url(ENTRY, stream), "last")).await?;
         let close = cluster.client().post(cluster.url(ENTRY, stream)).header("stream-closed", "true");
         close.follow().await?.expect(204)?;
+        // One response has it all, although the owner has died.
+        let text = String::from_utf8(ended.await??)?;
+        ensure!(field(&text, "retry").len() == 1 && field(&text, "data").contains(&"bGFzdA=="), "{text:?}");
+        let id = field(&text, "id")[0].to_owned();
+
         let (mut raw, head) = event_source(&cluster, stream, Some(&id)).await?;
         let text = String::from_utf8(raw.body(&head).await?)?;
         ensure!(field(&text, "data").first() == Some(&"bGFzdA=="), "resumed with {text:?}");
@@ -170,15 +157,22 @@ fn an_event_source_survives_failover() {
         ensure!(head.status == 204, "{head:?}");
         let (_, head) = event_source(&cluster, stream, Some("nonsense")).await?;
         ensure!(head.status == 400, "{head:?}");
-        for metric in ["mended", "put_off", "forwards_for_safety"] {
-            let count = cluster.node(ENTRY).admin().metric(&format!("headwater_http_{metric}_total")).await?;
-            ensure!(count >= 1.0, "{metric}: {count}");
+        cluster.same_state().await?;
+
+        // Without a quorum, the stream gets no new owner.
+        cluster.node(3 - owner).kill().await?;
+        let (mut raw, head) = event_source(&cluster, stream, Some(id)).await?;
+        ensure!(head.status == 200 && head.header("content-type") == Some("text/event-stream"), "{head:?}");
+        let text = String::from_utf8(raw.body(&head).await?)?;
+        ensure!(field(&text, "retry").len() == 1 && field(&text, "data").is_empty(), "{text:?}");
+        for metric in ["put_off", "forwards_for_safety"] {
+            ensure!(sum(&cluster, metric).await? >= 1.0, "no {metric}");
         }
-        cluster.same_state().await.map(|_| ())
+        Ok(())
     });
 }
 
-/// A node forwards over one connection per peer. Live readers are long-lived, so none may wait for another to finish.
+/// Live readers are long-lived, so none may wait for another to finish.
 #[test]
 fn hundreds_of_readers_are_forwarded_concurrently() {
     run(async {
@@ -203,7 +197,7 @@ fn hundreds_of_readers_are_forwarded_concurrently() {
     });
 }
 
-/// The message exceeds the buffer for one reader, so it is sent in parts. It must arrive complete.
+/// The message is too large to share or buffer, so it is sent in parts. It must arrive complete.
 #[test]
 fn a_large_message_is_forwarded_intact() {
     run(async {

@@ -31,7 +31,7 @@ impl Client {
     }
 
     /// Checks that each reader got each number once and in order, and that a saved offset returns the rest.
-    async fn verify(mut self, cluster: &Cluster) -> Result<u64> {
+    async fn verify(mut self, cluster: &Cluster) -> Result<Value> {
         self.program.signal().await?;
         let result = self.program.result().await?;
         let written = result["written"].as_u64().unwrap_or(0);
@@ -47,13 +47,13 @@ impl Client {
             ensure!(read == numbers(0), "node {} returns {read}", node.id());
         }
         println!("{}: {written} records, {} connections broke", self.stream, result["broken"]);
-        Ok(result["broken"].as_u64().unwrap_or(0))
+        Ok(result)
     }
 }
 
 /// Starts a client at each entry node, moves their streams to one owner and then the other, and kills that one.
-/// Returns how many connections broke for the client of the forwarding node.
-async fn survives(start: impl Fn(&str) -> Result<Program>) -> Result<u64> {
+/// Returns the result of the client of the forwarding node.
+async fn survives(start: impl Fn(&str) -> Result<Program>) -> Result<Value> {
     let cluster = start_both_ways().await?;
     let mut clients = Vec::new();
     let streams = ["/clients/redirected", "/clients/forwarded"].map(str::to_owned);
@@ -74,27 +74,31 @@ async fn survives(start: impl Fn(&str) -> Result<Program>) -> Result<u64> {
     for client in &mut clients {
         client.progress(10).await?;
     }
-    let mut broken = 0;
+    let mut result = Value::Null;
     for client in clients {
-        broken = client.verify(&cluster).await?;
+        result = client.verify(&cluster).await?;
     }
     let forwarded = cluster.node(FORWARDS).admin().metric("headwater_http_forwards_total").await?;
     let redirected = cluster.node(ENTRY).admin().metric("headwater_http_redirects_total").await?;
     ensure!(forwarded > 0.0 && redirected > 0.0, "{forwarded} forwarded, {redirected} redirected");
-    Ok(broken)
+    Ok(result)
 }
 
 #[test]
 fn the_typescript_client_survives_transfers_and_failover() {
     run(async {
-        // Behind a forwarding node, every response ends cleanly and the client reconnects without an error.
-        let broken = survives(|url| Program::node("typescript.js", &[url])).await?;
-        ensure!(broken == 0, "{broken} connections broke behind the node that forwards");
+        let result = survives(|url| Program::node("typescript.js", &[url])).await?;
+        ensure!(result["broken"] == 0, "connections broke behind the node that forwards: {result}");
         Ok(())
     });
 }
 
 #[test]
 fn the_python_client_survives_transfers_and_failover() {
-    run(async { survives(|url| Program::python("python.py", &[url])).await.map(|_| ()) });
+    run(async {
+        // This client never reconnects, and behind a forwarding node it does not have to.
+        let result = survives(|url| Program::python("python.py", &[url])).await?;
+        ensure!(result["connections"] == json!([1, 1]), "a reader was disconnected: {result}");
+        Ok(())
+    });
 }

@@ -30,10 +30,11 @@ def client():
 
 
 def tail(live, into):
-    """Reads, and resumes from the last offset when a connection ends."""
+    """Reads, and resumes from the last offset when a connection ends, which the client does not do itself."""
     offset = "-1"
     with client() as http:
         while written is None or len(into["seen"]) < written:
+            into["connections"] += 1
             try:
                 with stream(URL, offset=offset, live=live, client=http) as response:
                     for event in response.iter_events(mode="json"):
@@ -69,7 +70,7 @@ def main():
         DurableStream.create(URL, content_type="application/json", client=http)
         handle = DurableStream(URL, content_type="application/json", headers=headers, client=http)
         append(handle, 0, sequence)
-        readers = {live: {"seen": [], "kept": [], "broken": 0} for live in ("sse", "long-poll")}
+        readers = {live: {"seen": [], "kept": [], "broken": 0, "connections": 0} for live in ("sse", "long-poll")}
         threads = [threading.Thread(target=tail, args=item, daemon=True) for item in readers.items()]
         stop = threading.Event()
         threading.Thread(target=lambda: (sys.stdin.readline(), stop.set()), daemon=True).start()
@@ -96,6 +97,7 @@ def main():
             "sse": sse["seen"],
             "poll": poll["seen"],
             "broken": broken,
+            "connections": [sse["connections"], poll["connections"]],
             "behind": behind,
             "again": again,
         }

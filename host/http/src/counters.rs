@@ -60,7 +60,7 @@ headwater_env::counters! {
         long_polls,
         /// SSE responses started.
         sse_streams,
-        /// SSE responses ended early so that the reader reconnects, for example after a transfer.
+        /// SSE responses ended early so that the reader reconnects, for example when a stream has no owner.
         sent_away,
         /// Browser EventSource requests told to reconnect instead of receiving an error.
         put_off,

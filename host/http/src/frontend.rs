@@ -95,7 +95,7 @@ impl Dependencies {
             stats: RequestStats::default(),
             tracer,
             forwarded: TaskTracker::new(),
-            audiences: Arc::default(),
+            audiences: Default::default(),
             stop: watch::Sender::new(false),
             last_id,
         };
@@ -140,6 +140,12 @@ impl Frontend {
     #[doc(hidden)]
     pub fn auth_counters(&self) -> headwater_node_auth::CounterSnapshot {
         self.shared.auth.as_ref().map(|auth| auth.counters()).unwrap_or_default()
+    }
+
+    /// The counters of the reads behind live readers.
+    #[doc(hidden)]
+    pub fn fanout_counters(&self) -> crate::FanoutCounterSnapshot {
+        self.shared.audiences.counters.snapshot()
     }
 
     /// The trace counters, if traces are on.

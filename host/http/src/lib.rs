@@ -4,7 +4,7 @@
 //! 2. `frontend` assigns a request id and a deadline, `access` checks the credential, and `request` parses the
 //!    headers.
 //! 3. `route` decides whether to serve, redirect or forward it. `batch` carries small appends to their owner.
-//! 4. `handlers` runs the stream or subscription operation.
+//! 4. `handlers` runs the stream or subscription operation. Live reads get their data from `fanout`.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 //! 6. `observation` records the latency and ends the span.
 
@@ -19,6 +19,7 @@ mod cors;
 mod counters;
 mod error;
 mod etag;
+mod fanout;
 mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
@@ -42,6 +43,8 @@ pub use conn::listener::{listen, not_yet};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;
 pub use counters::{CounterSnapshot, Counters};
+#[doc(hidden)]
+pub use fanout::FanoutCounterSnapshot;
 pub use frontend::{Dependencies, Frontend, starting};
 pub use memory::{MemoryOptions, Pressure};
 pub use observation::{RequestLatency, Traffic};

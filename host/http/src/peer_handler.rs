@@ -1,7 +1,8 @@
-//! Receives what other nodes send to the frontend: client requests, batches of appends and wake events.
+//! Receives what other nodes send to the frontend: client requests, batches of appends, relayed reads and wake events.
 
 use crate::access::WakeEvent;
 use crate::batch;
+use crate::fanout::upstream;
 use crate::frontend::{Frontend, starting};
 use crate::request::Sender;
 use crate::upload::Source;
@@ -35,6 +36,7 @@ impl Frontend {
         // Messages of version 16 are served at any version, because the sender may have learned it first.
         match request.method().as_str() {
             batch::METHOD => Box::pin(async { batch::serve(self.clone(), request.into_body()) }),
+            upstream::METHOD => Box::pin(upstream::serve(&self.shared, request.into_parts().0.headers)),
             _ => Box::pin(self.respond_to_peer(request)),
         }
     }

@@ -4,7 +4,7 @@ use crate::batch::Channels;
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::feed::Audiences;
+use crate::fanout::Audiences;
 use crate::observation::RequestStats;
 use crate::overload::Admission;
 use crate::settings::Settings;
@@ -52,7 +52,7 @@ pub struct Shared {
     pub tracer: Option<Tracer>,
     /// Requests in flight that other nodes forwarded.
     pub forwarded: TaskTracker,
-    pub audiences: Arc<Audiences>,
+    pub audiences: Audiences,
     pub stop: watch::Sender<bool>,
     /// The last generated request id. Starts at a random value.
     pub last_id: AtomicU64,

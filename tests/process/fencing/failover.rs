@@ -1,10 +1,11 @@
 //! Failover after SIGSTOP, SIGKILL and a manual eviction.
 
 use super::common::{Lines, append_with_retries, epoch, owned_by};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use headwater_harness::node::Ended;
+use headwater_harness::sse::Events;
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Client, Cluster, eventually, run};
+use headwater_harness::{Cluster, eventually, run};
 
 async fn wait_for_new_session(cluster: &Cluster, node: u64, old_epoch: u64) -> Result<()> {
     eventually("a new session", || async {
@@ -62,18 +63,14 @@ fn an_evicted_node_registers_again() {
             lines.append(cluster.client(), cluster.url(owner, stream)).await?;
         }
         let before = epoch(&cluster, other, owner).await?;
-        // A live reader on the owner is disconnected instead of left hanging.
-        let live = cluster.url(owner, &format!("{stream}?offset=now&live=sse"));
-        let reader = tokio::spawn(async move { Client::new().get(live).send().await.map(|a| a.status) });
-        eventually("the reader", || async {
-            ensure!(cluster.node(owner).admin().metric("headwater_http_live_readers").await? >= 1.0, "none");
-            Ok(())
-        })
-        .await?;
+        // A live reader on the owner follows the stream to its next owner.
+        let live = format!("{stream}?offset=now&live=sse");
+        let mut reader = Events::open(&cluster.node(owner).base(), &live).await?;
+        reader.up_to_date().await?;
         cluster.node(other).admin().evict(owner).await?;
-        tokio::time::timeout(WAIT_TIMEOUT, reader).await.context("the reader hangs")??.ok();
         wait_for_new_session(&cluster, owner, before).await?;
         append_with_retries(&cluster, &mut lines, cluster.url(other, stream)).await?;
+        ensure!(!reader.up_to_date().await?.data.is_empty(), "the reader got no data");
         lines.verify(&cluster, stream, &first).await?;
         cluster.settled().await?;
         // With --no-rejoin the process exits instead.

@@ -11,13 +11,15 @@ use std::time::Duration;
 const READERS: usize = 8;
 const FOLLOWS: &str = "headwater_stream_follows_total";
 
-async fn open_text_stream(cluster: &Cluster) -> Result<()> {
+pub type Reader = Events<Box<dyn Connection>>;
+
+pub async fn open_text_stream(cluster: &Cluster) -> Result<()> {
     cluster.create(1, "/a").await;
     cluster.append(1, "/a", "first").await;
     cluster.move_stream("/a", 1).await
 }
 
-async fn expect_text(reader: &mut Events<Box<dyn Connection>>, expected: &str) -> Result<()> {
+pub async fn expect_text(reader: &mut Reader, expected: &str) -> Result<()> {
     let mut text = String::new();
     while text.len() < expected.len() {
         text.extend(reader.until(|_| true).await?.data);
@@ -38,7 +40,7 @@ fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
         let (mut stalled, mut all) = (readers.remove(READERS), String::new());
         let before = cluster.metric_sum(&[1], FOLLOWS).await?;
         let small = (0..50).map(|n| format!("{n}é,"));
-        // The first size goes through the feed and the second ends it.
+        // The first size goes through the feed and the second is too large for it.
         let large = (0..20).map(|n| n.to_string().repeat([30_000, 70_000][n % 2]));
         for (n, record) in small.clone().chain(large).chain(small).enumerate() {
             if n == 50 {
@@ -58,37 +60,28 @@ fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
 }
 
 #[test]
-fn every_reader_ends_after_a_transfer_or_a_close() {
+fn readers_outlast_a_transfer_and_end_after_a_close() {
     scenario(async |cluster| {
         cluster.start_three(5).await?;
         open_text_stream(cluster).await?;
-        for owner in [1, 2] {
-            let mut readers = Vec::new();
-            for _ in 0..READERS {
-                readers.push(cluster.tail_events(owner, "/a?offset=now&live=sse").await?);
-            }
-            for record in ["one", "two"] {
-                cluster.append(owner, "/a", record).await;
-                for reader in &mut readers {
-                    expect_text(reader, record).await?;
-                }
-            }
-            let start = cluster.parts(owner).env.clock.monotonic();
-            if owner == 1 {
-                cluster.move_stream("/a", 2).await?;
-            } else {
-                let client = cluster.client();
-                client.post(url(2, "/a")).header("stream-closed", "true").send().await?.expect(204)?;
-            }
-            for reader in &mut readers {
-                if owner == 2 {
-                    reader.until(|control| control["streamClosed"] == true).await?;
-                }
-                ensure!(reader.next().await?.is_none());
-            }
-            let elapsed = cluster.parts(owner).env.clock.monotonic() - start;
-            ensure!(elapsed < Duration::from_secs(5), "the readers ended after {elapsed:?}");
+        let mut readers = Vec::new();
+        for _ in 0..READERS {
+            readers.push(cluster.tail_events(1, "/a?offset=now&live=sse").await?);
         }
+        for (owner, record) in [(1, "one"), (2, "two"), (2, "three")] {
+            cluster.move_stream("/a", owner).await?;
+            cluster.append(owner, "/a", record).await;
+            for reader in &mut readers {
+                expect_text(reader, record).await?;
+            }
+        }
+        let start = tokio::time::Instant::now();
+        cluster.client().post(url(2, "/a")).header("stream-closed", "true").send().await?.expect(204)?;
+        for reader in &mut readers {
+            reader.until(|control| control["streamClosed"] == true).await?;
+            ensure!(reader.next().await?.is_none());
+        }
+        ensure!(start.elapsed() < Duration::from_secs(5), "the readers ended after {:?}", start.elapsed());
         Ok(())
     });
 }

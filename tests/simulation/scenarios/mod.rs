@@ -33,6 +33,7 @@ mod producers;
 mod pruning;
 mod readiness;
 mod reads;
+mod relays;
 mod removal;
 mod repairs;
 mod responses;

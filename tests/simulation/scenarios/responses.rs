@@ -329,7 +329,8 @@ fn forwarded_live_reads_end_cleanly_on_shutdown() {
         cluster.wait_until_serving(2).await;
         let events = tokio::spawn(live(connect(&cluster, 2).await, "sse"));
         let poll = tokio::spawn(live(connect(&cluster, 2).await, "long-poll"));
-        until(|| cluster.parts(1).frontend.counters().live_readers == 2).await;
+        until(|| cluster.parts(2).frontend.counters().live_readers == 2).await;
+        until(|| cluster.parts(2).frontend.counters().sse_streams == 1).await;
         let started_at = Instant::now();
         cluster.stop(2).await;
         assert!(

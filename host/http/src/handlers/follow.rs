@@ -3,7 +3,7 @@
 use crate::access::{Credential, limit_wait};
 use crate::body::{Body, BoxError};
 use crate::counters::Gauge;
-use crate::handlers::feed::{Audience, KEEPALIVE_INTERVAL, MAX_PIECE, Source, Subscription, Update};
+use crate::fanout::{MAX_PIECE, Next, Reader};
 use crate::handlers::live;
 use crate::shared::Shared;
 use crate::target::Target;
@@ -13,17 +13,14 @@ use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, count};
 use headwater_metadata::Position;
 use headwater_node_protocol::sse::{Encoder, Encoding, State};
-use headwater_node_stream::{Read, StreamError, Streams};
+use headwater_node_stream::{Read, StreamError};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 /// Approximate size of one read.
 pub const EVENTS: u64 = 256 << 10;
-/// Room for a `control` event.
-const CONTROL_SIZE: usize = 256;
 
 /// The state of one SSE response.
 pub struct Follower {
@@ -35,51 +32,52 @@ pub struct Follower {
     read: Option<Read>,
     /// Bytes taken from `read` and not yet encoded.
     unsent: Bytes,
-    /// Resolves when the node stops. Registered once, because all readers share the channel.
-    stopped: Relay<BoxFuture<'static, ()>>,
-    /// Monotonic time at which the response ends.
-    end: Duration,
+    /// Resolves when the response's time is up or the node stops. Registered once, not for every event.
+    ended: Relay<BoxFuture<'static, ()>>,
     cursor: u64,
     shared: Arc<Shared>,
-    source: Source,
-    audience: Arc<Audience>,
-    subscription: Option<Subscription>,
+    reader: Reader,
     over: bool,
     _waiting: Gauge,
 }
 
 impl Follower {
-    /// Begins with what was read already.
-    pub fn new(shared: Arc<Shared>, streams: Streams, target: &Target, read: Read, cursor: u64) -> Follower {
+    /// Begins with what was read already, and ends no later than `credential` expires.
+    pub fn new(
+        shared: Arc<Shared>,
+        mut reader: Reader,
+        target: &Target,
+        read: Read,
+        cursor: u64,
+        credential: Option<&Credential>,
+    ) -> Follower {
         let encoding = Encoding::of(&read.content_type);
         // Jitter spreads the reconnects.
-        let life = shared.settings.sse_life;
-        let early = live::within(life / 6, shared.env.entropy.u64());
+        let (env, life) = (&shared.env, shared.settings.sse_life);
+        let early = live::within(life / 6, env.entropy.u64());
+        let expired = env.clock.sleep(limit_wait(credential, env, life - early));
         let mut stop = shared.stop.subscribe();
+        let ended = async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => {}
+                () = expired => {}
+            }
+        };
+        reader.is_confirmed |= read.up_to_date;
         Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
             position: read.next,
             up_to_date: read.up_to_date,
             read: Some(read),
             unsent: Bytes::new(),
-            stopped: Relay::new(Box::pin(async move { drop(stop.wait_for(|stop| *stop).await) })),
-            end: shared.env.clock.monotonic() + life - early,
+            ended: Relay::new(Box::pin(ended)),
             cursor,
-            source: Source { streams, log: shared.log.clone(), id: target.id, offsets: target.lineage.id() },
-            audience: shared.audiences.join(target.id),
-            subscription: None,
+            reader,
             over: false,
             _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
             shared,
         }
-    }
-
-    /// Ends the response no later than `credential` expires.
-    pub fn until_expiry(mut self, credential: Option<&Credential>) -> Follower {
-        let env = &self.shared.env;
-        let now = env.clock.monotonic();
-        self.end = now + limit_wait(credential, env, self.end.saturating_sub(now));
-        self
     }
 
     /// The events as the body of a response.
@@ -99,7 +97,7 @@ impl Follower {
             }
             let events = match self.read.take() {
                 Some(read) => match self.piece(read).await {
-                    Ok(events) => events,
+                    Ok(events) => events.into(),
                     // Abort the response: the announced data is missing.
                     Err(error) => {
                         self.over = true;
@@ -109,7 +107,7 @@ impl Follower {
                 None => self.follow().await?,
             };
             if !events.is_empty() {
-                return Some(Ok(Bytes::from(events)));
+                return Some(Ok(events));
             }
         }
     }
@@ -135,62 +133,32 @@ impl Follower {
     }
 
     /// Waits for data. Keep-alive comments detect disconnected readers.
-    async fn follow(&mut self) -> Option<String> {
-        let left = self.end.saturating_sub(self.shared.env.clock.monotonic());
-        if left.is_zero() {
-            return None;
-        }
-        let mut wait = left.min(KEEPALIVE_INTERVAL);
-        if self.up_to_date && self.subscription.is_none() {
-            self.subscription = self.audience.subscribe(&self.source, self.position, &self.encoder);
-        }
-        if let Some(subscription) = &mut self.subscription {
-            let update = tokio::select! {
-                biased;
-                () = &mut self.stopped => return None,
-                update = self.shared.env.timeout(wait, subscription.next()) => update.flatten(),
-            };
-            if let Some(update) = update {
-                return Some(self.apply(&update));
-            }
-            // Check the stream now, since the feed does not say why it had nothing.
-            (self.subscription, wait) = (None, Duration::ZERO);
-        }
-        let more = self.source.streams.follow(self.source.id, self.position, EVENTS, wait);
-        let read = tokio::select! {
+    async fn follow(&mut self) -> Option<Bytes> {
+        let next = tokio::select! {
             biased;
-            () = &mut self.stopped => return None,
-            read = more => read,
+            () = &mut self.ended => return None,
+            next = self.reader.next(self.position, EVENTS) => next,
         };
         // The tail may only now be confirmed.
         let is_news = |read: &Read| !read.is_empty() || read.eof || (read.up_to_date && !self.up_to_date);
-        match read {
-            // Data loss changed the offsets. The client gets the new ones when it reconnects.
-            Ok(_) if self.source.has_new_offsets() => None,
-            Ok(read) if !is_news(&read) => Some(":\n\n".to_owned()),
-            Ok(read) => {
-                self.position = read.next;
-                self.up_to_date = read.up_to_date;
-                self.read = Some(read);
-                Some(String::new())
+        match next {
+            Ok(Next::Append(append)) => {
+                (self.position, self.up_to_date) = (append.extent.next, true);
+                Some(append.events(&mut self.encoder, self.cursor))
             }
-            // Transferred, fenced or deleted: the client finds out when it reconnects.
+            Ok(Next::Read(read)) if !is_news(&read) => Some(Bytes::from_static(b":\n\n")),
+            Ok(Next::Read(read)) => {
+                (self.position, self.up_to_date) = (read.next, read.up_to_date);
+                self.read = Some(read);
+                Some(Bytes::new())
+            }
+            // Deleted, trimmed or without an owner: the client finds out when it reconnects.
             Err(error) => {
-                tracing::debug!(stream = %self.source.id, %error, "live read ended");
-                self.shared.sent_away().await;
+                tracing::debug!(?error, "live read ended");
+                Box::pin(self.shared.sent_away()).await;
                 None
             }
         }
-    }
-
-    /// Advances past a feed's update, and adds a `control` event with this reader's cursor.
-    fn apply(&mut self, update: &Update) -> String {
-        self.position = update.position;
-        self.encoder.clone_from(&update.encoder);
-        let mut events = String::with_capacity(update.data.len() + CONTROL_SIZE);
-        events.push_str(&update.data);
-        self.encoder.control(State { up_to_date: true, closed: false, cursor: self.cursor }, &mut events);
-        events
     }
 }
 

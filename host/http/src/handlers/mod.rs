@@ -1,7 +1,6 @@
 //! Request handlers and the responses they build.
 
 pub mod data;
-pub mod feed;
 mod follow;
 pub mod listing;
 pub mod live;
@@ -9,3 +8,4 @@ pub mod reserved;
 pub mod signed_url;
 pub mod stream;
 pub mod subscriptions;
+mod tail;

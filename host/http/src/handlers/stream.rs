@@ -2,29 +2,23 @@
 //!
 //! If the stream has another owner, a handler returns [`Failure::Moved`] and the request is routed again.
 
-use super::{data, live};
-use crate::access::{Credential, limit_wait};
+use super::data;
 use crate::body::Body;
 use crate::compression;
-use crate::counters::Gauge;
 use crate::error::Problem;
 use crate::etag;
-use crate::handlers::follow::{EVENTS, Follower};
 use crate::response;
 use crate::shared::Shared;
 use crate::spelling;
 use crate::target::Target;
 use crate::upload::Upload;
 use futures_util::future::Either;
-use headwater_env::count;
 use headwater_metadata::{Digest, NodeId, Position};
-use headwater_node_protocol::headers::{self, Fork, names};
+use headwater_node_protocol::headers::{self, Fork};
 use headwater_node_protocol::json::{self, EmptyArray};
-use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
-use headwater_node_protocol::sse::Encoding;
 use headwater_node_stream::{
     Append, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
 };
@@ -43,7 +37,7 @@ pub enum Failure {
 
 impl Failure {
     /// Whether the same request may succeed later, or elsewhere.
-    fn is_retryable(&self) -> bool {
+    pub(super) fn is_retryable(&self) -> bool {
         match self {
             Failure::Problem(problem) => problem.is_retryable(),
             Failure::Moved(_) => true,
@@ -70,7 +64,7 @@ pub struct Handler<'a> {
 
 impl Handler<'_> {
     /// Runs a step under the deadline. Only an open stream can be served without a quorum.
-    fn step<'s, T: Send>(
+    pub(super) fn step<'s, T: Send>(
         &'s self,
         target: &Target,
         deadline: Duration,
@@ -82,7 +76,7 @@ impl Handler<'_> {
         }
     }
 
-    fn failed(&self, error: StreamError, target: Option<&Target>) -> Failure {
+    pub(super) fn failed(&self, error: StreamError, target: Option<&Target>) -> Failure {
         match error {
             StreamError::Moved(node) => Failure::Moved(node),
             StreamError::NotFound | StreamError::SourceNotFound | StreamError::BeyondTail { .. }
@@ -113,13 +107,13 @@ impl Handler<'_> {
     }
 
     /// Checks a read result. A stale lookup routes the request again.
-    fn read_of(&self, read: Result<Read, StreamError>, target: &Target) -> Result<Read, Failure> {
+    pub(super) fn read_of(&self, read: Result<Read, StreamError>, target: &Target) -> Result<Read, Failure> {
         let read = read.map_err(|e| self.failed(e, Some(target)))?;
         if self.is_stale(target) { Err(Failure::Moved(self.shared.node)) } else { Ok(read) }
     }
 
     /// Where a read of this stream begins.
-    async fn begin(&self, offset: Offset, target: &Target) -> Result<ReadFrom, Failure> {
+    pub(super) async fn begin(&self, offset: Offset, target: &Target) -> Result<ReadFrom, Failure> {
         Ok(match offset {
             Offset::Start => ReadFrom::Start,
             Offset::Now => ReadFrom::Now,
@@ -270,11 +264,9 @@ impl Handler<'_> {
 
     /// GET.
     pub async fn read(&self, upload: &mut Upload, query: Query, target: &Target) -> HandlerResult {
-        let from = self.begin(query.offset, target).await?;
         match query.live {
-            Live::No => self.catch_up(from, target).await,
-            Live::LongPoll => self.long_poll(upload, from, query.cursor, target).await,
-            Live::Sse => self.sse(upload.credential.as_ref(), from, query.cursor, target).await,
+            Live::No => self.catch_up(self.begin(query.offset, target).await?, target).await,
+            Live::LongPoll | Live::Sse => self.tail(upload, query, target, None).await,
         }
     }
 
@@ -291,7 +283,13 @@ impl Handler<'_> {
     }
 
     /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.
-    fn cacheable(&self, read: Read, from: ReadFrom, may_grow: bool, lineage: &Lineage) -> Response<Body> {
+    pub(super) fn cacheable(
+        &self,
+        read: Read,
+        from: ReadFrom,
+        may_grow: bool,
+        lineage: &Lineage,
+    ) -> Response<Body> {
         if from == ReadFrom::Now {
             let mut response = data::data(read, lineage);
             response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
@@ -312,103 +310,4 @@ impl Handler<'_> {
     fn lifetime(&self, read: &Read) -> Option<u64> {
         read.expires_ms.map(|at| at.saturating_sub(self.shared.env.now_ms()) / 1000)
     }
-
-    fn cursor(&self, client: Option<u64>) -> u64 {
-        live::cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
-    }
-
-    /// The initial read of a live request.
-    async fn first(&self, from: ReadFrom, limit: u64, target: &Target) -> Result<Read, Failure> {
-        let read = async {
-            match from {
-                ReadFrom::Start | ReadFrom::Now => self.streams.read(target.id, from, limit).await,
-                ReadFrom::At(position) => {
-                    self.streams.follow(target.id, position, limit, Duration::ZERO).await
-                }
-            }
-        };
-        self.read_of(self.step(target, self.deadline, read).await?, target)
-    }
-
-    async fn long_poll(
-        &self,
-        upload: &mut Upload,
-        from: ReadFrom,
-        client: Option<u64>,
-        target: &Target,
-    ) -> HandlerResult {
-        count(&self.shared.counters.long_polls);
-        let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
-        let mut read = self.first(from, READ, target).await?;
-        if read.is_empty() && !read.eof {
-            let mut stop = self.shared.stop.subscribe();
-            let long_poll =
-                limit_wait(upload.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
-            let wait = self.streams.follow(target.id, read.next, READ, long_poll);
-            let begun = self.shared.env.clock.monotonic();
-            let deadline = begun + long_poll + REQUEST_TIMEOUT;
-            let more = tokio::select! {
-                biased;
-                more = self.shared.with_deadline(deadline, wait) => {
-                    more.map_err(Failure::from).and_then(|more| self.read_of(more, target))
-                }
-                _ = stop.wait_for(|stop| *stop) => Err(stopping().into()),
-            };
-            // Waiting for data does not count against the deadline of a rerouted request.
-            upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
-            read = match more {
-                // Return the tail that this request confirmed: a retry would resolve `now` later and skip appends.
-                Err(failure) if from == ReadFrom::Now && failure.is_retryable() => read,
-                more => more?,
-            };
-        }
-        let cursor = self.cursor(client);
-        if read.is_empty() {
-            return Ok(live::nothing_new(&read, &target.lineage, cursor));
-        }
-        let open = !read.eof;
-        // The client polls again from the next offset, so a cached tail cannot hide appends.
-        let mut response = self.cacheable(read, from, false, &target.lineage);
-        if open {
-            response.headers_mut().insert(names::CURSOR, HeaderValue::from(cursor));
-        }
-        Ok(response)
-    }
-
-    async fn sse(
-        &self,
-        credential: Option<&Credential>,
-        from: ReadFrom,
-        client: Option<u64>,
-        target: &Target,
-    ) -> HandlerResult {
-        // An event source reconnects with its original query. The event id has its position.
-        let resumed = headers::last_event_id(&self.head.headers)?;
-        let from = match resumed {
-            Some(offset) => self.begin(offset, target).await?,
-            None => from,
-        };
-        let read = self.first(from, EVENTS, target).await?;
-        let cursor = self.cursor(client);
-        if resumed.is_some() && read.is_empty() && read.eof {
-            // Only 204 stops it from reconnecting.
-            return Ok(live::nothing_new(&read, &target.lineage, cursor));
-        }
-        let encoding = Encoding::of(&read.content_type);
-        count(&self.shared.counters.sse_streams);
-        let follower = Follower::new(self.shared.clone(), self.streams.clone(), target, read, cursor);
-        let mut response = Response::new(follower.until_expiry(credential).into_body());
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-transform"));
-        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-        if encoding == Encoding::Binary {
-            headers.insert(names::SSE_ENCODING, HeaderValue::from_static("base64"));
-        }
-        Ok(response)
-    }
-}
-
-fn stopping() -> Problem {
-    Problem::unavailable("the node is stopping", Duration::from_secs(1))
 }

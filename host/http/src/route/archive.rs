@@ -3,8 +3,9 @@
 use super::Router;
 use crate::body::Body;
 use crate::error::Problem;
+use crate::shared::Shared;
 use crate::target::Target;
-use headwater_metadata::Retention;
+use headwater_metadata::{Retention, StreamId};
 use headwater_node_protocol::offset::Offset;
 use headwater_policy::Operation;
 use http::Response;
@@ -26,7 +27,6 @@ impl Router<'_> {
         served
     }
 
-    /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
     fn reveals_metadata(&self, served: &Served, target: Option<&Target>) -> bool {
         let reveals_start = match (self.request.operation, served) {
             (Operation::Append, Ok(_)) => return false,
@@ -37,13 +37,19 @@ impl Router<'_> {
             (Operation::Read | Operation::Tail, Ok(_)) => self.request.query.offset == Offset::Start,
             _ => true,
         };
-        let view = self.shared.log.view();
-        let stream = target.and_then(|target| view.stream(target.id));
+        self.shared.is_ahead_of_archive(target.map(|target| target.id), reveals_start)
+    }
+}
+
+impl Shared {
+    /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
+    pub fn is_ahead_of_archive(&self, stream: Option<StreamId>, reveals_start: bool) -> bool {
+        let view = self.log.view();
+        let stream = stream.and_then(|id| view.stream(id));
         let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };
         // Opening a stream waits for the archive.
-        let is_open =
-            || self.shared.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
-        let is_archived = self.shared.log.is_archived(stream.offsets) || is_open();
+        let is_open = || self.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
+        let is_archived = self.log.is_archived(stream.offsets) || is_open();
         !is_archived
             || (reveals_start && (stream.start.0 > 0 || view.retention(stream.id) != Retention::default()))
     }

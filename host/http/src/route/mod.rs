@@ -9,10 +9,12 @@ mod input;
 mod local;
 mod policy;
 mod redirect;
+mod relay;
 mod remote;
 mod step;
 
 pub use input::PolicyInput;
+pub use policy::owner_of;
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};

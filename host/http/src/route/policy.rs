@@ -5,7 +5,7 @@
 //! state, so the second case is checked on fresh instances. Otherwise the native rule decides. A rejection
 //! always stands.
 
-use headwater_metadata::{Digest, Effective, Expiry, NodeId};
+use headwater_metadata::{Digest, Effective, Expiry, NodeId, StreamId, View};
 use headwater_node_stream::is_renewed_by_reads;
 use headwater_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutcome, native_route};
 
@@ -62,6 +62,11 @@ pub fn owner(ownership: Ownership) -> Option<NodeId> {
         Ownership::Placed(node) | Ownership::Opened(node) => Some(node),
         Ownership::Transferring { target, .. } => Some(target),
     }
+}
+
+/// The [`owner`] of a stream in a view.
+pub fn owner_of(view: &View, stream: StreamId) -> Option<NodeId> {
+    owner(ownership(view.effective(view.stream(stream)?)))
 }
 
 /// Whether an operation needs an owner, so that a stream that has none is placed first.

@@ -10,7 +10,7 @@ use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use crate::spelling;
 use crate::upload::Upload;
-use headwater_env::{add, count};
+use headwater_env::{add, boxed, count};
 use headwater_metadata::version::V15;
 use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
@@ -55,22 +55,12 @@ impl Router<'_> {
             if is_live {
                 self.shared.admit_reader(self.input.connection)?;
             }
-            // Counts a long-poll. An SSE response counts itself from its headers on.
-            let _waiting = is_live.then(|| Gauge::new(counters, |c| &c.live_readers));
             count(&counters.forwards);
             self.observation.handling = Handling::Forwarded;
             add(&counters.forwards_for_safety, u64::from(address.is_some()));
-            // The owner applies the policy again. Version 14 has no policy that needs the address.
-            let client = self.input.client().filter(|_| view.version() >= V15);
-            let span = self.observation.span.as_deref();
-            let mut stop = self.shared.stop.subscribe();
-            let mut response = tokio::select! {
-                biased;
-                response = forward::forward(self.shared, owner, head, self.upload, self.id, client, span) => response?,
-                // A long-poll may have long to wait.
-                _ = stop.wait_for(|stop| *stop), if is_live => {
-                    return Err(Problem::unavailable("the node is stopping", RETRY_AFTER));
-                }
+            let mut response = match is_live {
+                true => boxed(|| self.forward_live(view, owner)).await?,
+                false => self.forward(view, owner).await?,
             };
             redirect::explain(&mut response, owner, policy);
             return Ok(response);
@@ -79,6 +69,31 @@ impl Router<'_> {
         self.observation.handling = Handling::Redirected;
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    async fn forward(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
+        // The owner applies the policy again. Version 14 has no policy that needs the address.
+        let client = self.input.client().filter(|_| view.version() >= V15);
+        let span = self.observation.span.as_deref();
+        forward::forward(self.shared, owner, self.head, self.upload, self.id, client, span).await
+    }
+
+    async fn forward_live(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
+        let mut stop = self.shared.stop.subscribe();
+        let response = async {
+            if let Some(response) = self.relay(view, owner).await {
+                return response;
+            }
+            // Counts a long-poll. An SSE response counts itself from its headers on.
+            let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
+            self.forward(view, owner).await
+        };
+        tokio::select! {
+            biased;
+            response = response => response,
+            // A long-poll may have long to wait.
+            _ = stop.wait_for(|stop| *stop) => Err(Problem::unavailable("the node is stopping", RETRY_AFTER)),
+        }
     }
 
     /// Whether the request would be denied after a redirect, on which clients drop `Authorization` and browsers

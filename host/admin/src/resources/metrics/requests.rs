@@ -14,6 +14,7 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     for series in frontend.latencies() {
         durations.add(&[("operation", series.operation), ("handling", series.handling)], series.latency);
     }
+    scrape.fields("headwater_fanout", frontend.fanout_counters().described());
     scrape.fields("headwater_auth", frontend.auth_counters().described());
     scrape.fields("headwater_subscriptions", state.subscriptions.counters().described());
     if let Some(streams) = state.streams.load_full() {

@@ -1,0 +1,31 @@
+//! Supplies live readers with the data of a stream, whichever node owns it. See `docs/design/requests.md`.
+//!
+//! - `reader`: one reader, and the audience with which it shares reads
+//! - `feed`: the shared read that waits for appends, and the recent data that it keeps
+//! - `source`: finds the owner for each read, and retries while the stream moves
+//! - `query`: one read on the owner
+//! - `upstream`: sends that read to another node
+
+mod feed;
+mod query;
+mod reader;
+mod source;
+pub mod upstream;
+
+pub use feed::MAX_PIECE;
+pub use query::ReadError;
+pub use reader::{Audiences, Next, Reader};
+
+headwater_env::counters! {
+    /// Counters of the reads behind long-polls and SSE responses.
+    FanoutCounters, FanoutCounterSnapshot {
+        /// Reads that this node sent to a stream's owner for its live readers.
+        upstream_reads,
+        /// Reads that this node served for the live readers of other nodes.
+        peer_reads,
+        /// Results that live readers took from a read that they share.
+        shared_reads,
+        /// Reads that were repeated because the stream moved or its owner was unavailable.
+        retries,
+    }
+}

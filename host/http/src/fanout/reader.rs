@@ -1,0 +1,294 @@
+//! A live reader, which shares reads with the other readers of its stream on this node whenever it can.
+//!
+//! A result that is already in flight may predate a reader's request. So a reader takes data from the feed only
+//! once it has reached a tail that the owner confirmed after it arrived. Every later tail is at least as fresh.
+
+use super::feed::{self, Append, KEEPALIVE_INTERVAL, Window};
+use super::query::{Extent, ReadError};
+use super::source::{Sessions, Source};
+use super::{FanoutCounters, MAX_PIECE};
+use crate::shared::Shared;
+use crate::target::Target;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use headwater_env::count;
+use headwater_metadata::{NodeId, Position, StreamId};
+use headwater_node_stream::{Body, Read, ReadFrom};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// How long a feed outlives its last reader. All long-polls of a stream end at the same moment.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The audiences of a node, and what they have in common.
+#[derive(Default)]
+pub struct Audiences {
+    /// By stream and offset lineage.
+    streams: Mutex<HashMap<(StreamId, StreamId), Weak<Audience>>>,
+    /// The memory of all windows.
+    pub(super) window_bytes: AtomicUsize,
+    pub(super) sessions: Sessions,
+    pub counters: FanoutCounters,
+}
+
+/// The live readers of one stream.
+struct Audience {
+    source: Source,
+    content_type: Arc<str>,
+    readers: AtomicUsize,
+    /// Notified when the last reader leaves.
+    deserted: Notify,
+    feed: Mutex<Option<watch::Receiver<Window>>>,
+    /// The number of requests for the tail that were started.
+    confirmations: AtomicU64,
+    /// The number and result of the last one that finished. Locked while one is in flight.
+    confirmed: tokio::sync::Mutex<(u64, Option<Extent>)>,
+}
+
+impl Audience {
+    /// Subscribes to the feed, and starts it if there are several readers.
+    fn feed(self: &Arc<Self>) -> Option<watch::Receiver<Window>> {
+        let mut feed = self.feed.lock();
+        feed.take_if(|ended| ended.has_changed().is_err());
+        if feed.is_none() && self.readers.load(SeqCst) > 1 {
+            let (sender, receiver) = watch::channel(Window::default());
+            tokio::spawn(self.clone().run_feed(sender));
+            *feed = Some(receiver);
+        }
+        feed.clone()
+    }
+
+    async fn run_feed(self: Arc<Self>, window: watch::Sender<Window>) {
+        let shared = &self.source.shared;
+        let deserted = async {
+            loop {
+                self.deserted.notified().await;
+                shared.env.clock.sleep(LINGER).await;
+                if self.readers.load(SeqCst) == 0 {
+                    return;
+                }
+            }
+        };
+        let mut stop = shared.stop.subscribe();
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = deserted => {}
+            () = feed::run(&self.source, &window) => {}
+        }
+    }
+
+    /// Returns a tail that the owner confirmed after this call began. Concurrent callers share a request.
+    async fn confirm(&self) -> Option<Extent> {
+        let started = self.confirmations.load(SeqCst);
+        let is_fresh = |number: u64| {
+            // Planted bug: see tests/simulation/workloads/planted.rs.
+            headwater_env::fail_point_blocking!("bug.stale_tail", {
+                return number >= started;
+            });
+            number > started
+        };
+        let mut confirmed = match self.confirmed.try_lock() {
+            Ok(confirmed) => confirmed,
+            Err(_) => match self.confirmed.lock().await {
+                confirmed if is_fresh(confirmed.0) => return confirmed.1,
+                confirmed => confirmed,
+            },
+        };
+        let number = self.confirmations.fetch_add(1, SeqCst) + 1;
+        let tail = self.source.read(ReadFrom::Now, 0, Duration::ZERO, None).await;
+        *confirmed = (number, tail.ok().map(|(extent, _)| extent));
+        confirmed.1
+    }
+}
+
+impl Drop for Audience {
+    fn drop(&mut self) {
+        let key = (self.source.id, self.source.offsets);
+        let mut streams = self.source.shared.audiences.streams.lock();
+        // A new reader may have replaced the entry already.
+        if streams.get(&key).is_some_and(|entry| entry.strong_count() == 0) {
+            streams.remove(&key);
+        }
+    }
+}
+
+/// One long-poll or SSE response.
+pub struct Reader {
+    audience: Arc<Audience>,
+    feed: Option<watch::Receiver<Window>>,
+    /// Whether it has reached a tail that was confirmed after it arrived.
+    pub is_confirmed: bool,
+}
+
+/// What follows a reader's position.
+pub enum Next {
+    Append(Arc<Append>),
+    /// Empty if nothing was appended for a while.
+    Read(Read),
+}
+
+impl Reader {
+    /// Adds a reader to a stream's audience.
+    pub fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
+        let (id, offsets) = (target.id, target.lineage.id());
+        let mut streams = shared.audiences.streams.lock();
+        let audience = streams.get(&(id, offsets)).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let audience = Arc::new(Audience {
+                source: Source { shared: shared.clone(), id, offsets },
+                content_type: target.content_type.clone(),
+                readers: AtomicUsize::new(0),
+                deserted: Notify::new(),
+                feed: Mutex::default(),
+                confirmations: AtomicU64::new(0),
+                confirmed: Default::default(),
+            });
+            streams.insert((id, offsets), Arc::downgrade(&audience));
+            audience
+        });
+        audience.readers.fetch_add(1, SeqCst);
+        Reader { audience, feed: None, is_confirmed: false }
+    }
+
+    /// Reads what the stream has now, without waiting. `owner` is the node that routing chose.
+    pub async fn current(
+        &mut self,
+        from: ReadFrom,
+        limit: u64,
+        owner: Option<NodeId>,
+    ) -> Result<Read, ReadError> {
+        let read = match self.current_from_feed(from, limit).await {
+            Some((extent, bytes)) => {
+                self.count_shared();
+                self.buffered(extent, bytes)
+            }
+            None => self.read_alone(from, limit, Duration::ZERO, owner).await?,
+        };
+        self.is_confirmed |= read.up_to_date;
+        Ok(read)
+    }
+
+    /// Returns `None` for anything unusual, which the owner then explains.
+    async fn current_from_feed(&self, from: ReadFrom, limit: u64) -> Option<(Extent, Bytes)> {
+        let position = match from {
+            ReadFrom::Start => return None,
+            ReadFrom::Now => None,
+            ReadFrom::At(position) => Some(position),
+        };
+        let mut feed = self.audience.feed()?;
+        if position.is_some_and(|position| feed.borrow().has_passed(position)) {
+            return None;
+        }
+        let tail = self.audience.confirm().await?;
+        let position = position.unwrap_or(tail.next);
+        if position == tail.next {
+            return Some((tail, Bytes::new()));
+        }
+        if position < tail.earliest || position > tail.next {
+            return None;
+        }
+        let has_tail = |last: Extent| (last.next, last.eof) >= (tail.next, tail.eof);
+        let window = feed.wait_for(|window| window.last.is_some_and(has_tail)).await.ok()?;
+        window.read(position, limit)
+    }
+
+    /// Waits for what follows `position`.
+    pub async fn next(&mut self, position: Position, limit: u64) -> Result<Next, ReadError> {
+        if let Some(next) = self.next_from_feed(position).await {
+            self.count_shared();
+            return next;
+        }
+        let read = self.read_alone(ReadFrom::At(position), limit, KEEPALIVE_INTERVAL, None).await?;
+        self.is_confirmed |= read.up_to_date;
+        Ok(Next::Read(read))
+    }
+
+    /// Waits until there is data after `position`, or the stream is closed.
+    pub async fn more(&mut self, position: Position, limit: u64) -> Result<Read, ReadError> {
+        loop {
+            match self.next(position, limit).await? {
+                Next::Append(append) => return Ok(self.buffered(append.extent, append.bytes.clone())),
+                Next::Read(read) if read.is_empty() && !read.eof => {}
+                Next::Read(read) => return Ok(read),
+            }
+        }
+    }
+
+    async fn next_from_feed(&mut self, position: Position) -> Option<Result<Next, ReadError>> {
+        if self.feed.is_none() && self.is_confirmed {
+            self.feed = self.audience.feed();
+        }
+        let feed = self.feed.as_mut()?;
+        let mut has_waited = false;
+        let (extent, bytes) = loop {
+            {
+                let window = feed.borrow_and_update();
+                if let Some(append) = window.append.as_ref().filter(|it| it.extent.start == position) {
+                    return Some(Ok(Next::Append(append.clone())));
+                }
+                // The feed has used up the deadline. Any other failure may depend on the position.
+                if has_waited && let Some(failure @ ReadError::Unavailable(_)) = &window.failure {
+                    return Some(Err(failure.clone()));
+                }
+                let is_quiet = has_waited && window.is_idle;
+                let has_news =
+                    |last: Extent| last.next > position || (last.next == position && (last.eof || is_quiet));
+                if window.last.is_some_and(has_news) {
+                    break window.read(position, MAX_PIECE as u64)?;
+                }
+            }
+            if feed.changed().await.is_err() {
+                self.feed = None;
+                return None;
+            }
+            has_waited = true;
+        };
+        Some(Ok(Next::Read(self.buffered(extent, bytes))))
+    }
+
+    async fn read_alone(
+        &self,
+        from: ReadFrom,
+        limit: u64,
+        wait: Duration,
+        node: Option<NodeId>,
+    ) -> Result<Read, ReadError> {
+        let source = &self.audience.source;
+        let (extent, body) = source.read(from, limit, wait, node).await?;
+        Ok(self.result(extent, source.resumable(extent, body)))
+    }
+
+    fn buffered(&self, extent: Extent, bytes: Bytes) -> Read {
+        self.result(extent, stream::iter((!bytes.is_empty()).then_some(Ok(bytes))).boxed())
+    }
+
+    fn result(&self, extent: Extent, body: Body) -> Read {
+        let Extent { start, next, up_to_date, eof, expires_ms, .. } = extent;
+        Read {
+            content_type: self.audience.content_type.clone(),
+            start,
+            next,
+            up_to_date,
+            eof,
+            expires_ms,
+            body,
+        }
+    }
+
+    fn count_shared(&self) {
+        count(&self.audience.source.shared.audiences.counters.shared_reads);
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if self.audience.readers.fetch_sub(1, SeqCst) == 1 {
+            self.audience.deserted.notify_one();
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Reads a stream on whichever node owns it, and retries while it moves or fails over.
+
+use super::query::{Extent, Query, ReadError, ReadResult};
+use super::upstream;
+use crate::error::RETRY_AFTER;
+use crate::route::owner_of;
+use crate::shared::Shared;
+use futures_util::{StreamExt, stream};
+use headwater_env::{Backoff, BoxFuture, count};
+use headwater_metadata::version::V16;
+use headwater_metadata::{NodeId, Position, Session, StreamId};
+use headwater_node_protocol::limits::REQUEST_TIMEOUT;
+use headwater_node_stream::{Body, Log, ReadFrom, StreamError};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A stream with one lineage of offsets.
+#[derive(Clone)]
+pub struct Source {
+    pub shared: Arc<Shared>,
+    pub id: StreamId,
+    pub offsets: StreamId,
+}
+
+impl Source {
+    /// Reads about `limit` bytes. The result may be empty before `wait` has passed. `node` is asked first.
+    pub fn read(
+        &self,
+        from: ReadFrom,
+        limit: u64,
+        wait: Duration,
+        node: Option<NodeId>,
+    ) -> BoxFuture<'_, ReadResult> {
+        let (stream, offsets, is_authorized) = (self.id, self.offsets, self.shared.auth.is_some());
+        let query = Query { stream, offsets, from, limit, wait, is_new: wait.is_zero(), is_authorized };
+        match self.shared.log.view().version() >= V16 {
+            true => Box::pin(self.retry(query, node)),
+            false => Box::pin(query.run(&self.shared)),
+        }
+    }
+
+    /// Repeats a query for up to a request's deadline after its first failure.
+    async fn retry(&self, mut query: Query, mut node: Option<NodeId>) -> ReadResult {
+        let env = &self.shared.env;
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+        let (mut limit, mut deadline) = (query.wait + REQUEST_TIMEOUT, None);
+        loop {
+            let cause = match env.timeout(limit, self.attempt(query, node.take())).await {
+                Some(Err(ReadError::Moved(owner))) => {
+                    node = Some(owner);
+                    "timed out waiting for stream transfer".to_owned()
+                }
+                Some(Err(ReadError::Unavailable(cause))) => cause,
+                Some(result) => return result,
+                None => "timed out waiting for the stream's owner".to_owned(),
+            };
+            let (now, delay) = (env.clock.monotonic(), backoff.next_delay());
+            limit = deadline.get_or_insert(now + REQUEST_TIMEOUT).saturating_sub(now + delay);
+            if limit.is_zero() {
+                return Err(ReadError::Unavailable(cause));
+            }
+            tracing::debug!(stream = %self.id, cause, "retrying live read");
+            count(&self.shared.audiences.counters.retries);
+            // A wait could not be told from an owner that hangs.
+            query.wait = Duration::ZERO;
+            env.clock.sleep(delay).await;
+        }
+    }
+
+    async fn attempt(&self, query: Query, node: Option<NodeId>) -> ReadResult {
+        let shared = &*self.shared;
+        let remote = {
+            let view = shared.log.view();
+            let node = node.or_else(|| owner_of(&view, self.id));
+            node.filter(|node| *node != shared.node).map(|node| view.session_of(node))
+        };
+        let session = match remote {
+            None => return query.run(shared).await,
+            Some(None) => return Err(ReadError::unavailable("stream owner is not registered")),
+            Some(Some(session)) => session,
+        };
+        // The connection to an evicted owner may stay silent for much longer.
+        tokio::select! {
+            biased;
+            result = upstream::send(shared, session.node, query) => result,
+            () = shared.audiences.sessions.ended(&shared.log, session) => {
+                Err(ReadError::unavailable("the stream's owner was evicted"))
+            }
+        }
+    }
+
+    /// Makes the body of a read continue from the current owner if it is interrupted.
+    pub fn resumable(&self, extent: Extent, body: Body) -> Body {
+        if extent.is_empty() {
+            return stream::empty().boxed();
+        }
+        let end = extent.next.0;
+        let next = move |(source, mut body, at): (Source, Body, u64)| async move {
+            if at == end {
+                return Ok(None);
+            }
+            let mut piece = body.next().await;
+            if !matches!(piece, Some(Ok(_)))
+                && let Ok((_, rest)) =
+                    source.read(ReadFrom::At(Position(at)), end - at, Duration::ZERO, None).await
+            {
+                body = rest;
+                piece = body.next().await;
+            }
+            let reason = "the stream changed during the read";
+            let mut piece =
+                piece.unwrap_or(Err(StreamError::Unavailable { reason, retry_after: RETRY_AFTER }))?;
+            piece.truncate(usize::try_from(end - at).unwrap_or(usize::MAX));
+            let at = at + piece.len() as u64;
+            Ok::<_, StreamError>(Some((piece, (source, body, at))))
+        };
+        stream::try_unfold((self.clone(), body, extent.start.0), next).boxed()
+    }
+}
+
+/// Signals changes of the registered sessions, so that reads need not wake for every other metadata change.
+#[derive(Default)]
+pub struct Sessions(OnceLock<watch::Receiver<()>>);
+
+impl Sessions {
+    /// Resolves once the session is no longer registered.
+    async fn ended(&self, log: &Arc<dyn Log>, session: Session) {
+        let mut changes = self.0.get_or_init(|| watch_sessions(log.clone())).clone();
+        while log.view().session_of(session.node) == Some(session) && changes.changed().await.is_ok() {}
+    }
+}
+
+fn watch_sessions(log: Arc<dyn Log>) -> watch::Receiver<()> {
+    let (sender, receiver) = watch::channel(());
+    tokio::spawn(async move {
+        let (mut views, mut known) = (log.views(), Vec::new());
+        loop {
+            let sessions: Vec<Session> = log.view().sessions().map(|live| live.session).collect();
+            if sessions != known {
+                known = sessions;
+                sender.send_replace(());
+            }
+            tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                changed = views.changed() => if changed.is_err() {
+                    return;
+                },
+            }
+        }
+    });
+    receiver
+}

@@ -1,0 +1,97 @@
+//! Sends a [`Query`] to another node, from cluster version 16.
+//!
+//! The query and its result are JSON in one header, and the response body is the stored bytes. Clients cannot send
+//! one, because their requests are forwarded only with the protocol's methods.
+
+use super::MAX_PIECE;
+use super::query::{Extent, Query, ReadError, ReadResult};
+use crate::body::BoxError;
+use crate::counters::Gauge;
+use crate::error::RETRY_AFTER;
+use crate::shared::Shared;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use headwater_env::count;
+use headwater_metadata::NodeId;
+use headwater_node_peer::ForwardBody;
+use headwater_node_stream::StreamError;
+use headwater_node_transport::full;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The HTTP method of a query.
+pub const METHOD: &str = "HEADWATER-FOLLOW";
+const MESSAGE: HeaderName = HeaderName::from_static("headwater-follow");
+
+/// Runs a query on `node`.
+pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadResult {
+    count(&shared.audiences.counters.upstream_reads);
+    let mut request = Request::new(full(Bytes::new()));
+    *request.method_mut() = Method::from_bytes(METHOD.as_bytes()).expect("letters and a dash are a method");
+    encode(request.headers_mut(), &query);
+    let response = shared.peers.forward(node, request).await;
+    let response =
+        response.map_err(|error| ReadError::Unavailable(format!("stream owner is unreachable: {error}")))?;
+    let Some(result) = decode::<Result<Extent, ReadError>>(response.headers()) else {
+        return Err(ReadError::Unavailable(format!("stream owner responded {}", response.status())));
+    };
+    let interrupted = |_| StreamError::Unavailable {
+        reason: "the connection to the stream's owner was interrupted",
+        retry_after: RETRY_AFTER,
+    };
+    Ok((result?, response.into_body().into_data_stream().map_err(interrupted).boxed()))
+}
+
+/// Responds to the query of another node.
+pub async fn serve(shared: &Shared, headers: HeaderMap) -> Response<ForwardBody> {
+    count(&shared.audiences.counters.peer_reads);
+    let query = decode(&headers);
+    drop(headers);
+    let (result, body) = match run(shared, query).await {
+        Ok((extent, body)) => (Ok(extent), body),
+        Err(error) => (Err(error), full(Bytes::new())),
+    };
+    let mut response = Response::new(body);
+    encode(response.headers_mut(), &result);
+    response
+}
+
+async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBody), ReadError> {
+    let query = query.ok_or(ReadError::Declined)?;
+    // While authentication is being turned on, only some nodes check tokens.
+    let lacks_token = shared.auth.is_some() && !query.is_authorized;
+    if lacks_token || (query.is_new && shared.admit_reader(None).is_err()) {
+        return Err(ReadError::Declined);
+    }
+    let _waiting = (!query.wait.is_zero()).then(|| Gauge::new(&shared.counters, |c| &c.live_readers));
+    let mut stop = shared.stop.subscribe();
+    let (extent, body) = tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => Err(ReadError::unavailable("the stream's owner is stopping")),
+        read = query.run(shared) => read,
+    }?;
+    if extent.len() > MAX_PIECE as u64 {
+        let frames = body.map_ok(Frame::data).map_err(BoxError::from);
+        return Ok((extent, StreamBody::new(frames).boxed_unsync()));
+    }
+    // One frame also ends the response, so the receiver never has to reset it.
+    let pieces: Vec<Bytes> = body.try_collect().await?;
+    Ok((extent, full(pieces.concat())))
+}
+
+fn encode(headers: &mut HeaderMap, message: &impl Serialize) {
+    let json = serde_json::to_vec(message).expect("plain data always encodes");
+    // Fails only for a control character in an error's text. The receiver retries either way.
+    if let Ok(mut value) = HeaderValue::from_bytes(&json) {
+        // Keeps it out of the compression table: no two are the same.
+        value.set_sensitive(true);
+        headers.insert(MESSAGE, value);
+    }
+}
+
+fn decode<T: DeserializeOwned>(headers: &HeaderMap) -> Option<T> {
+    serde_json::from_slice(headers.get(MESSAGE)?.as_bytes()).ok()
+}

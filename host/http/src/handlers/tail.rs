@@ -1,0 +1,202 @@
+//! Handlers of long-polls and SSE reads, on the stream's owner or on a node that relays the stream.
+
+use super::follow::{EVENTS, Follower};
+use super::live;
+use super::stream::{Failure, Handler};
+use crate::access::{Credential, limit_wait};
+use crate::body::Body;
+use crate::counters::Gauge;
+use crate::error::{Problem, RETRY_AFTER};
+use crate::fanout::{ReadError, Reader};
+use crate::response;
+use crate::target::Target;
+use crate::upload::Upload;
+use headwater_env::count;
+use headwater_metadata::{NodeId, Position};
+use headwater_node_protocol::headers::{self, names};
+use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
+use headwater_node_protocol::query::{Live, Query};
+use headwater_node_protocol::sse::Encoding;
+use headwater_node_stream::{Read, ReadFrom, StreamError};
+use http::{HeaderValue, Response, header};
+use std::time::Duration;
+
+/// Where a live request gets its data.
+enum Origin {
+    /// This node owns the stream. If it moves, the request is routed again.
+    Local,
+    /// The given node does, for now.
+    Remote(Reader, NodeId),
+}
+
+impl Handler<'_> {
+    /// GET with `live`. With an `owner`, this node relays the stream.
+    pub async fn tail(
+        &self,
+        upload: &mut Upload,
+        query: Query,
+        target: &Target,
+        owner: Option<NodeId>,
+    ) -> Result<Response<Body>, Failure> {
+        let from = self.begin(query.offset, target).await?;
+        let origin =
+            owner.map_or(Origin::Local, |owner| Origin::Remote(Reader::new(self.shared, target), owner));
+        match query.live {
+            Live::Sse => self.sse(origin, upload.credential.as_ref(), from, query.cursor, target).await,
+            _ => self.long_poll(origin, upload, from, query.cursor, target).await,
+        }
+    }
+
+    fn cursor(&self, client: Option<u64>) -> u64 {
+        live::cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
+    }
+
+    fn relay_failed(&self, error: ReadError, target: &Target) -> Failure {
+        let error = match error {
+            ReadError::NotFound => StreamError::NotFound,
+            ReadError::Deleted => StreamError::Deleted,
+            ReadError::Gone(start) => StreamError::Gone { start },
+            ReadError::BeyondTail(tail) => StreamError::BeyondTail { tail },
+            ReadError::Damaged(at) => StreamError::Damaged { at },
+            ReadError::Moved(node) => StreamError::Moved(node),
+            ReadError::Declined => StreamError::Moved(self.shared.node),
+            ReadError::Unavailable(cause) => return Problem::unavailable(cause, RETRY_AFTER).into(),
+        };
+        self.failed(error, Some(target))
+    }
+
+    /// The initial read of a live request.
+    async fn first(
+        &self,
+        origin: &mut Origin,
+        from: ReadFrom,
+        limit: u64,
+        target: &Target,
+    ) -> Result<Read, Failure> {
+        if let Origin::Remote(reader, owner) = origin {
+            let read = self.step(target, self.deadline, reader.current(from, limit, Some(*owner))).await?;
+            return read.map_err(|error| match error {
+                // The name may belong to a new stream that this node has not heard of yet.
+                ReadError::NotFound | ReadError::Deleted => Failure::Moved(*owner),
+                error => self.relay_failed(error, target),
+            });
+        }
+        let read = async {
+            match from {
+                ReadFrom::Start | ReadFrom::Now => self.streams.read(target.id, from, limit).await,
+                ReadFrom::At(position) => {
+                    self.streams.follow(target.id, position, limit, Duration::ZERO).await
+                }
+            }
+        };
+        self.read_of(self.step(target, self.deadline, read).await?, target)
+    }
+
+    /// Waits for data after the tail at `position`. On timeout, the tail is confirmed again.
+    async fn more(
+        &self,
+        origin: &mut Origin,
+        position: Position,
+        wait: Duration,
+        target: &Target,
+    ) -> Result<Read, Failure> {
+        let Origin::Remote(reader, _) = origin else {
+            return self.read_of(self.streams.follow(target.id, position, READ, wait).await, target);
+        };
+        let more = self.shared.env.timeout(wait, reader.more(position, READ)).await;
+        let read = match more {
+            Some(read) => read,
+            None => reader.current(ReadFrom::At(position), READ, None).await,
+        };
+        read.map_err(|error| self.relay_failed(error, target))
+    }
+
+    async fn long_poll(
+        &self,
+        mut origin: Origin,
+        upload: &mut Upload,
+        from: ReadFrom,
+        client: Option<u64>,
+        target: &Target,
+    ) -> Result<Response<Body>, Failure> {
+        count(&self.shared.counters.long_polls);
+        let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
+        let mut read = self.first(&mut origin, from, READ, target).await?;
+        if read.is_empty() && !read.eof {
+            let mut stop = self.shared.stop.subscribe();
+            let wait =
+                limit_wait(upload.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
+            let begun = self.shared.env.clock.monotonic();
+            let more = self.more(&mut origin, read.next, wait, target);
+            let more = tokio::select! {
+                biased;
+                more = self.shared.with_deadline(begun + wait + REQUEST_TIMEOUT, more) => {
+                    more.unwrap_or_else(|late| Err(late.into()))
+                }
+                _ = stop.wait_for(|stop| *stop) => {
+                    Err(Problem::unavailable("the node is stopping", RETRY_AFTER).into())
+                }
+            };
+            // Waiting for data does not count against the deadline of a rerouted request.
+            upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
+            read = match more {
+                // Return the tail that this request confirmed: a retry would resolve `now` later and skip appends.
+                Err(failure) if from == ReadFrom::Now && failure.is_retryable() => read,
+                more => more?,
+            };
+        }
+        let cursor = self.cursor(client);
+        if read.is_empty() {
+            return Ok(live::nothing_new(&read, &target.lineage, cursor));
+        }
+        let open = !read.eof;
+        // The client polls again from the next offset, so a cached tail cannot hide appends.
+        let mut response = self.cacheable(read, from, false, &target.lineage);
+        if open {
+            response.headers_mut().insert(names::CURSOR, HeaderValue::from(cursor));
+        }
+        Ok(response)
+    }
+
+    async fn sse(
+        &self,
+        mut origin: Origin,
+        credential: Option<&Credential>,
+        from: ReadFrom,
+        client: Option<u64>,
+        target: &Target,
+    ) -> Result<Response<Body>, Failure> {
+        // An event source reconnects with its original query. The event id has its position.
+        let resumed = headers::last_event_id(&self.head.headers)?;
+        let from = match resumed {
+            Some(offset) => self.begin(offset, target).await?,
+            None => from,
+        };
+        // A relayed reader may have to wait for a failover. The response counts itself.
+        let is_relayed = matches!(origin, Origin::Remote(..));
+        let waiting = is_relayed.then(|| Gauge::new(&self.shared.counters, |c| &c.live_readers));
+        let read = self.first(&mut origin, from, EVENTS, target).await?;
+        drop(waiting);
+        let cursor = self.cursor(client);
+        if resumed.is_some() && read.is_empty() && read.eof {
+            // Only 204 stops it from reconnecting.
+            return Ok(live::nothing_new(&read, &target.lineage, cursor));
+        }
+        let encoding = Encoding::of(&read.content_type);
+        count(&self.shared.counters.sse_streams);
+        let reader = match origin {
+            Origin::Local => Reader::new(self.shared, target),
+            Origin::Remote(reader, _) => reader,
+        };
+        let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, credential);
+        let mut response = Response::new(follower.into_body());
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-transform"));
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+        if encoding == Encoding::Binary {
+            headers.insert(names::SSE_ENCODING, HeaderValue::from_static("base64"));
+        }
+        Ok(response)
+    }
+}
