@@ -2,6 +2,7 @@
 //!
 //! `seeds` runs them, and `planted` shows that they find real bugs.
 
+mod any_node;
 mod chaos;
 mod constraints;
 mod disaster;

@@ -4,7 +4,7 @@
 //! feature. The workloads are those that `seeds.rs` runs, where the same seeds pass.
 
 use super::chaos::{Options, wal_of};
-use super::seeds::{CHAOS, CONSTRAINTS, DISASTER, WRONG_STORE, Workload};
+use super::seeds::{ANY_NODE, CHAOS, CONSTRAINTS, DISASTER, WRONG_STORE, Workload};
 use crate::harness::Wal;
 
 const LOST_APPEND: &str = "acknowledged and lost";
@@ -50,6 +50,11 @@ fn finds_a_skipped_seal_of_the_file_wal() {
 #[test]
 fn finds_producer_state_dropped_on_transfer() {
     assert_found(CHAOS, "bug.drop_producers", Wal::Objects, 5, r#""producer-expected-seq": "0""#);
+}
+
+#[test]
+fn finds_a_tail_confirmed_before_the_reader_arrived() {
+    assert_found(ANY_NODE, "bug.stale_tail", Wal::Objects, 1, "a read was up to date at");
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use super::chaos::{Options, Report, simulate, wal_of};
-use super::{constraints, disaster, wrong_store};
+use super::{any_node, constraints, disaster, wrong_store};
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -28,6 +28,7 @@ pub struct Workload {
 }
 
 pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
+pub const ANY_NODE: Workload = Workload { simulate: any_node::simulate, test: "a_few_any_node_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
 pub const CONSTRAINTS: Workload =
     Workload { simulate: constraints::simulate, test: "a_few_constrained_seeds_pass" };
@@ -68,6 +69,11 @@ fn run_in_child(workload: Workload, seeds: Range<u64>, trace_dir: Option<&Path>)
 #[test]
 fn a_few_seeds_pass() {
     run_here(CHAOS, seeds(2, 2));
+}
+
+#[test]
+fn a_few_any_node_seeds_pass() {
+    run_here(ANY_NODE, seeds(1, 4));
 }
 
 #[test]
@@ -112,6 +118,12 @@ fn run_here(workload: Workload, seeds: Range<u64>) {
 #[ignore = "long"]
 fn many_seeds_pass() {
     run_in_parallel(CHAOS, seeds(1, 1_000));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_any_node_seeds_pass() {
+    run_in_parallel(ANY_NODE, seeds(1, 500));
 }
 
 #[test]

@@ -75,6 +75,7 @@ async fn respond(
     request: Result<Request<Bytes>, Malformed>,
 ) -> (u64, Response<Bytes>) {
     count(&frontend.shared.counters.relayed_here);
+    headwater_env::fail_point_blocking!("http.batch.received");
     let response = match request {
         Ok(request) => {
             let (env, request) = (&frontend.shared.env, request.map(Source::Received));
