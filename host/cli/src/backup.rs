@@ -21,8 +21,8 @@ const UNUSABLE: &str = "cannot use the destination";
 /// Arguments of `headwater backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// Destination: file:///path, or an s3://, az:// or gs:// URL. Must be empty or hold a backup of this
-    /// cluster, and lie outside every cluster's store.
+    /// Destination: file:///path, or an s3://, az://, gs:// or postgres:// URL. Must be empty or hold a backup
+    /// of this cluster, and lie outside every cluster's store.
     ///
     /// If any HEADWATER_BACKUP_AWS_* variable is set, the destination uses those instead of AWS_*. The same
     /// applies to AZURE_* and GOOGLE_*.

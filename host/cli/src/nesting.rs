@@ -23,7 +23,7 @@ pub async fn refuse_enclosing_store(url: &str, env: &Env, settings: &[(String, S
             let id = env.disk.read(&parent.join(layout::cluster().as_ref()));
             parents.push((parent.display().to_string(), id.ok()));
         }
-    } else {
+    } else if !url.scheme().starts_with("postgres") {
         let segments = segments(&url);
         url.set_path("");
         let bucket = Store::open_with(url.as_str(), env.clone(), settings.to_vec())?;

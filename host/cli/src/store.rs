@@ -9,8 +9,13 @@ use url::Url;
 /// Accepts the URL or path of a store that several processes can share.
 pub fn persistent_url(text: &str) -> Result<String> {
     let text = store_url(text)?;
-    let is_valid = Url::parse(&text).is_ok_and(|url| matches!(url.scheme(), "file" | "s3" | "az" | "gs"));
-    ensure!(is_valid, "expected file:///path or s3://bucket/prefix (or az:// or gs://), found {text}");
+    let is_shared =
+        |url: Url| matches!(url.scheme(), "file" | "s3" | "az" | "gs" | "postgres" | "postgresql");
+    let is_valid = Url::parse(&text).is_ok_and(is_shared);
+    ensure!(
+        is_valid,
+        "expected file:///path or s3://bucket/prefix (or az://, gs:// or postgres://), found {text}"
+    );
     Ok(text)
 }
 

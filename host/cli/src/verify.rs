@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 /// Arguments of `headwater verify`.
 #[derive(Args, Clone, Debug)]
 pub struct VerifyArgs {
-    /// A cluster's store or a backup: file:///path, or an s3://, az:// or gs:// URL.
+    /// A cluster's store or a backup: file:///path, or an s3://, az://, gs:// or postgres:// URL.
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = store::persistent_url)]
     store: String,
     /// Print JSON.

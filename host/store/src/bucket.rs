@@ -6,7 +6,7 @@ pub(crate) mod google;
 mod s3;
 mod settings;
 
-pub(crate) use s3::PROFILE_REMEDY;
+pub(crate) use s3::{PROFILE_REMEDY, is_express};
 
 use crate::throttle::Throttle;
 use connector::Connector;

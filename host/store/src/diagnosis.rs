@@ -1,7 +1,7 @@
 //! Turns a backend error into one line with its root cause and, if known, the remedy.
 
 use crate::bucket::{PROFILE_REMEDY, Provider, azure, google};
-use crate::{Store, redact};
+use crate::{Store, postgres, redact};
 use std::error::Error;
 
 const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
@@ -26,6 +26,7 @@ const REMEDIES: Remedies = &[
         "set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true and include the bucket in the host of AWS_ENDPOINT",
     ),
     (&["InvalidIdentityToken", "WebIdentity"], "check AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE"),
+    (&["?session"], "check AWS_REGION, the name of the bucket and the s3express:CreateSession permission"),
     (&["conditional put is disabled"], "unset AWS_CONDITIONAL_PUT"),
     (
         &["invalid peer certificate", "No CA certificates"],
@@ -55,14 +56,18 @@ const REMEDIES: Remedies = &[
 impl Store {
     /// Describes an error of this store.
     pub(crate) fn describe(&self, error: &dyn Error) -> String {
-        describe_for(self.provider().unwrap_or(Provider::S3), error)
+        match self.is_database() {
+            true => error.source().unwrap_or(error).to_string(),
+            false => describe_for(self.provider().unwrap_or(Provider::S3), error),
+        }
     }
 
-    /// What to check if the bucket does not respond.
+    /// What to check if the store does not respond.
     pub(crate) fn network_remedy(&self) -> &'static str {
         match self.provider() {
             Some(Provider::Azure) => azure::NETWORK_REMEDY,
             Some(Provider::Google) => google::NETWORK_REMEDY,
+            None if self.is_database() => postgres::NETWORK_REMEDY,
             Some(Provider::S3) | None => NETWORK_REMEDY,
         }
     }
@@ -73,8 +78,8 @@ pub(crate) fn describe(error: &dyn Error) -> String {
     describe_for(Provider::S3, error)
 }
 
-/// The library's own message omits causes such as a refused connection.
-pub(crate) fn describe_for(provider: Provider, error: &dyn Error) -> String {
+/// A library's own message omits causes such as a refused connection.
+pub(crate) fn causes(error: &dyn Error) -> String {
     let mut message = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         let cause = cause.to_string();
@@ -82,6 +87,11 @@ pub(crate) fn describe_for(provider: Provider, error: &dyn Error) -> String {
             message = format!("{message}: {cause}");
         }
     }
+    message
+}
+
+pub(crate) fn describe_for(provider: Provider, error: &dyn Error) -> String {
+    let message = causes(error);
     let message = summarize_xml(&message).unwrap_or(message).replace(char::is_control, " ");
     let message = message.trim_end_matches([' ', ':', '.']);
     let remedy = match provider {
@@ -111,7 +121,7 @@ fn remedy(message: &str) -> Option<String> {
     look_up(REMEDIES, message)
 }
 
-fn look_up(remedies: Remedies, message: &str) -> Option<String> {
+pub(crate) fn look_up(remedies: Remedies, message: &str) -> Option<String> {
     let found = remedies.iter().find(|(fragments, _)| fragments.iter().any(|it| message.contains(it)));
     found.map(|(_, remedy)| (*remedy).to_owned())
 }

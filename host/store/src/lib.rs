@@ -5,6 +5,7 @@
 //!
 //! - `store`, `race`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
+//! - `postgres`: a table in PostgreSQL as an object store
 //! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
@@ -35,6 +36,7 @@ mod loss;
 mod memory;
 pub mod object;
 mod objects;
+mod postgres;
 mod race;
 pub mod recover;
 #[doc(hidden)]

@@ -2,15 +2,17 @@
 //!
 //! This works on text, because such URLs often do not parse: secret keys contain `/`.
 
+use crate::postgres;
 use std::ops::Range;
 
 const MASK: &str = "***";
 /// Parts of the names of query parameters that hold credentials.
 const CREDENTIAL_NAMES: [&str; 6] = ["credential", "key", "password", "secret", "sig", "token"];
-/// The secret fields of an Azure connection string.
-const CONNECTION_SECRETS: [&str; 2] = ["AccountKey=", "SharedAccessSignature="];
+/// The secret fields of the connection strings of Azure and libpq.
+const CONNECTION_SECRETS: [&str; 3] = ["AccountKey=", "SharedAccessSignature=", " password="];
 
-/// Hides the user info, query and fragment of a URL, or the key of a connection string.
+/// Hides the user info, query and fragment of a URL, or the key of a connection string. A valid PostgreSQL URL
+/// has nothing to hide.
 pub fn url(text: &str) -> String {
     let mut shown = text.to_owned();
     for range in secret_ranges(text).into_iter().rev() {
@@ -43,13 +45,16 @@ pub(crate) fn has_credentials(text: &str) -> bool {
     user_info(text).is_some() || names.any(|name| CREDENTIAL_NAMES.iter().any(|part| name.contains(part)))
 }
 
-/// Whether `text` is an Azure connection string with a secret.
+/// Whether `text` is a connection string with a secret.
 pub(crate) fn is_connection_string(text: &str) -> bool {
     CONNECTION_SECRETS.iter().any(|name| text.contains(name))
 }
 
 /// In order, and never empty.
 fn secret_ranges(text: &str) -> Vec<Range<usize>> {
+    if postgres::is_url(text) && postgres::check_no_secrets(text).is_ok() {
+        return Vec::new();
+    }
     let key = CONNECTION_SECRETS.iter().filter_map(|name| Some(text.find(name)? + name.len())).min();
     let query = text.find(['?', '#']).map(|at| at + 1);
     let query = query.filter(|at| text[..*at].contains("://") || text[*at..].contains('='));
@@ -61,7 +66,7 @@ fn secret_ranges(text: &str) -> Vec<Range<usize>> {
     ranges.into_iter().flatten().filter(|range| !range.is_empty()).collect()
 }
 
-fn user_info(text: &str) -> Option<Range<usize>> {
+pub(crate) fn user_info(text: &str) -> Option<Range<usize>> {
     let start = text.find("://").map_or(0, |at| at + 3);
     let (scheme, rest) = text.split_at(start);
     let end = start + rest.rfind('@')?;
@@ -90,6 +95,10 @@ mod tests {
             ("s3://key:se?cret@bucket", "s3://***"),
             ("az://container/prefix?sv=1&sig=secret", "az://container/prefix?***"),
             ("https://token@host:1/path#secret", "https://***@host:1/path#***"),
+            ("postgres://me:secret@db/mine", "postgres://***@db/mine"),
+            ("postgres://db/mine?table=a&pwd=secret", "postgres://db/mine?***"),
+            ("host=db password=secret", "host=db password=***"),
+            ("postgres://me@db:1/mine?table=a", "postgres://me@db:1/mine?table=a"),
             ("key:secret@bucket", "***@bucket"),
             ("container?sig=secret", "container?***"),
             ("AccountName=a;AccountKey=se/cret==;EndpointSuffix=b", "AccountName=a;AccountKey=***"),

@@ -61,7 +61,7 @@ pub(crate) fn is_missing_object(error: &Error) -> bool {
 const TYPICAL_READ_BYTES: usize = 8 << 20;
 
 /// Timeout for one attempt. A timed-out request may still complete alongside its retry.
-fn request_timeout(bytes: usize) -> Duration {
+pub(crate) fn request_timeout(bytes: usize) -> Duration {
     Duration::from_secs(15) + Duration::from_millis(bytes as u64 / 1024)
 }
 
@@ -106,7 +106,7 @@ impl Store {
     }
 
     /// Records and classifies the error of a foreground request.
-    fn classify_foreground(&self, error: Error) -> Failure {
+    pub(crate) fn classify_foreground(&self, error: Error) -> Failure {
         if !matches!(error, Error::NotFound { .. }) {
             self.record_failure(Some(&error));
         }
@@ -255,8 +255,11 @@ impl Store {
         let options = GetOptions { range, ..GetOptions::default() };
         let get = async {
             match self.kind() {
-                Kind::S3 => self.get_hedged(path, options).boxed().await,
-                Kind::File | Kind::Memory => self.objects().get_opts(path, options).await?.bytes().await,
+                // A database returns an object in one piece, so a large one would look stalled.
+                Kind::S3 if !self.is_database() || bytes <= TYPICAL_READ_BYTES => {
+                    self.get_hedged(path, options).boxed().await
+                }
+                _ => self.objects().get_opts(path, options).await?.bytes().await,
             }
         };
         let started = self.now();

@@ -7,8 +7,9 @@ use crate::folders::Folders;
 use crate::layout;
 use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
+use crate::postgres::{self, Postgres};
 use crate::redact;
-use crate::request::{Created, Failure, is_full};
+use crate::request::{Created, Failure, is_full, request_timeout};
 use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
 use crate::wal_store::WalStores;
@@ -31,12 +32,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use url::Url;
 
+/// Limits the PUTs that a bucket bills.
+const BUCKET_WAL_INTERVAL: Duration = Duration::from_millis(50);
+/// About the latency of a PUT to S3 Express, so that it hardly delays a sequential writer.
+const EXPRESS_WAL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The store backend, which determines how writes become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A local directory.
     File,
-    /// A remote bucket: an S3-compatible store, Azure Blob Storage or Google Cloud Storage.
+    /// A remote store: an S3-compatible bucket, Azure Blob Storage, Google Cloud Storage or PostgreSQL.
     S3,
     /// The memory of this process.
     Memory,
@@ -58,6 +64,8 @@ struct Inner {
     kind: Kind,
     /// Set for buckets that were opened by URL.
     provider: Option<Provider>,
+    is_express: bool,
+    database: Option<Postgres>,
     env: Env,
     throttle: Throttle,
     counters: Arc<Counters>,
@@ -139,7 +147,8 @@ pub enum StoreError {
 impl Store {
     /// Opens `file:///path` (created if missing), `memory://` (private to this process), or
     /// `s3://bucket/prefix`, `az://container/prefix` or `gs://bucket/prefix` (credentials and endpoint from
-    /// `AWS_*`, `AZURE_*` or `GOOGLE_*`).
+    /// `AWS_*`, `AZURE_*` or `GOOGLE_*`), or `postgres://user@host/database` (password from `PGPASSWORD` or
+    /// `PGPASSFILE`).
     pub fn open(url: &str, env: Env) -> Result<Store, StoreError> {
         let text =
             |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
@@ -154,6 +163,12 @@ impl Store {
     ) -> Result<Store, StoreError> {
         let invalid = |reason: String| StoreError::Url { url: redact::url(url), reason };
         Store::reject_credentials(url)?;
+        if postgres::is_url(url) {
+            let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
+            let store = Store::from_object_store(Arc::new(database.clone()), Kind::S3, env);
+            let inner = Inner { database: Some(database), ..Arc::unwrap_or_clone(store.inner) };
+            return Ok(Store { inner: Arc::new(inner) });
+        }
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let (throttle, pinned_cluster) = (Throttle::new(env.clone()), PinnedClusterId::default());
         let provider = Provider::from_scheme(parsed.scheme());
@@ -171,7 +186,9 @@ impl Store {
                 (files.clone(), Some(files), Kind::File)
             }
             (other, _) => {
-                return Err(invalid(format!("unsupported scheme {other}; use file, s3, az, gs or memory")));
+                return Err(invalid(format!(
+                    "unsupported scheme {other}; use file, s3, az, gs, postgres or memory"
+                )));
             }
         };
         Ok(Store {
@@ -181,6 +198,9 @@ impl Store {
                 files,
                 kind,
                 provider,
+                is_express: provider == Some(Provider::S3)
+                    && parsed.host_str().is_some_and(bucket::is_express),
+                database: None,
                 env,
                 throttle,
                 counters: Arc::default(),
@@ -199,6 +219,10 @@ impl Store {
     /// Fails if a store URL holds credentials. The error names the variables for them.
     #[doc(hidden)]
     pub fn reject_credentials(url: &str) -> Result<(), StoreError> {
+        let invalid = |reason| StoreError::Url { url: redact::url(url), reason };
+        if postgres::is_url(url) {
+            return postgres::check_no_secrets(url).map_err(invalid);
+        }
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme).to_ascii_lowercase();
         let has_credentials = redact::has_credentials(url) || redact::is_connection_string(url);
         if !has_credentials || matches!(scheme.as_str(), "file" | "memory") {
@@ -207,16 +231,14 @@ impl Store {
         let remedy = match Provider::from_scheme(&scheme) {
             Some(provider) => format!("set the environment variables {}", provider.credential_variables()),
             None => format!(
-                "use s3://bucket/prefix with {}, az://container/prefix with {}, or gs://bucket/prefix with {}",
+                "use s3://bucket/prefix with {}, az://container/prefix with {}, gs://bucket/prefix with {}, \
+                 or postgres://user@host/database with PGPASSWORD",
                 Provider::S3.credential_variables(),
                 Provider::Azure.credential_variables(),
                 Provider::Google.credential_variables(),
             ),
         };
-        Err(StoreError::Url {
-            url: redact::url(url),
-            reason: format!("it must not hold credentials; {remedy}"),
-        })
+        Err(invalid(format!("it must not hold credentials; {remedy}")))
     }
 
     /// A store over any object store, for tests and simulations.
@@ -247,6 +269,8 @@ impl Store {
                 wal_folders,
                 kind,
                 provider: None,
+                is_express: false,
+                database: None,
                 env,
                 throttle,
                 counters: Arc::default(),
@@ -318,6 +342,9 @@ impl Store {
                 // The full store may not be ours.
                 self.check_cluster().await?;
                 return Err(StoreError::Full(reason));
+            }
+            Err(reason) if reason.contains(postgres::NOT_DURABLE) => {
+                return Err(StoreError::CannotFence(reason));
             }
             created => created.map_err(probe_failed("create"))?,
         };
@@ -527,8 +554,15 @@ impl Store {
         listed.map(Option::unwrap_or_default).map_err(failed)
     }
 
-    /// Syncs an existing object of a file store. Does nothing on other backends.
+    /// Makes an existing object durable, in the backends that can show it earlier: files and PostgreSQL.
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
+        if let Some(database) = &self.inner.database {
+            let started = self.now();
+            let response = self.env().timeout(request_timeout(0), Box::pin(database.flush(path))).await;
+            self.record_response(Method::Put, started, 0, response.as_ref());
+            let response = response.ok_or_else(|| self.timed_out(|| format!("timed out flushing {path}")))?;
+            return response.map_err(|error| self.classify_foreground(error));
+        }
         let Some(files) = &self.inner.files else { return Ok(()) };
         files.flush(path).await.map_err(|error| Failure::Permanent(describe(&error)))
     }
@@ -569,6 +603,22 @@ impl Store {
     /// The store backend.
     pub fn kind(&self) -> Kind {
         self.inner.kind
+    }
+
+    /// Whether the store is a table in PostgreSQL. Its kind is then [`Kind::S3`].
+    #[doc(hidden)]
+    pub fn is_database(&self) -> bool {
+        self.inner.database.is_some()
+    }
+
+    /// The minimum time between the writes of a WAL in this store, unless the operator sets one.
+    #[doc(hidden)]
+    pub fn default_wal_interval(&self) -> Duration {
+        match self.kind() {
+            Kind::S3 if self.inner.is_express => EXPRESS_WAL_INTERVAL,
+            Kind::S3 if !self.is_database() => BUCKET_WAL_INTERVAL,
+            _ => Duration::ZERO,
+        }
     }
 
     /// The clock, network and disk.

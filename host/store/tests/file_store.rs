@@ -263,7 +263,7 @@ async fn directory_works_as_a_store() {
 #[tokio::test]
 async fn invalid_url_is_rejected_clearly() {
     for (url, words) in [
-        ("ftp://host/path", "unsupported scheme ftp; use file, s3, az, gs or memory"),
+        ("ftp://host/path", "unsupported scheme ftp; use file, s3, az, gs, postgres or memory"),
         ("nonsense", "relative URL"),
         ("s3://", "missing bucket name"),
         ("s3:///prefix", "missing bucket name"),

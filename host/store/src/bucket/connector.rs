@@ -11,7 +11,7 @@ use object_store::client::{
 };
 use std::time::Duration;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Connector {
     pub(super) throttle: Throttle,
 }

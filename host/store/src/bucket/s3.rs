@@ -1,8 +1,10 @@
 //! The S3-compatible backend, configured by `AWS_*` variables.
 
 mod deletes;
+mod express;
 mod settings;
 
+pub(crate) use express::is_express;
 pub(crate) use settings::PROFILE_REMEDY;
 
 use super::{Connector, Settings, no_retries};
@@ -15,11 +17,14 @@ pub(super) fn open(
     settings: Settings,
     connector: Connector,
 ) -> Result<Arc<dyn ObjectStore>, String> {
-    let builder = settings::builder(settings)?
+    let mut builder = settings::builder(settings)?
         .with_bucket_name(bucket)
         .with_retry(no_retries())
-        .with_http_connector(connector);
+        .with_http_connector(connector.clone());
     let invalid = |error| format!("{}; check the AWS_* variables", describe(&error));
+    if is_express(bucket) {
+        builder = express::configure(builder, bucket, connector).map_err(invalid)?;
+    }
     let primary = builder.clone().build().map_err(invalid)?;
     let single = builder.with_credentials(primary.credentials().clone()).with_disable_bulk_delete(true);
     Ok(Arc::new(deletes::DeleteFallback::new(primary, single.build().map_err(invalid)?)))

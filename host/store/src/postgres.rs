@@ -1,0 +1,213 @@
+//! A table in PostgreSQL as an object store. Its primary key makes creates conditional.
+//!
+//! Every request is one unnamed statement in its own transaction, so it takes one round trip and works through
+//! a transaction pooler.
+//!
+//! - `settings`, `password`, `tls`: how to connect
+//! - `pool`: connections, and what happens to abandoned statements
+//! - `table`, `vacuum`: the statements
+//! - `error`: messages and remedies
+
+mod error;
+mod password;
+mod pool;
+mod settings;
+mod table;
+mod tls;
+mod vacuum;
+
+pub(crate) use error::{NETWORK_REMEDY, NOT_DURABLE};
+pub(crate) use settings::{check_no_secrets, is_url};
+
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use headwater_env::Env;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use settings::Settings;
+use std::fmt;
+use std::sync::Arc;
+use table::{MAX_OBJECT_BYTES, PAGE_KEYS, Table};
+
+/// Objects deleted in one transaction. The work grows with their size, and a timeout undoes all of it.
+const DELETE_BATCH: usize = 100;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Postgres {
+    table: Arc<Table>,
+}
+
+impl Postgres {
+    /// Opens `postgres://user@host/database`. Does not connect.
+    pub(crate) fn open(
+        url: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+        env: Env,
+    ) -> Result<Postgres, String> {
+        let settings = Settings::parse(url, &variables.into_iter().collect())?;
+        Ok(Postgres { table: Arc::new(Table::new(settings, env)) })
+    }
+
+    /// Waits until an existing object has reached the synchronous standbys. A commit whose wait for them was
+    /// interrupted is visible before that.
+    pub(crate) async fn flush(&self, path: &Path) -> Result<()> {
+        self.table.flush(path).await.map_err(|error| self.error(error))
+    }
+
+    fn error(&self, error: error::Error) -> Error {
+        error.at(self)
+    }
+
+    /// Up to [`PAGE_KEYS`] objects under `prefix` whose keys are at least `from`.
+    async fn page(&self, prefix: &Path, from: &str) -> Result<Vec<ObjectMeta>> {
+        let below = (!prefix.as_ref().is_empty()).then(|| end_of(prefix));
+        let rows = self.table.list(from, below.as_deref()).await.map_err(|error| self.error(error))?;
+        rows.into_iter().map(|(key, size)| Ok(meta(Path::parse(key)?, size))).collect()
+    }
+}
+
+/// The lower bound of the keys under a prefix.
+fn start_of(prefix: &Path) -> String {
+    if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") }
+}
+
+/// The upper bound of the keys under a prefix: `0` follows `/`.
+fn end_of(prefix: &Path) -> String {
+    format!("{prefix}0")
+}
+
+/// The lower bound of the keys after this one. Keys have no control characters.
+fn after(key: &Path) -> String {
+    format!("{key}\u{1}")
+}
+
+fn meta(location: Path, size: u64) -> ObjectMeta {
+    ObjectMeta { location, size, last_modified: Default::default(), e_tag: None, version: None }
+}
+
+fn unsupported(operation: &str) -> Error {
+    Error::NotImplemented { operation: operation.to_owned(), implementer: error::STORE.to_owned() }
+}
+
+impl fmt::Display for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Settings { host, port, database, .. } = self.table.settings();
+        write!(f, "PostgreSQL database {database} at {host}:{port}")
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Postgres {
+    async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let overwrite = match options.mode {
+            PutMode::Create => false,
+            PutMode::Overwrite => true,
+            PutMode::Update(_) => return Err(unsupported("conditional update")),
+        };
+        if payload.content_length() as u64 > MAX_OBJECT_BYTES {
+            let reason =
+                format!("{path} exceeds {MAX_OBJECT_BYTES} bytes, the limit of PostgreSQL; use a bucket");
+            return Err(Error::NotSupported { source: reason.into() });
+        }
+        match self.table.insert(path, &payload, overwrite).await.map_err(|error| self.error(error))? {
+            true => Ok(PutResult { e_tag: None, version: None, extensions: Default::default() }),
+            false => Err(Error::AlreadyExists { path: path.to_string(), source: "duplicate key".into() }),
+        }
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        let clamp = |bytes: u64| bytes.min(MAX_OBJECT_BYTES) as i32;
+        let (start, len) = match &options.range {
+            _ if options.head => (0, 0),
+            None => (0, MAX_OBJECT_BYTES),
+            Some(GetRange::Bounded(range)) => (clamp(range.start), range.end.saturating_sub(range.start)),
+            Some(GetRange::Offset(start)) => (clamp(*start), MAX_OBJECT_BYTES),
+            Some(GetRange::Suffix(len)) => (-clamp(*len), *len),
+        };
+        let found = self.table.read(path, start, clamp(len)).await.map_err(|error| self.error(error))?;
+        let Some((size, bytes)) = found else {
+            return Err(Error::NotFound { path: path.to_string(), source: "no such row".into() });
+        };
+        let meta = meta(path.clone(), size);
+        options.check_preconditions(&meta)?;
+        let range = options.range.map_or(Ok(0..size), |range| range.as_range(size));
+        Ok(GetResult {
+            payload: GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed()),
+            meta,
+            range: range.map_err(|error| Error::Generic { store: error::STORE, source: error.into() })?,
+            attributes: Default::default(),
+            extensions: Default::default(),
+        })
+    }
+
+    fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        let this = self.clone();
+        let delete = move |batch: Vec<Result<Path>>| {
+            let this = this.clone();
+            async move {
+                let paths = batch.into_iter().collect::<Result<Vec<_>>>()?;
+                this.table.delete(&paths).await.map_err(|error| this.error(error))?;
+                Ok::<_, Error>(stream::iter(paths).map(Ok))
+            }
+        };
+        paths.chunks(DELETE_BATCH).then(delete).try_flatten().boxed()
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (this, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
+        let pages = stream::try_unfold(Some(start_of(&prefix)), move |from| {
+            let (this, prefix) = (this.clone(), prefix.clone());
+            async move {
+                let Some(from) = from else { return Ok::<_, Error>(None) };
+                let page = this.page(&prefix, &from).await?;
+                let next = page.get(PAGE_KEYS - 1).map(|last| after(&last.location));
+                Ok(Some((stream::iter(page).map(Ok), next)))
+            }
+        });
+        pages.try_flatten().boxed()
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        let prefix = prefix.cloned().unwrap_or_default();
+        let (start, mut common_prefixes, mut objects) = (start_of(&prefix), Vec::new(), Vec::new());
+        let mut from = start.clone();
+        loop {
+            let page = self.page(&prefix, &from).await?;
+            let is_last = page.len() < PAGE_KEYS;
+            for object in page {
+                let key = object.location.as_ref();
+                if let Some(len) = key[start.len()..].find('/') {
+                    let common = Path::parse(&key[..start.len() + len])?;
+                    // The next page skips the remaining keys of this prefix.
+                    from = end_of(&common);
+                    common_prefixes.push(common);
+                } else {
+                    from = after(&object.location);
+                    objects.push(object);
+                }
+            }
+            common_prefixes.dedup();
+            if is_last {
+                return Ok(ListResult { common_prefixes, objects, extensions: Default::default() });
+            }
+        }
+    }
+
+    async fn put_multipart_opts(&self, _: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+        Err(unsupported("multipart upload"))
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
+        Err(unsupported("copy"))
+    }
+}

@@ -1,0 +1,205 @@
+//! The table of a store, and the statements on it.
+
+use super::error::{Error, NOT_DURABLE, STANDBY};
+use super::pool::{Lane, Parameters, Pool};
+use super::settings::Settings;
+use super::vacuum::Vacuum;
+use bytes::{Bytes, BytesMut};
+use headwater_env::Env;
+use object_store::PutPayload;
+use object_store::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
+
+/// A value and its message must stay below 1 GiB.
+pub(super) const MAX_OBJECT_BYTES: u64 = 1_000_000_000;
+pub(super) const PAGE_KEYS: usize = 1_000;
+
+/// Makes this transaction wait for its flush, whatever the default is now or at the commit. Always true.
+const SYNCHRONOUS: &str = "set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> ''";
+const HAS_FSYNC: &str = "current_setting('fsync') = 'on'";
+
+/// Objects of up to a page stay in their row. Truncating the file would lock out appends, and a throttled
+/// autovacuum would hold up [`Vacuum`].
+const OPTIONS: &str = "toast_tuple_target = 8160, vacuum_truncate = false, toast.vacuum_truncate = false, \
+    autovacuum_vacuum_cost_delay = 0, toast.autovacuum_vacuum_cost_delay = 0";
+
+pub(super) struct Table {
+    pool: Arc<Pool>,
+    vacuum: Vacuum,
+    /// Until the table has been seen, it counts as empty and a write creates it. Later its absence is an error,
+    /// because a new table would lack the seals.
+    was_seen: AtomicBool,
+}
+
+impl Table {
+    pub(super) fn new(settings: Settings, env: Env) -> Table {
+        let pool = Arc::new(Pool::new(settings, env));
+        Table { vacuum: Vacuum::new(pool.clone()), pool, was_seen: AtomicBool::new(false) }
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.pool.settings
+    }
+
+    fn name(&self) -> &str {
+        &self.settings().table
+    }
+
+    fn is_logged(&self) -> String {
+        format!("(SELECT relpersistence FROM pg_class WHERE oid = '{}'::regclass) = 'p'", self.name())
+    }
+
+    /// Runs a statement that has no effect on an empty table.
+    async fn query(
+        &self,
+        lane: Lane,
+        statement: &str,
+        parameters: Parameters<'_>,
+    ) -> Result<Vec<Row>, Error> {
+        let was_seen = self.was_seen.load(Relaxed);
+        match self.pool.query(lane, statement, parameters, 0).await {
+            Err(error) if !was_seen && error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
+            result => result.inspect(|_| self.was_seen.store(true, Relaxed)),
+        }
+    }
+
+    /// Creates the table unless it exists. Several processes may do so at once.
+    async fn create(&self) -> Result<(), Error> {
+        let name = self.name();
+        // Without compression, a range can be read by itself.
+        let create = format!(
+            "DO $$ BEGIN
+                IF to_regclass('{name}') IS NULL THEN
+                    CREATE TABLE {name} (key text COLLATE \"C\" PRIMARY KEY, contents bytea NOT NULL) WITH ({OPTIONS});
+                    ALTER TABLE {name} ALTER contents SET STORAGE EXTERNAL;
+                END IF;
+            EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
+            END $$"
+        );
+        self.pool.query(Lane::Other, &create, &[], 0).await?;
+        let risks_torn_pages = "SELECT 1 WHERE current_setting('full_page_writes') = 'off'";
+        if !self.query(Lane::Other, risks_torn_pages, &[]).await?.is_empty() {
+            // Not an error: ZFS and some managed services make it safe.
+            tracing::warn!(
+                "PostgreSQL runs with full_page_writes off, so a power failure can corrupt the store unless its \
+                 storage writes pages atomically"
+            );
+        }
+        Ok(())
+    }
+
+    /// Durably stores an object. Returns false if the key is taken.
+    pub(super) async fn insert(
+        &self,
+        key: &Path,
+        contents: &PutPayload,
+        overwrite: bool,
+    ) -> Result<bool, Error> {
+        if !self.was_seen.load(Relaxed) {
+            self.create().await?;
+        }
+        let (name, is_logged) = (self.name(), self.is_logged());
+        let action = if overwrite { "UPDATE SET contents = excluded.contents" } else { "NOTHING" };
+        // The settings can change at any time, so each write checks them.
+        let insert = format!(
+            "INSERT INTO {name} (key, contents) SELECT $1, $2 WHERE {SYNCHRONOUS} AND {HAS_FSYNC} AND {is_logged} \
+             ON CONFLICT (key) DO {action} RETURNING true"
+        );
+        let key: &str = key.as_ref();
+        let lane = if key.starts_with("wal/") { Lane::Wal } else { lane_of(key) };
+        let parameters: Parameters<'_> = &[(&key, Type::TEXT), (&Contents(contents), Type::BYTEA)];
+        if !self.pool.query(lane, &insert, parameters, contents.content_length()).await?.is_empty() {
+            return Ok(true);
+        }
+        let cause = format!(
+            "SELECT CASE WHEN NOT {HAS_FSYNC} THEN 'fsync is off; turn it on' \
+             WHEN NOT {is_logged} THEN 'the table is unlogged; run ALTER TABLE {name} SET LOGGED' END"
+        );
+        let rows = self.query(lane, &cause, &[]).await?;
+        match rows.first().map(|row| row.try_get::<_, Option<&str>>(0)).transpose()?.flatten() {
+            Some(cause) => Err(Error::Other(format!("{NOT_DURABLE}: {cause}"))),
+            None => Ok(false),
+        }
+    }
+
+    /// Locking the row makes a commit, which waits for all earlier ones to be replicated.
+    pub(super) async fn flush(&self, key: &Path) -> Result<(), Error> {
+        let lock = format!("SELECT {SYNCHRONOUS} FROM {} WHERE key = $1 FOR KEY SHARE", self.name());
+        let key: &str = key.as_ref();
+        self.query(lane_of(key), &lock, &[(&key, Type::TEXT)]).await.map(drop)
+    }
+
+    /// Returns the size of an object and up to `len` of its bytes. A negative `start` counts from the end.
+    pub(super) async fn read(&self, key: &Path, start: i32, len: i32) -> Result<Option<(u64, Bytes)>, Error> {
+        let select = format!(
+            "SELECT pg_is_in_recovery(), length(contents), substring(contents FROM \
+             CASE WHEN $2 < 0 THEN greatest(length(contents) + $2, 0) ELSE $2 END + 1 FOR $3) \
+             FROM (SELECT) AS one LEFT JOIN {} ON key = $1",
+            self.name()
+        );
+        let key: &str = key.as_ref();
+        let parameters: Parameters<'_> = &[(&key, Type::TEXT), (&start, Type::INT4), (&len, Type::INT4)];
+        let rows = self.query(lane_of(key), &select, parameters).await?;
+        let Some(row) = rows.first() else { return Ok(None) };
+        // A standby may not have the object yet, which would pass for the end of a WAL.
+        if row.try_get::<_, bool>(0)? {
+            self.pool.close_idle();
+            return Err(Error::Other(STANDBY.into()));
+        }
+        let Some(size) = row.try_get::<_, Option<i32>>(1)? else { return Ok(None) };
+        Ok(Some((size.unsigned_abs().into(), Bytes::copy_from_slice(row.try_get(2)?))))
+    }
+
+    /// Returns the keys and sizes of one page, in byte order.
+    pub(super) async fn list(&self, from: &str, below: Option<&str>) -> Result<Vec<(String, u64)>, Error> {
+        let select = format!(
+            "SELECT key, length(contents) FROM {} WHERE key >= $1 AND ($2 IS NULL OR key < $2) \
+             ORDER BY key LIMIT {PAGE_KEYS}",
+            self.name()
+        );
+        let rows = self.query(Lane::Bulk, &select, &[(&from, Type::TEXT), (&below, Type::TEXT)]).await?;
+        rows.iter()
+            .map(|row| Ok((row.try_get(0)?, row.try_get::<_, i32>(1)?.unsigned_abs().into())))
+            .collect()
+    }
+
+    pub(super) async fn delete(&self, keys: &[Path]) -> Result<(), Error> {
+        let delete = format!("DELETE FROM {} WHERE key = ANY($1) RETURNING length(contents)", self.name());
+        let keys: Vec<&str> = keys.iter().map(Path::as_ref).collect();
+        for row in self.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)]).await? {
+            self.vacuum.record_delete(row.try_get::<_, i32>(0)?.unsigned_abs().into());
+        }
+        Ok(())
+    }
+}
+
+fn lane_of(key: &str) -> Lane {
+    if key.starts_with("data/") { Lane::Bulk } else { Lane::Other }
+}
+
+/// Copies the parts of an object straight into the message.
+#[derive(Debug)]
+struct Contents<'a>(&'a PutPayload);
+
+impl ToSql for Contents<'_> {
+    fn to_sql(
+        &self,
+        _: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+        // With room for the rest of the request, which would otherwise double the buffer.
+        out.reserve(self.0.content_length() + 64);
+        self.0.iter().for_each(|part| out.extend_from_slice(part));
+        Ok(IsNull::No)
+    }
+
+    fn accepts(column: &Type) -> bool {
+        *column == Type::BYTEA
+    }
+
+    to_sql_checked!();
+}

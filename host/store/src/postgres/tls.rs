@@ -1,0 +1,140 @@
+//! `sslmode` and `sslrootcert`, on rustls.
+
+use headwater_env::Disk;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio_postgres::config::SslMode;
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+/// Whether to encrypt, and what to verify.
+pub(super) struct Tls {
+    pub mode: SslMode,
+    /// `None` accepts any certificate.
+    roots: Option<Roots>,
+    checks_name: bool,
+}
+
+enum Roots {
+    System,
+    File(PathBuf),
+}
+
+impl Tls {
+    /// Unlike in libpq, a root certificate alone selects `verify-full`, and the default roots are the system's.
+    pub(super) fn new(mode: Option<&str>, root_cert: Option<String>) -> Result<Tls, String> {
+        let roots = root_cert.map(|it| if it == "system" { Roots::System } else { Roots::File(it.into()) });
+        let (mode, roots, checks_name) = match (mode, roots) {
+            (Some("disable"), _) => (SslMode::Disable, None, false),
+            (None | Some("prefer"), None) => (SslMode::Prefer, None, false),
+            (Some("require"), None) => (SslMode::Require, None, false),
+            (Some("prefer"), roots @ Some(Roots::File(_))) => (SslMode::Prefer, roots, false),
+            (Some("require" | "verify-ca"), roots @ Some(Roots::File(_))) => (SslMode::Require, roots, false),
+            (None | Some("verify-full"), roots) => (SslMode::Require, roots.or(Some(Roots::System)), true),
+            // Anyone can get a certificate for some name from a public CA.
+            (Some("prefer" | "require" | "verify-ca"), _) => {
+                return Err(
+                    "set sslrootcert to the server's CA certificate, or use sslmode=verify-full".into()
+                );
+            }
+            (Some(_), _) => {
+                return Err(
+                    "sslmode (or PGSSLMODE) must be disable, prefer, require, verify-ca or verify-full"
+                        .into(),
+                );
+            }
+        };
+        Ok(Tls { mode, roots, checks_name })
+    }
+
+    /// Reads the current CA certificates. Blocks.
+    pub(super) fn connector(&self, disk: &dyn Disk) -> Result<MakeRustlsConnect, String> {
+        let trusted = match &self.roots {
+            None => Vec::new(),
+            Some(Roots::System) => rustls_native_certs::load_native_certs().certs,
+            Some(Roots::File(file)) => read_certificates(file, disk)?,
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        let provider = aws_lc_rs::default_provider();
+        let verifier = Verifier {
+            roots: self.roots.is_some().then_some(roots),
+            trusted,
+            checks_name: self.checks_name,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder =
+            ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
+        let builder = builder.map_err(|error| error.to_string())?.dangerous();
+        Ok(MakeRustlsConnect::new(
+            builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth(),
+        ))
+    }
+}
+
+fn read_certificates(file: &Path, disk: &dyn Disk) -> Result<Vec<CertificateDer<'static>>, String> {
+    let name = file.display();
+    let pem = disk.read(file).map_err(|error| format!("cannot read sslrootcert {name}: {error}"))?;
+    let found = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>().ok();
+    let found = found.filter(|certificates| !certificates.is_empty());
+    found.ok_or_else(|| format!("invalid sslrootcert {name}: expected PEM with `BEGIN CERTIFICATE`"))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    roots: Option<RootCertStore>,
+    /// The certificates of `roots`. A self-signed one of them may be the server's own.
+    trusted: Vec<CertificateDer<'static>>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        if let Some(roots) = &self.roots
+            && !self.trusted.iter().any(|it| it.as_ref() == leaf.as_ref())
+        {
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all)?;
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
