@@ -95,6 +95,35 @@ unpack_program() {
     cp "$TOOLS/$1$2" "$TOOLS/bin"
 }
 
+# Prints the directory of the newest installed PostgreSQL server.
+find_postgresql() {
+    local initdb
+    initdb=$({ command -v initdb; compgen -G '/usr/lib/postgresql/*/bin/initdb' | sort -V; } | tail -n 1) || true
+    [[ -n $initdb ]] && dirname "$(realpath "$initdb")"
+}
+
+install_postgresql() {
+    local library setting=/etc/postgresql-common/createcluster.d/headwater-tests.conf
+    if ! find_postgresql >/dev/null; then
+        # Without this setting, the package would create and start a server.
+        if ((EUID == 0)); then
+            mkdir -p "${setting%/*}"
+            echo 'create_main_cluster = false' >"$setting"
+        fi
+        install_package postgresql
+        rm "$setting"
+    fi
+    unpack_program pgbouncer /usr/sbin/pgbouncer
+    if [[ $(ldd "$(command -v pgbouncer)") == *'not found'* ]]; then
+        for library in $(apt-cache depends pgbouncer | awk '/Depends: lib(c-?ares|event)/ { print $2 }'); do
+            install_package "$library"
+        done
+    fi
+    mkdir -p "$TOOLS/postgresql"
+    ln -sfn "$(find_postgresql)" "$TOOLS/postgresql/bin"
+    ln -sf "$(command -v pgbouncer)" "$TOOLS/postgresql/pgbouncer"
+}
+
 # What the build needs.
 install_build_tools() {
     has cc || install_package build-essential
@@ -119,6 +148,7 @@ install_test_tools() {
     install_azurite
     unpack_program nginx /usr/sbin/nginx
     unpack_program prometheus /usr/bin/promtool
+    install_postgresql
     install_minio
     install_from_conda_forge helm kubernetes-helm=4.2.0
 }
@@ -127,6 +157,7 @@ install_test_tools() {
 test_tools_installed() {
     has cargo-nextest && has chromium && has nginx && has promtool &&
         [[ -x $TOOLS/minio/bin/minio && -x $TOOLS/helm/bin/helm ]] &&
+        [[ -x $TOOLS/postgresql/bin/initdb && -x $TOOLS/postgresql/pgbouncer ]] &&
         cmp -s tests/tools/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
         cmp -s tests/package-lock.json tests/node_modules/installed

@@ -26,6 +26,7 @@ pub mod node;
 pub mod openapi;
 pub mod planted;
 pub mod ports;
+pub mod postgres;
 pub mod proxy;
 pub mod raw;
 pub mod receiver;

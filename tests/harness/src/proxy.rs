@@ -96,6 +96,11 @@ impl PeerProxy {
         format!("http://{}", self.address)
     }
 
+    /// The port that it listens on.
+    pub fn port(&self) -> u16 {
+        self.address.port()
+    }
+
     /// Blocks all connections.
     pub fn cut_all(&self) {
         self.rules.send_modify(|rules| rules.cut_all = true);

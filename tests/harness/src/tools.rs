@@ -18,6 +18,16 @@ pub fn azurite() -> Result<PathBuf> {
     installed("azurite/node_modules/.bin/azurite-blob")
 }
 
+/// The directory of PostgreSQL's programs.
+pub fn postgres() -> Result<PathBuf> {
+    Ok(installed("postgresql/bin")?.canonicalize()?)
+}
+
+/// PgBouncer.
+pub fn pgbouncer() -> Result<PathBuf> {
+    installed("postgresql/pgbouncer")
+}
+
 /// Helm.
 pub fn helm() -> Result<PathBuf> {
     installed("helm/bin/helm")
