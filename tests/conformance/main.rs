@@ -11,44 +11,67 @@ mod generated;
 mod mixed;
 mod suite;
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
+use headwater_harness::postgres::Postgres;
 use headwater_harness::{Builder, run};
 
 /// A node without slots, so that every stream is on another node.
 const ENTRY: u64 = 3;
 
 /// Runs the suite through a node, and checks how many requests that node redirected and forwarded.
-fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) {
-    run(async move {
-        // The suite's webhook receivers are on loopback.
-        let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
-        let cluster = cluster.slow_eviction().start().await?;
-        suite::passes(&cluster.node(node).base(), cluster.dir(), &[]).await?;
-        let admin = cluster.node(node).admin();
-        let redirects = admin.metric("headwater_http_redirects_total").await?;
-        let forwards = admin.metric("headwater_http_forwards_total").await?;
-        ensure!(is_right(redirects, forwards), "{redirects} redirects and {forwards} forwards");
-        Ok(())
-    });
+async fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) -> Result<()> {
+    // The suite's webhook receivers are on loopback.
+    let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
+    let cluster = cluster.slow_eviction().start().await?;
+    suite::passes(&cluster.node(node).base(), cluster.dir(), &[]).await?;
+    let admin = cluster.node(node).admin();
+    let redirects = admin.metric("headwater_http_redirects_total").await?;
+    let forwards = admin.metric("headwater_http_forwards_total").await?;
+    ensure!(is_right(redirects, forwards), "{redirects} redirects and {forwards} forwards");
+    Ok(())
 }
 
 #[test]
 #[ignore = "long"]
 fn the_official_suite_on_one_node() {
-    through(1, headwater_harness::cluster!().nodes(1), |redirects, forwards| redirects + forwards == 0.0);
+    run(through(1, headwater_harness::cluster!().nodes(1), |redirects, forwards| {
+        redirects + forwards == 0.0
+    }));
 }
 
 #[test]
 fn the_official_suite_through_a_node_that_redirects() {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]);
-    through(ENTRY, cluster, |redirects, _| redirects > 300.0);
+    run(through(ENTRY, cluster, |redirects, _| redirects > 300.0));
 }
 
 #[test]
 #[ignore = "long"]
 fn the_official_suite_through_a_node_that_forwards() {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).arg("--routing", "forward");
-    through(ENTRY, cluster, |redirects, forwards| redirects == 0.0 && forwards > 300.0);
+    run(through(ENTRY, cluster, |redirects, forwards| redirects == 0.0 && forwards > 300.0));
+}
+
+#[test]
+#[ignore = "long"]
+fn the_official_suite_on_postgres() {
+    run(async {
+        let server = Postgres::start().await?;
+        let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).each(server.as_store("main"));
+        through(ENTRY, cluster, |redirects, _| redirects > 300.0).await
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn the_official_suite_with_the_wal_in_postgres() {
+    run(async {
+        let server = Postgres::start().await?;
+        let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).each(server.as_wal_store("wal"));
+        through(ENTRY, cluster, |redirects, _| redirects > 300.0).await?;
+        ensure!(server.sql("SELECT count(*) > 0 FROM wal WHERE key LIKE 'wal/%'").await? == "t", "no WAL");
+        Ok(())
+    });
 }
 
 #[test]

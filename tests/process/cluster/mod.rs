@@ -20,6 +20,8 @@ mod moving;
 mod nesting;
 mod networks;
 mod placement;
+mod postgres;
+mod postgres_store;
 mod quickstart;
 mod redirects;
 mod removal;

@@ -43,6 +43,8 @@ fn credentials_in_a_store_url_are_rejected_with_the_variables_to_use() -> Result
         ("https://localhost/container?sig=hunter2", "AZURE_STORAGE_SAS_TOKEN"),
         ("AccountName=a;AccountKey=hunter2", "AZURE_STORAGE_ACCOUNT_KEY"),
         ("gs://key:hunter2@bucket", "GOOGLE_APPLICATION_CREDENTIALS"),
+        ("postgres://me:hunter2@localhost:1/db", "PGPASSWORD"),
+        ("postgresql://me@localhost:1/db?table=a&password=hunter2", "PGPASSWORD"),
         ("key:hunter2@bucket", "AWS_SECRET_ACCESS_KEY"),
     ] {
         let (variable, file) = ([("HEADWATER_STORE", url)], format!("store = '{url}'"));

@@ -1,6 +1,7 @@
 //! The store against a scripted S3 server: each response must be interpreted correctly.
 
 mod compatibility;
+mod express;
 mod google;
 mod server;
 

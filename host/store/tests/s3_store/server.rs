@@ -58,6 +58,8 @@ pub struct Server {
     pub racy: bool,
     /// Speaks the XML API of Google Cloud Storage.
     pub is_google: bool,
+    /// Is the directory bucket [`EXPRESS_BUCKET`], which requires a session and lists in reverse order.
+    pub is_express: bool,
     /// When each key was last written. If set, a key accepts one write per second.
     pub written: Option<BTreeMap<String, Duration>>,
     /// If set, responses carry a version, and a read of that version gets this status.
@@ -66,6 +68,10 @@ pub struct Server {
 
 static CLOCK: LazyLock<Env> = LazyLock::new(Env::real);
 const BUCKET: &str = "/bucket/";
+pub const EXPRESS_BUCKET: &str = "bucket--use1-az4--x-s3";
+const SESSION: &[u8] = b"<CreateSessionResult><Credentials><SessionToken>session-token</SessionToken>\
+    <SecretAccessKey>secret</SecretAccessKey><AccessKeyId>session</AccessKeyId>\
+    <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></CreateSessionResult>";
 pub const CREDENTIALS: &str = "/credentials";
 
 impl Server {
@@ -96,6 +102,7 @@ impl Server {
                 self.objects.insert(target.to_owned(), body);
                 ("200 OK", Vec::new())
             }
+            "GET" if target.ends_with("?session") => ("200 OK", SESSION.to_vec()),
             "LIST" => self.list(target),
             "GET" => match self.objects.get(target) {
                 Some(object) => ("200 OK", object.clone()),
@@ -134,6 +141,12 @@ impl Server {
         let mut names: Vec<&str> = names.filter(|name| name.starts_with(prefix)).collect();
         if self.quirk == Quirk::Hides {
             names.truncate(names.len() / 2);
+        }
+        if self.is_express {
+            if !prefix.ends_with('/') {
+                return ("400 Bad Request", Vec::new());
+            }
+            names.reverse();
         }
         let mut pages: Vec<&[&str]> = names.chunks(2).collect();
         if self.quirk == Quirk::Repeats && pages.len() > 1 {
@@ -199,7 +212,11 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.ok()?;
         let mut first = head.split(' ');
-        let (method, path) = (first.next()?.to_ascii_uppercase(), first.next()?.to_owned());
+        let (method, path) =
+            (first.next()?.to_ascii_uppercase(), first.next()?.replace(EXPRESS_BUCKET, "bucket"));
+        let authorization = header("authorization:").unwrap_or_default();
+        let has_session = authorization.contains("credential=session/")
+            && header("x-amz-s3session-token:") == Some("session-token");
         let kind = kind_of(&method, &path);
         // Google's client also encodes the slashes of a name.
         let (mut create, path) = match server.lock().is_ok_and(|server| server.is_google) {
@@ -224,7 +241,9 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
             if path == CREDENTIALS {
                 let (status, answer) = server.credentials();
                 (status, "", answer)
-            } else if !server.lets_in(header("authorization:").unwrap_or_default()) {
+            } else if !server.lets_in(authorization)
+                || server.is_express && has_session == path.ends_with("?session")
+            {
                 ("403 Forbidden", "", Vec::new())
             } else if let Some(Scripted::Refuse(_, status, extra)) = next {
                 (status, extra, Vec::new())
@@ -278,6 +297,16 @@ pub async fn setup(
 
 /// The store as one process sees it.
 pub fn open(endpoint: String, credentials: Vec<(&'static str, String)>, env: Env) -> Store {
+    open_bucket("bucket", endpoint, credentials, env)
+}
+
+/// Like [`open`], under another name of the bucket.
+pub fn open_bucket(
+    name: &str,
+    endpoint: String,
+    credentials: Vec<(&'static str, String)>,
+    env: Env,
+) -> Store {
     let mut settings = credentials;
     settings.extend([
         // Without credentials, the client would contact the real instance metadata service.
@@ -288,7 +317,7 @@ pub fn open(endpoint: String, credentials: Vec<(&'static str, String)>, env: Env
         ("PATH", "ignored".to_owned()),
     ]);
     let settings = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let store = Store::open_with("s3://bucket/some/prefix", env, settings).expect("opened");
+    let store = Store::open_with(&format!("s3://{name}/some/prefix"), env, settings).expect("opened");
     assert_eq!(store.kind(), Kind::S3);
     store
 }

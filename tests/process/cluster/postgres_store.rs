@@ -1,0 +1,367 @@
+//! The `postgres://` store against a real server: statements, access, durability and connections.
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use headwater_env::Env;
+use headwater_harness::postgres::{PASSWORD, PgBouncer, Postgres, url_at};
+use headwater_harness::tls::{Authority, Identity};
+use headwater_harness::{eventually, ports, run};
+use headwater_metadata::NodeId;
+use headwater_store::{Store, StoreError};
+use object_store::path::Path;
+use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode};
+use std::fs;
+
+const CLIENTS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'headwater'";
+
+fn open_with(url: &str, variables: &[(&str, &str)]) -> Result<Store> {
+    let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+    Ok(Store::open_with(url, Env::real(), variables)?)
+}
+
+fn open(url: &str) -> Result<Store> {
+    open_with(url, &[("PGPASSWORD", PASSWORD)])
+}
+
+async fn create(store: &Store, key: &str, contents: impl Into<Bytes>) -> Result<Option<Bytes>> {
+    Ok(store.create_object(&Path::from(key), contents.into()).await?)
+}
+
+/// Checks that a write fails with all of these words, and without the password.
+async fn expect_failure(store: &Store, words: &[&str]) -> Result<()> {
+    let error =
+        create(store, "refused", "x").await.err().with_context(|| format!("no error with {words:?}"))?;
+    let error = error.to_string();
+    ensure!(words.iter().all(|word| error.contains(word)), "expected {words:?}: {error}");
+    ensure!(!error.contains(PASSWORD) && !error.contains("AWS"), "{error}");
+    Ok(())
+}
+
+async fn wait_for_result(server: &Postgres, statement: &str, expected: &str) -> Result<()> {
+    eventually(statement, || async {
+        let found = server.sql(statement).await?;
+        ensure!(found == expected, "found {found}");
+        Ok(())
+    })
+    .await
+}
+
+async fn check_objects(store: &Store) -> Result<()> {
+    store.probe().await?;
+    let (path, contents) =
+        (Path::from("data/large"), Bytes::from_iter((0..100_000).map(|n| (n % 251) as u8)));
+    ensure!(store.read_object(&path).await?.is_none());
+    ensure!(create(store, "data/large", contents.clone()).await?.is_none());
+    ensure!(create(store, "data/large", contents.clone()).await?.is_none(), "a repeated create succeeds");
+    ensure!(create(store, "data/large", "other").await? == Some(contents.clone()));
+    ensure!(store.objects().head(&path).await?.size == 100_000);
+    let get =
+        |range| store.objects().get_opts(&path, GetOptions { range: Some(range), ..GetOptions::default() });
+    for (range, expected) in [
+        (GetRange::Bounded(1_990..50_000), 1_990..50_000),
+        (GetRange::Bounded(99_999..u64::MAX >> 1), 99_999..100_000),
+        (GetRange::Offset(7), 7..100_000),
+        (GetRange::Suffix(10), 99_990..100_000),
+        (GetRange::Suffix(u64::MAX), 0..100_000),
+    ] {
+        ensure!(get(range).await?.bytes().await? == contents.slice(expected.clone()), "{expected:?}");
+    }
+    ensure!(get(GetRange::Offset(100_000)).await.is_err());
+    create(store, "empty", "").await?;
+    ensure!(store.read_object(&Path::from("empty")).await? == Some(Bytes::new()));
+    for address in ["first", "second"] {
+        store.put_peer(NodeId(1), address).await?;
+    }
+    ensure!(store.peers().await? == [(NodeId(1), "second".to_owned())]);
+    store.delete_objects(&[path.clone(), Path::from("absent")]).await?;
+    ensure!(store.read_object(&path).await?.is_none());
+    Ok(())
+}
+
+#[test]
+fn objects_behave_alike_directly_and_through_pgbouncer() {
+    run(async {
+        let server = Postgres::start().await?;
+        let pooler = PgBouncer::start(&server).await?;
+        for url in [server.url("direct"), url_at(pooler.port(), "public.through-pooler")] {
+            let stores = [open(&url)?, open(&url)?, open(&url)?];
+            ensure!(stores[0].default_wal_interval().is_zero());
+            ensure!(stores[0].cluster_id().await?.is_none() && stores[0].peers().await?.is_empty());
+            try_join_all(stores.iter().map(|store| store.claim_cluster(7))).await?;
+            ensure!(stores.iter().all(|store| store.counters().snapshot().retries == 0), "a create failed");
+            check_objects(&stores[0]).await.with_context(|| url.clone())?;
+        }
+        let pooled = url_at(pooler.port(), "direct");
+        expect_failure(&open_with(&pooled, &[("PGPASSWORD", "wrong")])?, &["PGPASSWORD"]).await?;
+        ensure!(open(&server.url("other"))?.cluster_id().await?.is_none());
+        ensure!(server.sql("SELECT to_regclass('other')").await?.is_empty(), "a read created the table");
+        Ok(())
+    });
+}
+
+#[test]
+fn listings_are_paged_and_end_at_segments() {
+    run(async {
+        let server = Postgres::start().await?;
+        let store = open(&server.url("t"))?;
+        for key in ["a", "a-b/c", "a/1-x", "a/3", "a0/b", "A/b"] {
+            create(&store, key, "x").await?;
+        }
+        let many = "SELECT 'a/' || d || '/' || n, ''::bytea FROM generate_series(1, 2) d, generate_series(1, 1200) n";
+        server.sql(&format!("INSERT INTO t {many}")).await?;
+        let prefix = Path::from("a");
+        let listed = store.list_objects(&prefix).await?;
+        ensure!(listed.len() == 2_402 && store.list_objects(&Path::default()).await?.len() == 2_406);
+        let level = store.objects().list_with_delimiter(Some(&prefix)).await?;
+        ensure!(level.common_prefixes == ["a/1", "a/2"].map(Path::from), "{level:?}");
+        ensure!(level.objects.iter().map(|it| it.location.as_ref()).eq(["a/1-x", "a/3"]), "{level:?}");
+        store.delete_objects(&listed).await?;
+        ensure!(server.sql("SELECT count(*) FROM t").await? == "4");
+        Ok(())
+    });
+}
+
+#[test]
+fn access_errors_name_the_cause_and_the_remedy() {
+    run(async {
+        let server = Postgres::start().await?;
+        server
+            .sql("CREATE SCHEMA closed; CREATE TABLE orders (id int); GRANT ALL ON orders TO headwater")
+            .await?;
+        let url = server.url("t");
+        let cases = [
+            (open_with(&url, &[("PGPASSWORD", "wrong")])?, ["authentication failed", "PGPASSWORD"]),
+            (open_with(&url, &[])?, ["password missing", "PGPASSFILE"]),
+            (open_with(&url, &[("PGPASSFILE", "/absent/file")])?, ["/absent/file", "No such file"]),
+            (open(&url.replace("/headwater?", "/absent?"))?, ["does not exist", "create the database"]),
+            (open(&url_at(ports::reserve(), "t"))?, ["Connection refused", "host and port"]),
+            (open(&server.url("closed.t"))?, ["permission denied", "CREATE on the schema"]),
+            (open(&server.url("absent.t"))?, ["does not exist", "create the schema"]),
+            (open(&server.url("orders"))?, ["does not exist", "choose another"]),
+            (open(&format!("{url}&sslmode=require"))?, ["does not support TLS", "sslmode=disable"]),
+        ];
+        try_join_all(cases.iter().map(|(store, words)| expect_failure(store, words))).await?;
+
+        let store = open(&url)?;
+        store.claim_cluster(7).await?;
+        server.sql("DROP TABLE t").await?;
+        expect_failure(&store, &["the table was dropped"]).await?;
+        ensure!(store.cluster_id().await.is_err(), "a missing table is not a missing object");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rotated_password_is_read_from_its_file() {
+    run(async {
+        let (server, directory) = (Postgres::start().await?, tempfile::tempdir()?);
+        let file = directory.path().join(".pgpass");
+        fs::write(&file, format!("127.0.0.1:{}:*:headwater:{PASSWORD}\n", server.port()))?;
+        open_with(&server.url("t"), &[("HOME", &directory.path().to_string_lossy())])?.probe().await?;
+        let store = open_with(&server.url("t"), &[("PGPASSFILE", &file.to_string_lossy())])?;
+        store.probe().await?;
+        server.sql("ALTER USER headwater PASSWORD 'rotated'").await?;
+        server.restart().await?;
+        expect_failure(&store, &["authentication failed"]).await?;
+        fs::write(&file, "rotated\n")?;
+        Ok(store.probe().await?)
+    });
+}
+
+#[test]
+fn each_sslmode_verifies_what_it_promises() {
+    run(async {
+        let (server, directory) = (Postgres::start().await?, tempfile::tempdir()?);
+        let write = |name: &str, pem: &str| {
+            let file = directory.path().join(name);
+            fs::write(&file, pem).map(|()| file.display().to_string())
+        };
+        let authority = Authority::new("database")?;
+        let (ca, other) = (write("ca", &authority.pem())?, write("other", &Authority::new("other")?.pem())?);
+        let with = |query: String| open(&format!("{}&{query}", server.url("t")));
+
+        server.enable_tls(&authority.issue_with(&["elsewhere.example"], |_| {})?).await?;
+        let mut stores = Vec::new();
+        for query in [String::new(), "sslmode=require".into(), format!("sslmode=verify-ca&sslrootcert={ca}")]
+        {
+            let store = with(query)?;
+            store.claim_cluster(7).await?;
+            stores.push(store);
+        }
+        let plain = "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'headwater'";
+        ensure!(server.sql(plain).await? == "t", "a connection is not encrypted");
+        let refused = [
+            (with(format!("sslrootcert={ca}"))?, ["not valid for name", "verify-ca"]),
+            (with(format!("sslmode=require&sslrootcert={other}"))?, ["UnknownIssuer", "sslrootcert"]),
+            (with("sslmode=verify-full".into())?, ["UnknownIssuer", "sslrootcert"]),
+            (with(format!("sslrootcert={}", write("text", "text")?))?, ["sslrootcert", "PEM"]),
+        ];
+        try_join_all(refused.iter().map(|(store, words)| expect_failure(store, words))).await?;
+
+        server.enable_tls(&authority.issue()?).await?;
+        with(format!("sslmode=verify-full&sslrootcert={ca}"))?.probe().await?;
+
+        // As `openssl req -x509` makes it.
+        let (mut params, key) =
+            (rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?, rcgen::KeyPair::generate()?);
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let identity = Identity { cert: params.self_signed(&key)?.pem(), key: key.serialize_pem() };
+        server.enable_tls(&identity).await?;
+        Ok(with(format!("sslrootcert={}", write("self-signed", &identity.cert)?))?.probe().await?)
+    });
+}
+
+#[test]
+fn nothing_is_written_while_commits_are_not_durable() {
+    run(async {
+        let server = Postgres::start().await?;
+        let store = open(&server.url("t"))?;
+        store.claim_cluster(7).await?;
+        server.set("fsync", "off").await?;
+        expect_failure(&store, &["not durable", "fsync"]).await?;
+        let probed = open(&server.url("t"))?.probe().await;
+        ensure!(matches!(probed, Err(StoreError::CannotFence(_))), "startup would retry: {probed:?}");
+        server.set("fsync", "on").await?;
+        server.sql("ALTER TABLE t SET UNLOGGED").await?;
+        expect_failure(&store, &["not durable", "SET LOGGED"]).await?;
+        server.sql("ALTER TABLE t SET LOGGED").await?;
+        ensure!(server.sql("SELECT key FROM t").await? == "cluster");
+
+        let standby = server.standby().await?;
+        let replica = open(&standby.url("t"))?;
+        expect_failure(&replica, &["read-only", "primary"]).await?;
+        let error = replica.cluster_id().await.err().context("a standby was read")?;
+        ensure!(error.to_string().contains("primary"), "{error}");
+        drop(standby);
+
+        // The stop loses a commit that only the WAL writer would flush.
+        server.set("wal_writer_delay", "10s").await?;
+        server.set("synchronous_commit", "off").await?;
+        for n in 0..20 {
+            create(&store, &format!("wal/{n}"), "acknowledged").await?;
+        }
+        server.restart().await?;
+        ensure!(store.list_objects(&Path::from("wal")).await?.len() == 20);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_commit_whose_connection_breaks_is_resolved_by_reading() {
+    run(async {
+        let server = Postgres::start().await?;
+        let proxy = server.proxy().await?;
+        let store = open(&url_at(proxy.port(), "t"))?;
+        store.claim_cluster(7).await?;
+        // Holds each commit until `gate` has a row.
+        let gate = "CREATE TABLE gate (); GRANT SELECT ON gate TO headwater;
+            CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                WHILE NOT EXISTS (SELECT FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN NULL;
+            END $$;
+            CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold()";
+        server.sql(gate).await?;
+        let (path, contents) = (Path::from("wal/1"), Bytes::from("once"));
+        let cut = async {
+            wait_for_result(&server, &format!("{CLIENTS} AND wait_event = 'PgSleep'"), "1").await?;
+            proxy.reset_when_cut();
+            proxy.cut_all();
+            anyhow::Ok(())
+        };
+        let put = store.objects().put_opts(&path, contents.clone().into(), PutMode::Create.into());
+        let (first, cut) = tokio::join!(put, cut);
+        cut?;
+        ensure!(matches!(first, Err(object_store::Error::Generic { .. })), "{first:?}");
+        proxy.clear();
+        server.sql("INSERT INTO gate DEFAULT VALUES").await?;
+        ensure!(store.create_object(&path, contents).await?.is_none());
+        ensure!(store.counters().snapshot().lost_answers == 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_visible_commit_does_not_count_until_it_is_replicated() {
+    run(async {
+        let server = Postgres::start().await?;
+        let store = open(&server.url("t"))?;
+        store.claim_cluster(7).await?;
+        server.set("synchronous_standby_names", "absent").await?;
+        // The checkpointer applies the setting.
+        server.restart().await?;
+        server.sql("CHECKPOINT").await?;
+        let (path, waiting) = (Path::from("wal/1"), format!("{CLIENTS} AND wait_event = 'SyncRep'"));
+        let put = store.objects().put_opts(&path, "visible".into(), PutMode::Create.into());
+        let cancel = async {
+            wait_for_result(&server, &waiting, "1").await?;
+            server
+                .sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+                .await
+        };
+        let (first, cancelled) = tokio::join!(put, cancel);
+        cancelled?;
+        ensure!(first.as_ref().is_err_and(|error| error.to_string().contains("standbys")), "{first:?}");
+        ensure!(store.read_object(&path).await?.is_some());
+
+        let replicate = async {
+            wait_for_result(&server, &format!("{waiting} AND query LIKE 'SELECT%'"), "1").await?;
+            server.set("synchronous_standby_names", "").await
+        };
+        let (second, ()) = tokio::try_join!(create(&store, "wal/1", "visible"), replicate)?;
+        ensure!(second.is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn blocked_uploads_neither_delay_the_wal_nor_keep_their_connections() {
+    run(async {
+        let server = Postgres::start().await?;
+        let store = open(&server.url("t"))?;
+        store.claim_cluster(7).await?;
+        let block = "CREATE FUNCTION block() RETURNS trigger LANGUAGE plpgsql AS
+                $$ BEGIN PERFORM pg_sleep(600); RETURN NEW; END $$;
+            CREATE TRIGGER block BEFORE INSERT ON t FOR EACH ROW WHEN (NEW.key LIKE 'data/%') EXECUTE FUNCTION block()";
+        server.sql(block).await?;
+        let (store, blocked) = (&store, format!("{CLIENTS} AND wait_event = 'PgSleep'"));
+        let upload =
+            |n| async move { store.objects().put(&Path::from(format!("data/{n}")), "x".into()).await };
+        let append = async {
+            wait_for_result(&server, &blocked, "4").await?;
+            create(store, "wal/1", "x").await?;
+            store.cluster_id().await?;
+            ensure!(server.sql(&blocked).await? == "4");
+            Ok(())
+        };
+        tokio::select! {
+            uploads = join_all((0..10).map(upload)) => anyhow::bail!("{uploads:?}"),
+            appended = append => appended?,
+        }
+        wait_for_result(&server, &blocked, "0").await?;
+        ensure!(store.list_objects(&Path::from("data")).await?.is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn the_table_stops_growing_under_writes_and_deletes() {
+    run(async {
+        const ROUND_BYTES: u64 = 16 << 20;
+        let server = Postgres::start().await?;
+        server.set("autovacuum", "off").await?;
+        let (store, contents) = (open(&server.url("t"))?, Bytes::from(vec![7; 1 << 20]));
+        for round in 1..=4 {
+            let keys = Vec::from_iter((0..ROUND_BYTES >> 20).map(|n| Path::from(format!("wal/{round}/{n}"))));
+            for key in &keys {
+                store.create_object(key, contents.clone()).await?;
+            }
+            store.delete_objects(&keys).await?;
+            let vacuums = "SELECT vacuum_count FROM pg_stat_all_tables \
+                WHERE relid = (SELECT reltoastrelid FROM pg_class WHERE relname = 't')";
+            wait_for_result(&server, vacuums, &round.to_string()).await?;
+        }
+        let size: u64 = server.sql("SELECT pg_total_relation_size('t')").await?.parse()?;
+        ensure!((ROUND_BYTES..3 * ROUND_BYTES).contains(&size), "{size} bytes");
+        Ok(())
+    });
+}
