@@ -10,11 +10,24 @@ image:
 replicas: 3
 
 store:
-  # Required: s3://bucket/prefix, az://container/prefix or gs://bucket/prefix.
+  # Required: s3://bucket/prefix, az://container/prefix, gs://bucket/prefix or postgres://user@host/database.
   url: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Leave it empty with a
   # workload identity.
   secretName: ""
+
+# A faster store for the write-ahead log, such as PostgreSQL or S3 Express. See docs/stores.md.
+walStore:
+  url: ""
+  # Like store.secretName. The nodes need it until all have moved to another WAL store.
+  secretName: ""
+
+# For postgres:// URLs. Both files are read for each new connection, so rotating them needs no restart.
+postgres:
+  # A Secret with the key password, which holds the password or a .pgpass file.
+  passwordSecretName: ""
+  # A Secret with the key ca.crt. Turns on sslmode=verify-full, unless the URL sets another.
+  caSecretName: ""
 
 # A Secret with the keys cluster-secret and admin-token.
 secretName: headwater-credentials

@@ -215,9 +215,40 @@ fn the_helm_chart_takes_options_and_rejects_mistakes() {
             ("store.url=file:///a", "url"),
             ("tls.enable=false", "enable"),
             ("store.url=s3://key:secret@bucket", "store.secretName"),
+            ("walStore.url=s3://key:secret@bucket", "walStore.secretName"),
+            ("walStore.url=postgres://me:secret@db/mine", "postgres.passwordSecretName"),
+            ("walStore.url=file:///a", "url"),
         ] {
             let error = render(&[value]).await.err().with_context(|| format!("{value} is accepted"))?;
             ensure!(error.to_string().contains(expected), "{error}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_helm_chart_mounts_the_password_and_ca_of_a_wal_store() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let values = [
+            "walStore.url=postgres://me@db:5433/mine?table=wal,walStore.secretName=variables",
+            "postgres.passwordSecretName=login,postgres.caSecretName=authority",
+        ];
+        let objects = parse_yaml(&helm(directory.path(), &["template", "prod"], &values).await?).await?;
+        let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let pod = &set["spec"]["template"]["spec"];
+        let container = &pod["containers"][0];
+        ensure!(items(&container["args"]).any(|it| it == "--wal-store=postgres://me@db:5433/mine?table=wal"));
+        ensure!(container["envFrom"] == json!([{ "secretRef": { "name": "variables" } }]), "{container}");
+        for (variable, secret) in [("PGPASSFILE", "login"), ("PGSSLROOTCERT", "authority")] {
+            let volume =
+                items(&pod["volumes"]).find(|it| it["secret"]["secretName"] == secret).context(secret)?;
+            let mount =
+                items(&container["volumeMounts"]).find(|it| it["name"] == volume["name"]).context(secret)?;
+            let file =
+                format!("{}/{}", text(&mount["mountPath"]), text(&volume["secret"]["items"][0]["path"]));
+            let expected = json!({ "name": variable, "value": file });
+            ensure!(items(&container["env"]).any(|it| *it == expected), "{container}");
         }
         Ok(())
     });

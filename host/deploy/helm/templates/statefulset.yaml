@@ -1,6 +1,15 @@
 {{- $host := printf "$(POD_NAME).%s" (include "headwater.domain" .) }}
-{{- if regexMatch "(?i)://([^/]*@|[^/]*:.*@)|[?&][^=]*(credential|key|password|secret|sig|token)" .Values.store.url }}
-{{- fail "store.url cannot hold credentials; put them in the Secret store.secretName" }}
+{{- /* With --reuse-values, the values of an older chart lack these. */}}
+{{- $walStore := .Values.walStore | default dict }}
+{{- $postgres := .Values.postgres | default dict }}
+{{- range $name, $url := dict "store" .Values.store.url "walStore" ($walStore.url | default "") }}
+{{- if hasPrefix "postgres" $url }}
+{{- if regexMatch "(?i)://.*:.*@|password=" $url }}
+{{- fail (print $name ".url cannot hold a password; put it in the Secret postgres.passwordSecretName") }}
+{{- end }}
+{{- else if regexMatch "(?i)://([^/]*@|[^/]*:.*@)|[?&][^=]*(credential|key|password|secret|sig|token)" $url }}
+{{- fail (print $name ".url cannot hold credentials; put them in the Secret " $name ".secretName") }}
+{{- end }}
 {{- end }}
 {{- $scheme := include "headwater.scheme" . -}}
 apiVersion: apps/v1
@@ -74,6 +83,9 @@ spec:
             - --node-id=$(POD_INDEX)
             - --data=/var/lib/headwater/data
             - {{ print "--store=" (required "set store.url, for example to s3://bucket/prefix" .Values.store.url) | quote }}
+            {{- with $walStore.url }}
+            - {{ print "--wal-store=" . | quote }}
+            {{- end }}
             - --listen=0.0.0.0:4437
             - --advertise={{ $scheme }}://{{ $host }}:4437
             - --admin=0.0.0.0:4537
@@ -106,12 +118,20 @@ spec:
             - name: POD_INDEX
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            {{- if $postgres.passwordSecretName }}
+            - { name: PGPASSFILE, value: /etc/headwater/postgres-password/password }
+            {{- end }}
+            {{- if $postgres.caSecretName }}
+            - { name: PGSSLROOTCERT, value: /etc/headwater/postgres-ca/ca.crt }
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with .Values.store.secretName }}
+          {{- with list .Values.store.secretName $walStore.secretName | compact | uniq }}
           envFrom:
+            {{- range . }}
             - secretRef: { name: {{ quote . }} }
+            {{- end }}
           {{- end }}
           ports:
             - { name: client, containerPort: 4437 }
@@ -156,6 +176,12 @@ spec:
             {{- if .Values.peerTls.enabled }}
             - { name: peer-tls, mountPath: /etc/headwater/peer-tls, readOnly: true }
             {{- end }}
+            {{- if $postgres.passwordSecretName }}
+            - { name: postgres-password, mountPath: /etc/headwater/postgres-password, readOnly: true }
+            {{- end }}
+            {{- if $postgres.caSecretName }}
+            - { name: postgres-ca, mountPath: /etc/headwater/postgres-ca, readOnly: true }
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -170,6 +196,12 @@ spec:
         {{- end }}
         {{- if .Values.peerTls.enabled }}
         {{- include "headwater.secretVolume" (list "peer-tls" (.Values.peerTls.secretName | default .Values.secretName) "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
+        {{- end }}
+        {{- with $postgres.passwordSecretName }}
+        {{- include "headwater.secretVolume" (list "postgres-password" . "password") | nindent 8 }}
+        {{- end }}
+        {{- with $postgres.caSecretName }}
+        {{- include "headwater.secretVolume" (list "postgres-ca" . "ca.crt") | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
