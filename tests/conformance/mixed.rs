@@ -10,7 +10,9 @@ fn through_a_mixed_cluster(released: &'static [u64]) {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).arg("--routing", "forward");
     let cluster = cluster
         .each(move |settings| settings.binary = released.contains(&settings.id).then(|| previous.clone()));
-    headwater_harness::run(through(ENTRY, cluster, |redirects, forwards| redirects == 0.0 && forwards > 300.0));
+    headwater_harness::run(through(ENTRY, cluster, |redirects, forwards| {
+        redirects == 0.0 && forwards > 300.0
+    }));
 }
 
 #[test]

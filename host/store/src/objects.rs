@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// Makes another process's object durable. In a directory, a file is visible before it is synced.
+    /// Makes another process's object durable. In a directory or a database, it can be visible earlier.
     pub async fn sync_object(&self, path: &Path) -> Result<(), StoreError> {
         self.retry(|| self.flush(path)).await.map(drop).map_err(|reason| failed("sync", path, reason))
     }

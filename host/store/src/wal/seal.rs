@@ -116,6 +116,8 @@ impl<'a> Sealer<'a> {
         loop {
             let Slot { seq: at, contents, .. } = self.find_end().await?;
             if matches!(contents, Contents::Seal) {
+                // Another node's seal can be visible before it is durable.
+                store.sync_object(&layout::wal(session, at)).await?;
                 return Ok(at);
             }
             // Planted bug: see tests/simulation/workloads/planted.rs.
