@@ -224,7 +224,7 @@ impl Streams {
     }
 
     /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
-    /// if the stream was already on another node.
+    /// if the stream was already on another node. The only candidate also opens a new stream.
     pub fn place(&self, stream: StreamId) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
         Box::pin(self.inner.place(stream))
     }

@@ -12,12 +12,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 impl Cluster {
-    fn block_archive(&self) {
+    pub(super) fn block_archive(&self) {
         self.faults.one_in(1, Op::Put, "meta/", Fault::Unavailable);
     }
 
     /// Restores the cluster from what was archived before [`Cluster::block_archive`].
-    async fn rebuild_from_blocked_archive(&mut self) -> Result<()> {
+    pub(super) async fn rebuild_from_blocked_archive(&mut self) -> Result<()> {
         self.destroy();
         self.faults.clear();
         self.rebuild().await
@@ -100,7 +100,7 @@ fn a_delete_is_not_observable_before_it_is_archived() {
 }
 
 #[test]
-fn the_first_append_waits_until_the_open_is_archived() {
+fn an_append_to_a_released_stream_waits_until_the_open_is_archived() {
     scenario(async |cluster| {
         cluster.start_three(5).await?;
         let client = cluster.client();
@@ -108,17 +108,19 @@ fn the_first_append_waits_until_the_open_is_archived() {
             let request = client.post(url(node, "/a")).content_type(BINARY).body("x");
             request.header("producer-id", "p").header("producer-epoch", "0").header("producer-seq", "0")
         };
-        client.create(url(1, "/a")).await?;
+        let owner = cluster.parts(cluster.open_stream("/a").await?);
+        let id = owner.metadata.view().stream_by_name("/a").context("no stream")?.id;
+        owner.streams.load_full().context("not serving")?.close(id).await?;
         cluster.block_archive();
         expect_withheld([append(1)], None).await?;
         expect_withheld(NODES.map(append), None).await.context("retries")?;
         let read = client.get(url(2, "/a")).follow().await?;
-        ensure!(read.status == 503 || (read.status == 200 && read.body.is_empty()), "{}", read.describe());
+        ensure!(read.status == 503 || (read.status == 200 && read.text() == "first,"), "{}", read.describe());
 
         cluster.faults.clear();
         ensure!(retry(append(3)).await?.status.is_success());
         cluster.rebuild().await?;
-        cluster.expect_content("/a", "x").await
+        cluster.expect_content("/a", "first,x").await
     });
 }
 

@@ -18,6 +18,7 @@ mod expiry;
 mod failover;
 mod failover_time;
 mod fan_out;
+mod first_token;
 mod forwarding;
 mod helpers;
 mod in_flight;

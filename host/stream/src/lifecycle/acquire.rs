@@ -11,13 +11,16 @@ use crate::usage::InUse;
 use crate::write::checkpoint::Writers;
 use crate::{Inner, log};
 use bytes::Bytes;
+use futures_util::future::{OptionFuture, join};
 use headwater_env::{BoxFuture, count, fail_point};
-use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId};
-use headwater_raft::ProposeError;
+use headwater_metadata::version::V16;
+use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId, View};
+use headwater_raft::{NotArchived, ProposeError};
 use headwater_store::layout;
 use headwater_store::object::ReadError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -160,7 +163,12 @@ impl Inner {
             let mut views = self.log.views();
             views.borrow_and_update();
             let view = self.log.view();
-            match next(&view, id, self.session) {
+            let places = self.opens_with_placement(&view, id);
+            let step = match view.stream(id) {
+                Some(stream) if places => Step::Open(stream.epoch),
+                _ => next(&view, id, self.session),
+            };
+            match step {
                 Step::Absent | Step::Deleted | Step::Damaged(_) if !fresh => {
                     self.barrier().await?;
                     fresh = true;
@@ -178,7 +186,7 @@ impl Inner {
                         .await?;
                 }
                 Step::Place => {
-                    self.place(id).await?;
+                    self.propose_place(id).await?;
                 }
                 Step::Open(epoch) => {
                     if *self.stopping.borrow() {
@@ -187,7 +195,14 @@ impl Inner {
                     if slot.is_none() {
                         slot = Some(self.reserve_slot(deadline).await?);
                     }
-                    let rejected = self.propose_open(id, view.open_command(id, epoch)).await?;
+                    // Commands that are queued together share a log entry. The next view shows the placement.
+                    let place = OptionFuture::from(places.then(|| self.propose_place(id)));
+                    let proposals = join(place, self.propose_open(id, view.open_command(id, epoch)));
+                    let rejected = tokio::select! {
+                        biased;
+                        (_, rejected) = proposals => rejected?,
+                        never = self.archive_ahead(&view, id) => match never {},
+                    };
                     if rejected {
                         // The local view has changed or soon will. Retry after a short delay.
                         self.env.clock.sleep(Duration::from_millis(5)).await;
@@ -235,8 +250,7 @@ impl Inner {
         let Some(stream) = view.stream(id).filter(|s| s.epoch == epoch) else {
             return Err(StreamError::unavailable("stream ownership has changed"));
         };
-        // A restore replays WAL records only if it knows the session and the epoch.
-        let (checkpoint, archived) = tokio::join!(self.checkpoint(stream), self.log.archive(view.index()));
+        let (checkpoint, archived) = tokio::join!(self.checkpoint(stream), self.archive_open(&view, stream));
         let writers = match checkpoint {
             Ok(None) => Ok(Writers::default()),
             Ok(Some(stored)) => Writers::decode(&stored)
@@ -266,6 +280,24 @@ impl Inner {
             return Err(StreamError::Fenced);
         }
         Ok(())
+    }
+
+    /// Waits until a restore would replay this session's records of a stream that it has opened in `view`.
+    async fn archive_open(&self, view: &View, stream: &Stream) -> Result<(), NotArchived> {
+        if !is_first_open(view, stream.epoch) {
+            return self.log.make_restorable(view.index()).await;
+        }
+        // Only an archived open lets a restore report the stream as damaged if the WAL is lost.
+        self.log.archive_later(view.index());
+        self.log.archive_creation(stream.offsets, self.session).await
+    }
+
+    /// Starts what [`Inner::archive_open`] will wait for, while a first open is being committed.
+    async fn archive_ahead(&self, view: &View, id: StreamId) -> Infallible {
+        if let Some(stream) = view.stream(id).filter(|it| is_first_open(view, StreamEpoch(it.epoch.0 + 1))) {
+            let _ = self.log.archive_creation(stream.offsets, self.session).await;
+        }
+        std::future::pending().await
     }
 
     /// The stored checkpoint of a stream, if it has one.
@@ -341,6 +373,12 @@ impl Inner {
             StreamError::unavailable("linearizable metadata read failed: the cluster has no quorum")
         })
     }
+}
+
+/// Whether a restore adopts records at this epoch without knowing the `Open`. Only one session can have written
+/// them.
+fn is_first_open(view: &View, epoch: StreamEpoch) -> bool {
+    epoch == StreamEpoch(1) && view.version() >= V16
 }
 
 pub(crate) fn propose_error(error: ProposeError) -> StreamError {

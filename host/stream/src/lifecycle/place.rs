@@ -2,8 +2,10 @@
 
 use crate::Inner;
 use crate::api::StreamError;
+use crate::lifecycle::step::is_only_choice;
 use headwater_env::count;
 use headwater_metadata::{Answer, Command, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
+use std::sync::Arc;
 
 /// Maximum nodes listed in a placement error.
 const MAX_LISTED_NODES: usize = 20;
@@ -14,7 +16,25 @@ impl Inner {
     /// Requests placement and returns the chosen node and deciding policy. Fails with `Moved` if the stream
     /// was already elsewhere. Returns `None` if it is missing or cannot be opened yet, which the caller sees
     /// in the next view.
-    pub(crate) async fn place(&self, id: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
+    pub(crate) async fn place(
+        self: &Arc<Self>,
+        id: StreamId,
+    ) -> Result<Option<(NodeId, Digest)>, StreamError> {
+        if !self.opens_with_placement(&self.log.view(), id) {
+            return self.propose_place(id).await;
+        }
+        self.open_once(id, self.deadline()).await?;
+        let view = self.log.view();
+        Ok(view.history(id).last().map(|event| (self.me(), event.decision.by)))
+    }
+
+    /// Whether the opener proposes `Place` and `Open` together.
+    pub(crate) fn opens_with_placement(&self, view: &View, id: StreamId) -> bool {
+        view.stream(id).is_some_and(|stream| is_only_choice(view, stream, self.me()))
+    }
+
+    /// Like [`Inner::place`], but never opens the stream.
+    pub(crate) async fn propose_place(&self, id: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
         // Placement would name the retired session's node, which may be down again.
         if self.waits_for_recovery(id) {
             return Ok(None);

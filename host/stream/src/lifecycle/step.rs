@@ -1,7 +1,8 @@
 //! Decides from a metadata view what a node must do to serve a stream. Pure; `acquire` executes the steps.
 
+use headwater_metadata::version::V16;
 use headwater_metadata::{
-    Digest, Effective, Node, NodeId, Ownership, Position, Session, StreamEpoch, StreamId, View,
+    Digest, Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
 };
 
 /// The next thing to do.
@@ -79,6 +80,18 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
         }
         _ => false,
     }
+}
+
+/// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.
+pub fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
+    let candidates = view.nodes().filter(|node| node.takes_streams()).map(|node| node.id);
+    view.version() >= V16
+        && stream.ownership == Ownership::Unplaced
+        && stream.transfer.is_none()
+        && !stream.deleted
+        && !stream.damaged
+        && !view.is_enforced()
+        && candidates.eq([here])
 }
 
 #[cfg(test)]
