@@ -60,21 +60,28 @@ struct Inner {
     start: Position,
     end: Position,
     committed: Position,
-    /// Pieces with the position of their first byte.
+    /// Pieces with the position of their first byte. Each is one or more records.
     pieces: VecDeque<(Position, Bytes)>,
+    /// Where each record ends.
+    ends: VecDeque<Position>,
+    /// The pieces that start here or later are small, uncommitted records.
+    unpacked: Position,
     /// Bytes charged to the budget.
     counted: u64,
     /// This tail's key in [`Holders`].
     holder: Option<u64>,
 }
 
-/// Approximate overhead of a piece: a queue slot and two allocations.
+/// Upper bound on the overhead of a record: two queue slots and two allocations.
 const PIECE_OVERHEAD: u64 = 128;
 
 /// Reads coalesce pieces shorter than this.
 const COALESCE_BELOW: usize = 4 << 10;
 /// Target size of a coalesced piece.
 const COALESCED_SIZE: usize = 64 << 10;
+/// Small records are packed into pieces of this size while they are in the CPU's cache. A commit would have to
+/// fetch each one from memory to copy it, and eviction once more to free it.
+const PACKED_SIZE: u64 = 32 << 10;
 
 impl Tail {
     /// An empty tail at the committed end of a stream that was just opened.
@@ -85,6 +92,8 @@ impl Tail {
             end,
             committed: end,
             pieces: VecDeque::new(),
+            ends: VecDeque::new(),
+            unpacked: end,
             counted: 0,
             holder: None,
         };
@@ -93,11 +102,19 @@ impl Tail {
 
     /// Appends the bytes of a record.
     pub fn push(&self, bytes: Bytes) {
+        if bytes.is_empty() {
+            return;
+        }
         let mut inner = self.inner.lock();
-        let start = inner.end;
-        inner.end = Position(start.0 + bytes.len() as u64);
-        if !bytes.is_empty() {
-            inner.pieces.push_back((start, bytes));
+        let (start, len) = (inner.end, bytes.len());
+        let end = Position(start.0 + len as u64);
+        inner.end = end;
+        inner.ends.push_back(end);
+        inner.pieces.push_back((start, bytes));
+        if len >= COALESCE_BELOW {
+            inner.unpacked = end;
+        } else if end.0 - inner.unpacked.0 >= PACKED_SIZE {
+            inner.pack();
         }
     }
 
@@ -116,6 +133,7 @@ impl Tail {
         let budget = {
             let mut inner = self.inner.lock();
             inner.committed = end.max(inner.committed).min(inner.end);
+            inner.unpacked = inner.unpacked.max(inner.committed);
             let counted = inner.committed_size();
             let budget = inner.budget.clone();
             budget.used.fetch_add(counted.saturating_sub(inner.counted), Ordering::Relaxed);
@@ -132,20 +150,18 @@ impl Tail {
         budget.shrink();
     }
 
-    /// Finds the end of a read of about `limit` bytes: a piece boundary, at least one piece after `from`,
+    /// Finds the end of a read of about `limit` bytes: a record boundary, at least one record after `from`,
     /// capped at `to`. Returns `None` if `from` is no longer in memory.
     pub fn cut(&self, from: Position, to: Position, limit: u64) -> Option<Position> {
         let inner = self.inner.lock();
         if from < inner.start {
             return None;
         }
-        let end_of = |(start, bytes): &(Position, Bytes)| start.0 + bytes.len() as u64;
         let most = from.0.saturating_add(limit);
-        let within = inner.pieces.partition_point(|piece| end_of(piece) <= most);
-        let first = inner.pieces.partition_point(|piece| end_of(piece) <= from.0);
+        let within = inner.ends.partition_point(|end| end.0 <= most);
+        let first = inner.ends.partition_point(|end| *end <= from);
         let last = within.max(first + 1) - 1;
-        let end = inner.pieces.get(last).map_or(to.0, end_of);
-        Some(Position(end.min(to.0)))
+        Some(inner.ends.get(last).map_or(to, |end| to.min(*end)))
     }
 
     /// Returns the bytes from `from` to `to` (capped at the end) as slices, coalescing small ones. Returns
@@ -184,7 +200,7 @@ impl Tail {
         (from >= inner.start).then(|| concatenate(inner.slices(from, to), len))
     }
 
-    /// Returns the record that contains `at`, and the offset of `at` in it.
+    /// Returns the piece that contains `at`, and the offset of `at` in it.
     #[doc(hidden)]
     pub fn record_at(&self, at: Position) -> Option<(Bytes, usize)> {
         let inner = self.inner.lock();
@@ -209,10 +225,24 @@ impl Inner {
         })
     }
 
-    /// Memory used by committed pieces.
+    /// Replaces the unpacked pieces with one.
+    fn pack(&mut self) {
+        let count = self.pieces.iter().rev().take_while(|(start, _)| *start >= self.unpacked).count();
+        let first = self.pieces.len() - count;
+        let start = self.pieces[first].0;
+        let mut packed = Vec::with_capacity((self.end.0 - start.0) as usize);
+        self.pieces.drain(first..).for_each(|(_, bytes)| packed.extend_from_slice(&bytes));
+        self.pieces.push_back((start, packed.into()));
+        self.unpacked = self.end;
+    }
+
+    /// Memory used by committed records.
     fn committed_size(&self) -> u64 {
-        let pieces = self.pieces.partition_point(|(start, _)| *start < self.committed);
-        self.committed.0.saturating_sub(self.start.0) + pieces as u64 * PIECE_OVERHEAD
+        if self.committed <= self.start {
+            return 0;
+        }
+        let records = self.ends.partition_point(|end| *end < self.committed) + 1;
+        self.committed.0 - self.start.0 + records as u64 * PIECE_OVERHEAD
     }
 
     /// Evicts fully committed pieces.
@@ -226,7 +256,10 @@ impl Inner {
             self.start = end;
             self.pieces.pop_front();
         }
+        let evicted = self.ends.partition_point(|end| *end <= self.start);
+        self.ends.drain(..evicted);
         // The budget does not count empty slots.
+        self.ends.shrink_to(2 * self.ends.len());
         self.pieces.shrink_to(2 * self.pieces.len());
         let left = self.committed_size();
         self.budget.used.fetch_sub(self.counted.saturating_sub(left), Ordering::Relaxed);
@@ -294,6 +327,19 @@ mod tests {
             assert_eq!(cut, Some(Position(end)), "{from}..{to} limit {limit}");
         }
         assert_eq!(tail.cut(Position(9), Position(25), 5), None);
+    }
+
+    #[test]
+    fn packed_records_keep_their_boundaries() {
+        let tail = Tail::new(&TailBudget::new(0), Position(0));
+        let records: Vec<Bytes> = (0..100).map(|number| vec![number; 1000].into()).collect();
+        records.iter().for_each(|record| tail.push(record.clone()));
+        assert_eq!(tail.inner.lock().pieces.len(), 4);
+        assert_eq!(tail.cut(Position(1000), tail.end(), 2500), Some(Position(3000)));
+        tail.committed(Position(40_000));
+        assert_eq!(tail.start(), Position(33_000), "a partly committed piece stays");
+        assert_eq!(tail.cut(Position(40_000), tail.end(), 1), Some(Position(41_000)));
+        assert_eq!(all(&tail, 33_000, 100_000), Some(records[33..].concat()));
     }
 
     #[test]
