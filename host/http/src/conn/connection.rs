@@ -145,8 +145,9 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let activity = Arc::new(Activity::new(env.clock.clone()));
-    let socket = Socket {
+    let mut socket = Socket {
         inner: Some((connection, held)),
+        peeked: None,
         over: false,
         refusals: handlers.refusals,
         rejection: Bytes::new(),

@@ -99,21 +99,16 @@ pub(crate) fn encode_as(
     put_extents(&mut buffer, before);
     for (index, record) in records.iter().enumerate() {
         let at = buffer.len();
-        buffer.put_u32_le(0);
-        buffer.put_u64_le(record.stream.0);
-        buffer.put_u64_le(record.epoch.0);
-        buffer.put_u64_le(record.start.0);
-        // Lengths are bounded by the options of the log, far below 4 GiB.
-        buffer.put_u32_le(record.bytes.len() as u32);
-        buffer.put_u32_le(record.meta.len() as u32);
-        buffer.put_u32_le(if record.eof { EOF } else { 0 });
-        buffer.put_slice(&record.meta);
+        buffer.extend_from_slice(&fixed_part(record));
+        buffer.extend_from_slice(&record.meta);
+        let is_copied = record.bytes.len() < ZERO_COPY_THRESHOLD;
+        if is_copied {
+            buffer.extend_from_slice(&record.bytes);
+        }
         let crc = crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
-        let crc = crc32c_append(crc, &record.bytes);
+        let crc = if is_copied { crc } else { crc32c_append(crc, &record.bytes) };
         buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
-        if record.bytes.len() < ZERO_COPY_THRESHOLD {
-            buffer.put_slice(&record.bytes);
-        } else {
+        if !is_copied {
             parts.push(buffer.split().freeze());
             parts.push(record.bytes.clone());
         }
@@ -126,6 +121,20 @@ pub(crate) fn encode_as(
     let header = Header { kind, session, nonce, seq, durable, count, body, digest };
     parts[0] = Bytes::copy_from_slice(&header.encode_as(version));
     parts
+}
+
+/// The fixed part of a record, without its checksum.
+fn fixed_part(record: &Record) -> [u8; RECORD] {
+    let mut fixed = [0; RECORD];
+    fixed[4..12].copy_from_slice(&record.stream.0.to_le_bytes());
+    fixed[12..20].copy_from_slice(&record.epoch.0.to_le_bytes());
+    fixed[20..28].copy_from_slice(&record.start.0.to_le_bytes());
+    // Lengths are bounded by the options of the log, far below 4 GiB.
+    fixed[28..32].copy_from_slice(&(record.bytes.len() as u32).to_le_bytes());
+    fixed[32..36].copy_from_slice(&(record.meta.len() as u32).to_le_bytes());
+    let flags = if record.eof { EOF } else { 0 };
+    fixed[36..].copy_from_slice(&flags.to_le_bytes());
+    fixed
 }
 
 /// Encodes a seal at this number.
