@@ -145,14 +145,20 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let activity = Arc::new(Activity::new(env.clock.clone()));
-    let mut socket = Socket {
+    let socket = Socket {
         inner: Some((connection, held)),
-        peeked: None,
+        unread: Bytes::new(),
         over: false,
         refusals: handlers.refusals,
         rejection: Bytes::new(),
         activity: activity.clone(),
         env: env.clone(),
+    };
+    // Polling a watch channel takes a lock that other connections share.
+    let mut stop = pin!(Relay::new(unconstrained(stop)));
+    let socket = match socket.read_ahead(timeouts.first, stop.as_mut()).await {
+        Ok(socket) => socket,
+        Err(ended) => return ended,
     };
     let service = service_fn(|request: Request<Incoming>| {
         let in_flight = InFlight::new(&activity);
@@ -160,9 +166,12 @@ where
         let response = Box::pin((handlers.requests)(request));
         async move { Ok::<_, Infallible>(track(response.await, in_flight)) }
     });
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(socket), service));
-    // Polling a watch channel takes a lock that other connections share.
-    let mut stop = pin!(Relay::new(unconstrained(stop)));
+    let mut serving = pin!({
+        // A borrow of the outer variable would keep its room in this future.
+        let socket = socket;
+        let builder = for_version(builder, &socket.unread);
+        builder.serve_connection(TokioIo::new(socket), service).into_owned()
+    });
     let (mut stopping, mut closing) = (false, false);
     let supervised = async {
         loop {
@@ -192,6 +201,14 @@ where
     };
     // hyper wakes this task from within whenever a handler reads a request body.
     Relay::new(env.with_shared_timer(supervised)).await
+}
+
+/// Turns off hyper's version detection if `first` cannot begin HTTP/2. The detection splits the first request into
+/// two reads, for which hyper doubles the connection's buffer.
+fn for_version(builder: &Builder<Executor>, first: &[u8]) -> Builder<Executor> {
+    let is_http1 = first.iter().zip(b"PRI").any(|(byte, preface)| byte != preface);
+    let detects = builder.is_http1_available() && builder.is_http2_available();
+    if is_http1 && detects { builder.clone().http1_only() } else { builder.clone() }
 }
 
 fn ended(served: Result<(), BoxError>) -> Ended {
@@ -337,9 +354,14 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
 /// Up to this size, a copy and `send` cost less than `writev`. An SSE event is three slices.
 const MAX_JOINED_WRITE: usize = 1 << 10;
 
+/// Enough for the headers of most requests.
+const FIRST_READ: usize = 4 << 10;
+
 /// The socket, and what is held as long as it is open.
 struct Socket<H: Send + 'static> {
     inner: Option<(Box<dyn Connection>, H)>,
+    /// Input that hyper has not seen yet.
+    unread: Bytes,
     /// The socket reached EOF or failed.
     over: bool,
     refusals: fn(StatusCode) -> Response<Bytes>,
@@ -350,6 +372,21 @@ struct Socket<H: Send + 'static> {
 }
 
 impl<H: Send + Unpin + 'static> Socket<H> {
+    /// Waits for the first input.
+    async fn read_ahead(mut self, limit: Duration, stop: impl Future<Output = ()>) -> Result<Self, Ended> {
+        let (env, mut first) = (self.env.clone(), Vec::with_capacity(FIRST_READ));
+        let read = tokio::select! {
+            biased;
+            read = env.timeout(limit, self.read_buf(&mut first)) => read.ok_or(Ended::Quiet)?,
+            () = stop => return Err(Ended::Closed),
+        };
+        if read.map_err(|error| ended(Err(error.into())))? == 0 {
+            return Err(Ended::Closed);
+        }
+        self.unread = first.into();
+        Ok(self)
+    }
+
     fn io(&mut self) -> Pin<&mut Box<dyn Connection>> {
         // Taken out by `drop` alone.
         Pin::new(&mut self.inner.as_mut().expect("the socket is open").0)
@@ -368,6 +405,12 @@ impl<H: Send + Unpin + 'static> AsyncRead for Socket<H> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let len = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..len]);
+            self.unread = if len < self.unread.len() { self.unread.slice(len..) } else { Bytes::new() };
+            return Poll::Ready(Ok(()));
+        }
         let (before, room) = (buffer.filled().len(), buffer.remaining());
         let polled = self.io().poll_read(context, buffer);
         self.over |= match polled {
@@ -530,6 +573,15 @@ mod tests {
         assert_eq!(counted.await, Ended::Closed);
         client.await.unwrap();
         assert_eq!(polls, 12, "one per request, one to start and one to close");
+    }
+
+    #[test]
+    fn only_a_possible_preface_needs_version_detection() {
+        let builder = Builder::new(Executor::new(&World::new(1).env("n"), TIMEOUTS));
+        for (first, detects) in [("GET / ", false), ("PU", false), ("P", true), ("PRI * HTTP/2.0", true)] {
+            assert_eq!(for_version(&builder, first.as_bytes()).is_http2_available(), detects, "{first}");
+        }
+        assert!(for_version(&builder.http2_only(), b"GET").is_http2_available());
     }
 
     /// hyper has buffered the end of a response or a rejection, and the client reads it slowly.
