@@ -14,7 +14,7 @@ use crate::request::{Sender, check_target, is_event_source, loggable_target, par
 use crate::response;
 use crate::route::{PolicyInput, Router};
 use crate::settings::Settings;
-use crate::shared::Shared;
+use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
 use crate::{cors, spelling};
 use arc_swap::ArcSwapOption;
@@ -32,6 +32,7 @@ use headwater_policy::{Operation, Policies};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -74,7 +75,7 @@ impl Dependencies {
         let Dependencies { node, log, peers, policies, watermarks, subscriptions, env, auth, tracer } = self;
         let uploads = Arc::new(Semaphore::new(settings.memory.uploads));
         let compression = Compression::new(env.clone(), settings.memory.compression);
-        let last_id = env.entropy.u64().into();
+        let last_id = Padded(env.entropy.u64().into());
         let shared = Shared {
             node,
             channels: Channels::new(env.clone(), peers.clone()),
@@ -185,9 +186,12 @@ impl Frontend {
             target = ?loggable_target(&head.uri),
             relayed = sender == Sender::Peer,
         );
-        let handler = self.dispatch(sender, &head, &id, &mut upload, &mut observation).instrument(span);
-        // Proposals carry the request id to the leader's log.
-        let result = headwater_raft::as_request(id.clone(), handler).await;
+        let result = {
+            // Pinned first, because each wrapper would copy it.
+            let handler = pin!(self.dispatch(sender, &head, &id, &mut upload, &mut observation));
+            // Proposals carry the request id to the leader's log.
+            headwater_raft::as_request(id.clone(), handler.instrument(span)).await
+        };
         let mut response = result.unwrap_or_else(|problem| {
             if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
                 auth.record(denial);
@@ -239,7 +243,7 @@ impl Frontend {
 
     /// The request timeout. A forwarded request inherits the sender's deadline.
     fn timeout(&self, sender: Sender, headers: &HeaderMap) -> Duration {
-        let left = headers.get(names::TIME_LEFT).filter(|_| sender == Sender::Peer);
+        let left = if sender == Sender::Peer { headers.get(names::TIME_LEFT) } else { None };
         let left = left.and_then(|left| left.to_str().ok()?.parse().ok()).map(Duration::from_millis);
         left.map_or(REQUEST_TIMEOUT, |left| left.min(REQUEST_TIMEOUT))
     }

@@ -3,6 +3,7 @@
 //! CORS and browser security headers are added here, to every response, including redirects and errors.
 
 use crate::body::Body;
+use bytes::Bytes;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::hex;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -40,6 +41,8 @@ pub const TRUE: HeaderValue = HeaderValue::from_static("true");
 pub fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = status;
+    // The common headers alone outgrow the default capacity.
+    response.headers_mut().reserve(8);
     response
 }
 
@@ -62,7 +65,9 @@ pub fn preflight(requested: &HeaderMap) -> Response<Body> {
 pub fn request_id(requested: &HeaderMap, new: impl FnOnce() -> u64) -> HeaderValue {
     let usable = |id: &&HeaderValue| id.len() <= 128 && !id.is_empty() && id.to_str().is_ok();
     requested.get(names::REQUEST_ID).filter(usable).cloned().unwrap_or_else(|| {
-        HeaderValue::from_bytes(&hex::digits::<16>(new())).expect("hex digits are a header value")
+        // Unlike a copy, this needs no second allocation when it is cloned.
+        let id = Bytes::from_owner(hex::digits::<16>(new()));
+        HeaderValue::from_maybe_shared(id).expect("hex digits are a header value")
     })
 }
 

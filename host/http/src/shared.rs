@@ -26,6 +26,10 @@ use tokio_util::task::TaskTracker;
 /// Lets a step report its own, more specific timeout before the request deadline does.
 const DEADLINE_GRACE: Duration = Duration::from_millis(500);
 
+/// A value on cache lines of its own, so that writing it does not slow the readers of its neighbours.
+#[repr(align(128))]
+pub struct Padded<T>(pub T);
+
 pub struct Shared {
     pub node: NodeId,
     pub log: Arc<dyn Log>,
@@ -55,13 +59,13 @@ pub struct Shared {
     pub audiences: Audiences,
     pub stop: watch::Sender<bool>,
     /// The last generated request id. Starts at a random value.
-    pub last_id: AtomicU64,
+    pub last_id: Padded<AtomicU64>,
 }
 
 impl Shared {
     /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
     pub fn next_id(&self) -> u64 {
-        self.last_id.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
+        self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
     }
 
     /// Waits until the local view includes every acknowledged metadata change.

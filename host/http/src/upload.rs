@@ -308,6 +308,9 @@ async fn read_whole(
         }
         // Copied, so that a few bytes do not keep a whole receive buffer alive.
         bytes.extend_from_slice(&data);
+        if incoming.is_end_stream() {
+            break;
+        }
     }
     Ok((fitted(bytes), permit, rate.waited))
 }

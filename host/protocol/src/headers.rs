@@ -172,7 +172,8 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'
 pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
     let mut hosts = head.headers.get_all(header::HOST).iter();
     let host = (hosts.next(), hosts.next());
-    let is_address = |host: &HeaderValue| host.is_empty() || Authority::try_from(host.as_bytes()).is_ok();
+    let is_address =
+        |host: &HeaderValue| is_plain_host(host.as_bytes()) || Authority::try_from(host.as_bytes()).is_ok();
     if head.version == Version::HTTP_11 && !matches!(host, (Some(host), None) if is_address(host)) {
         return Err(BadHeader::Host);
     }
@@ -181,6 +182,16 @@ pub fn check_framing(head: &request::Parts) -> Result<(), BadHeader> {
         (None, _) => Ok(()),
         (Some(one), None) if one.as_bytes().eq_ignore_ascii_case(b"chunked") => Ok(()),
         _ => Err(BadHeader::TransferEncoding),
+    }
+}
+
+/// Whether `host` is empty, or a name or IPv4 address with an optional port. Parsing an `Authority` allocates.
+fn is_plain_host(host: &[u8]) -> bool {
+    let name = host.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b".-".contains(byte)).count();
+    match &host[name..] {
+        [] => true,
+        [b':', port @ ..] => name > 0 && port.iter().all(u8::is_ascii_digit),
+        _ => false,
     }
 }
 
@@ -334,6 +345,16 @@ fn plain_decimal(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plain_host_is_a_valid_authority() {
+        for host in ["a.example", "127.0.0.1:80", "a-b:", "-"] {
+            assert!(is_plain_host(host.as_bytes()) && Authority::try_from(host).is_ok(), "{host}");
+        }
+        for host in [":80", "a:1:2", "a b", "a/b", "a@", "[::1]"] {
+            assert!(!is_plain_host(host.as_bytes()), "{host}");
+        }
+    }
 
     fn map(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();

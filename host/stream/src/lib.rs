@@ -247,7 +247,7 @@ impl Streams {
 
     /// Whether this session serves the stream at the moment.
     pub fn is_open(&self, stream: StreamId) -> bool {
-        self.inner.registry.get(stream).is_some()
+        self.inner.registry.contains(stream)
     }
 
     /// How many streams are open.

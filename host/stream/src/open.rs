@@ -224,8 +224,7 @@ impl OpenStream {
         let end = admitted.end();
         let Admitted { start, bytes, eof, meta } = admitted;
         self.bytes.push(bytes.clone());
-        let record =
-            Record { stream: self.id, epoch: self.epoch, start, bytes, eof, meta: meta.encode().into() };
+        let record = Record { stream: self.id, epoch: self.epoch, start, bytes, eof, meta: meta.to_bytes() };
         state.pending.push_back(Pending { end, eof, meta, at: now.monotonic, _memory: memory });
         let ticket = wal.submit(permit, record);
         std::mem::forget(guard);

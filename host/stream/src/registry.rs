@@ -51,6 +51,11 @@ impl Registry {
         self.shard(id).read().get(&id).cloned()
     }
 
+    /// Whether the stream is open here.
+    pub fn contains(&self, id: StreamId) -> bool {
+        self.shard(id).read().contains_key(&id)
+    }
+
     /// Adds a stream that was just opened.
     pub fn insert(&self, stream: Arc<OpenStream>) {
         if self.shard(stream.id).write().insert(stream.id, stream).is_none() {
@@ -165,6 +170,9 @@ impl headwater_store::Sink for Registry {
                 self.ahead.insert(&stream);
                 bytes += record.size() as u64;
             }
+        }
+        if bytes > 0 {
+            self.ahead.notify();
         }
         self.signal.durable(bytes);
     }

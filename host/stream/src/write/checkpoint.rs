@@ -4,6 +4,7 @@
 //! followed by postcard, and unknown versions are rejected.
 
 use crate::api::Producer;
+use bytes::Bytes;
 use headwater_node_protocol::limits::{MAX_PRODUCER_IDS, MAX_PRODUCERS, MAX_TOKEN, PRODUCER_SILENCE};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -144,6 +145,15 @@ impl RecordMeta {
         encode(self)
     }
 
+    /// Like [`RecordMeta::encode`], with one allocation unless the names are long.
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        let mut buffer = [VERSION; 96];
+        match postcard::to_slice(self, &mut buffer[1..]).map(|encoded| encoded.len()) {
+            Ok(len) => Bytes::copy_from_slice(&buffer[..=len]),
+            Err(_) => self.encode().into(),
+        }
+    }
+
     /// Decodes the stored format.
     pub fn decode(bytes: &[u8]) -> Result<RecordMeta, DecodeError> {
         decode(bytes)
@@ -169,6 +179,14 @@ fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, DecodeError> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn both_encodings_agree_at_any_length() {
+        for len in 0..200 {
+            let meta = RecordMeta::new(None, Some(&"s".repeat(len)), 1 << 40);
+            assert_eq!(meta.to_bytes(), meta.encode());
+        }
+    }
 
     fn record() -> impl Strategy<Value = RecordMeta> {
         let producer = proptest::option::of(("[a-c]", any::<u64>(), any::<u64>()));

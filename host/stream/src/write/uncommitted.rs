@@ -38,6 +38,10 @@ impl UncommittedEnds {
         if !stream.listed.swap(true, Ordering::AcqRel) {
             self.streams.lock().insert(key(stream), stream.clone());
         }
+    }
+
+    /// Wakes the listener of [`UncommittedEnds::changed`], once for a group of records.
+    pub fn notify(&self) {
         self.changed.notify_one();
     }
 
