@@ -46,6 +46,12 @@ pub enum ArchiveError {
          copy. Stop all nodes and run `headwater restore`"
     )]
     LogReverted(u64),
+    /// The archive no longer reaches an entry that it had.
+    #[error(
+        "the store has gone back in time: its archive no longer has log entry {0}. Stop all nodes, and bring back \
+         its latest state or run `headwater restore --older-copy`"
+    )]
+    StoreReverted(u64),
 }
 
 impl ArchiveError {

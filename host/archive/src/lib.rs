@@ -3,6 +3,7 @@
 //!
 //! - `segment`, `objects`: the format and the keys
 //! - `archiver`, `writer`, `prune`: a node's background work
+//! - `recent`: the newest entries, in a separate WAL store
 //! - `replay`, `fence`: reading an archive and ending it
 
 mod archiver;
@@ -10,6 +11,7 @@ mod error;
 mod fence;
 mod objects;
 mod prune;
+mod recent;
 mod replay;
 mod segment;
 #[cfg(test)]
@@ -19,6 +21,7 @@ mod writer;
 pub use archiver::archiver;
 pub use error::ArchiveError;
 pub use objects::Archive;
+pub use recent::{Extended, log_recent};
 pub use replay::{Loaded, load};
 
 use headwater_raft::ClusterId;

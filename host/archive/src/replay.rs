@@ -7,6 +7,7 @@ use futures_util::stream::{self, StreamExt};
 use headwater_metadata::{Candidate, Choice, Digest, Entry, NodeId, Placement, State, Subject, version};
 use headwater_raft::ClusterId;
 use headwater_store::Store;
+use object_store::path::Path;
 
 /// Segments read concurrently.
 const READ_AHEAD: usize = 16;
@@ -56,13 +57,13 @@ impl Archive {
             }
             segments => segments?,
         };
-        let (state, archive) = (self.read_snapshot(base).await?, self.clone());
-        let state = self.store.env().blocking(move || archive.replay(state, &segments)).await?;
+        let state = self.read_snapshot(base).await?;
+        let state = self.store.env().blocking(move || replay(state, &segments)).await?;
         Ok(Loaded { state, sealed: head.is_seal })
     }
 
     /// Reads backwards from `head` until the segments connect with the snapshot at `base`. Returns them in order.
-    async fn segments_after(&self, base: u64, head: Head) -> Result<Vec<(u64, Segment)>, ArchiveError> {
+    async fn segments_after(&self, base: u64, head: Head) -> Result<Vec<(Path, Segment)>, ArchiveError> {
         let read = |number| async move { (number, self.read_segment(number).await) };
         let mut reads = stream::iter((0..=head.number).rev()).map(read).buffered(READ_AHEAD);
         let (mut segments, mut needed) = (Vec::new(), head.last.index);
@@ -73,7 +74,7 @@ impl Archive {
                 break;
             }
             needed = segment.after;
-            segments.push((number, segment));
+            segments.push((self.key(LOG, number), segment));
         }
         // A writer stores a snapshot before it leaves a gap.
         if needed > base {
@@ -82,36 +83,31 @@ impl Archive {
         segments.reverse();
         Ok(segments)
     }
+}
 
-    fn replay(&self, mut state: State, segments: &[(u64, Segment)]) -> Result<State, ArchiveError> {
-        let mut mismatch = None;
-        for (number, segment) in segments {
-            for (index, entry) in &segment.entries {
-                if let Entry::Upgrade(found) = **entry
-                    && !version::is_supported(found)
-                {
-                    return Err(ArchiveError::unsupported(
-                        &self.key(LOG, *number),
-                        format!("cluster version {found}"),
-                    ));
-                }
-                if *index > state.index() {
-                    state.apply(*index, entry, &NativePlacement);
-                }
+/// Applies consecutive segments, which may overlap.
+pub(crate) fn replay(mut state: State, segments: &[(Path, Segment)]) -> Result<State, ArchiveError> {
+    let mut mismatch = None;
+    for (key, segment) in segments {
+        for (index, entry) in &segment.entries {
+            if let Entry::Upgrade(found) = **entry
+                && !version::is_supported(found)
+            {
+                return Err(ArchiveError::unsupported(key, format!("cluster version {found}")));
             }
-            state.advance(segment.index);
-            // The last digest decides: an earlier one may come from a node that had diverged.
-            if let Some(digest) = segment.digest {
-                mismatch = (digest != state.digests().fencing).then_some(*number);
+            if *index > state.index() {
+                state.apply(*index, entry, &NativePlacement);
             }
         }
-        match mismatch {
-            Some(number) => Err(ArchiveError::damaged(
-                &self.key(LOG, number),
-                "the replayed state does not match its digest",
-            )),
-            None => Ok(state),
+        state.advance(segment.index);
+        // The last digest decides: an earlier one may come from a node that had diverged.
+        if let Some(digest) = segment.digest {
+            mismatch = (digest != state.digests().fencing).then_some(key);
         }
+    }
+    match mismatch {
+        Some(key) => Err(ArchiveError::damaged(key, "the replayed state does not match its digest")),
+        None => Ok(state),
     }
 }
 

@@ -6,6 +6,7 @@
 use crate::ArchiveError;
 use bytes::Bytes;
 use headwater_metadata::{Digest, Entry, LogPoint, codec};
+use headwater_raft::{ArchiveSource, CommittedEntries};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -43,6 +44,12 @@ pub(crate) struct Head {
 }
 
 impl Segment {
+    /// A segment of the entries that follow `after`.
+    pub fn new(after: u64, read: CommittedEntries, source: &ArchiveSource) -> Segment {
+        let digest = source.digest_at(read.last.index);
+        Segment { after, digest, entries: read.entries, ..Segment::empty(read.last) }
+    }
+
     /// A segment without entries that ends at `last`.
     pub fn empty(last: LogPoint) -> Segment {
         Segment { after: last.index, index: last.index, term: last.term, ..Segment::default() }

@@ -32,6 +32,7 @@ impl Writer {
 
     async fn write_segments(&self, target: u64) -> Result<u64, ArchiveError> {
         let mut lost_race = false;
+        self.forget_doubtful_head().await?;
         loop {
             // In this order: a segment must hold no entry later than the view that supplies the floor.
             let applied = self.applied(target).await;
@@ -67,8 +68,24 @@ impl Writer {
         }
     }
 
+    /// A database can go back in time. A segment after a lost one would make the archive unreadable.
+    async fn forget_doubtful_head(&self) -> Result<(), ArchiveError> {
+        if let Some(head) = self.head().filter(|_| self.archive.store.is_database())
+            && (head.last.index < self.metadata.archived()
+                || self.archive.read_segment(head.number).await?.is_none())
+        {
+            *self.head.lock() = None;
+        }
+        Ok(())
+    }
+
     async fn locate(&self, from: u64) -> Result<Option<Head>, ArchiveError> {
+        let known = self.metadata.archived();
         let head = self.archive.find_head(from).await?;
+        // The listing of a database is never stale. Filling the gap would hide the loss of data objects.
+        if self.archive.store.is_database() && head.map_or(0, |head| head.last.index) < known {
+            return Err(ArchiveError::StoreReverted(known));
+        }
         if let Some(head) = head {
             self.archive.store.sync_object(&self.archive.key(LOG, head.number)).await?;
         }
@@ -99,14 +116,7 @@ impl Writer {
         if let Some(after) = head.map(|head| head.last.index)
             && let Some(read) = self.source.read(after + 1, applied.index).await
         {
-            let digest = self.source.digest_at(read.last.index);
-            return Ok(Segment {
-                after,
-                digest,
-                weight_before,
-                entries: read.entries,
-                ..Segment::empty(read.last)
-            });
+            return Ok(Segment { weight_before, ..Segment::new(after, read, &self.source) });
         }
         // The archive is new, or the local log was purged beyond it.
         self.archive.write_snapshot(view).await?;
