@@ -304,6 +304,11 @@ impl State {
     pub(crate) fn record_loss(&mut self, id: StreamId) {
         self.start_lineage(id);
         self.change_stream(id, |stream| stream.damaged = true);
+        self.rewind_followers(id);
+    }
+
+    /// Moves cursors beyond the committed end back to it, and ends the wakes of their subscriptions.
+    pub(crate) fn rewind_followers(&mut self, id: StreamId) {
         let Some(stream) = self.stream(id).cloned() else { return };
         let followers: Vec<SubscriptionId> = self.followers(&stream.name).map(|it| it.id).collect();
         for follower in followers {

@@ -41,6 +41,7 @@ impl State {
         let unopened = self.streams.scan().filter(|stream| is_unopened(stream) && !stream.eof);
         for id in Vec::from_iter(unopened.map(|stream| stream.id)) {
             self.start_lineage(id);
+            self.rewind_followers(id);
         }
     }
 

@@ -55,6 +55,8 @@ impl State {
         let appendable = self.streams.scan().filter(|stream| !stream.eof && !stream.deleted);
         for id in Vec::from_iter(appendable.map(|stream| stream.id)) {
             self.start_lineage(id);
+            // Workers may have acknowledged records that were only in a lost WAL.
+            self.rewind_followers(id);
         }
         for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
             self.change_subscription(id, &[], |subscription| subscription.generation += gap);

@@ -186,6 +186,12 @@ fn loss_invalidates_later_offsets_and_cursors() {
         })
     };
     subscribe(&mut cluster, ack(8)).expect("acknowledged");
+    let mut restored = cluster.state.clone();
+    restored.detach(&[], 3);
+    restored.branch(0);
+    let cursor =
+        restored.subscription(id).expect("it exists").acked(restored.stream(stream).expect("it exists"));
+    assert_eq!(cursor, Position(0), "a restore without the WAL rewinds it too");
     applied(cluster.evict(one, old));
     let found = Recovered { damaged: true, ..recovered(stream, 1, Some(run(one, 0, 0, 5))) };
     applied(cluster.recover(one, old, vec![found], true));
