@@ -31,6 +31,9 @@ pub struct BackupArgs {
     /// The cluster's store, if this machine reaches it under a different URL than the nodes do.
     #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
     store: Option<String>,
+    /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes do.
+    #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
+    wal_store: Option<String>,
     #[command(flatten)]
     admin: AdminFlags,
 }
@@ -70,7 +73,8 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     let progress = |message: &str| note!("{}", sanitize(message));
     let copy = async {
         let source_url = args.store.as_ref().unwrap_or(&acquired.store);
-        let source = store::open_existing(source_url, &env)
+        let source = store::open_source(source_url, args.wal_store.as_deref(), &env)
+            .await
             .context("cannot open the cluster's store (see --store)")?;
         let destination = open_destination(&args.to, &env).await.context(UNUSABLE)?;
         nesting::refuse_enclosed_source(&source, source_url, &destination).await.context(UNUSABLE)?;

@@ -2,15 +2,16 @@
 
 use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
-use crate::output::out;
-use crate::store::{open_existing, persistent_url};
+use crate::output::{out, print_json};
+use crate::store::{open_source, persistent_url};
 use anyhow::{bail, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
 use headwater_node_api::Exit;
-use headwater_node_recovery::{Restore, RestoreOptions};
+use headwater_node_recovery::{Loss, Restore, RestoreOptions};
 use headwater_node_server::{PeerTlsFlags, secret};
+use serde_json::json;
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,6 +25,9 @@ pub struct RestoreArgs {
     /// Store of the lost cluster, or a backup. It becomes the store of the restored cluster.
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL")]
     store: String,
+    /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes did.
+    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL")]
+    wal_store: Option<String>,
     /// Empty data directory for the first node.
     #[arg(long, env = "HEADWATER_DATA", value_name = "DIR")]
     data: PathBuf,
@@ -36,6 +40,9 @@ pub struct RestoreArgs {
     #[command(flatten)]
     peer_tls: PeerTlsFlags,
     /// Restore even if WAL directories are missing. Their streams are marked as damaged.
+    ///
+    /// Also restore without a WAL store that is lost for good. The cluster loses its last seconds, and the command
+    /// lists the streams that were open.
     #[arg(long)]
     allow_missing_wals: bool,
     /// The cluster went on after this store was copied. Offsets that it issued later get 410 instead of being
@@ -48,6 +55,9 @@ pub struct RestoreArgs {
     /// Show what would be restored, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 /// Runs the restore.
@@ -57,7 +67,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let options =
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
     let progress = |step: &str| note!("{step}");
-    let store = open_existing(&args.store, &env)?;
+    let store = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     if let Some(warning) = data_directory_warning(&persistent_url(&args.store)?, &args.data) {
         note!("warning: {warning}");
     }
@@ -70,49 +80,73 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
         "the store lacks the latest appends to these streams. Nothing was changed: put the directories back, \
          restore a backup, or pass --allow-missing-wals to continue without them"
     );
-    describe(&restore, node);
+    if args.allow_missing_wals {
+        restore.allow_missing_wals();
+    }
     if args.older_copy {
         restore.treat_as_older_copy();
-    } else if !restore.is_from_backup() {
-        out!(
-            "If the cluster went on after this store was copied, add --older-copy so that no offset is reused."
+    }
+    let mut loss = restore.loss()?;
+    let say = |line: &str| if args.json { note!("{line}") } else { out!("{line}") };
+    describe(&restore, node, &say);
+    if !args.older_copy && !restore.is_from_backup() && loss.causes.is_empty() {
+        say(
+            "If the cluster went on after this store was copied, add --older-copy so that no offset is reused.",
         );
     }
+    describe_loss(&loss, &Loss::default(), &say);
     if args.dry_run {
-        out!("Dry run: nothing was changed.");
-        return Ok(Exit::Done);
+        say("Dry run: nothing was changed.");
+    } else {
+        if !args.yes {
+            confirm(&env).await?;
+        }
+        let has_old_nodes = !restore.is_from_backup();
+        let planned = std::mem::replace(&mut loss, restore.run(&progress).await?);
+        describe_loss(&loss, &planned, &say);
+        if has_old_nodes {
+            progress("waiting for any surviving nodes to stop");
+            env.clock.sleep(SURVIVOR_GRACE).await;
+        }
+        say(&format!(
+            "Restored into {}. Start node {node} with `headwater serve`, using the same --store, --data and \
+             --node-id.\nThen start the other nodes with empty data directories.",
+            args.data.display()
+        ));
     }
-    if !args.yes {
-        confirm(&env).await?;
+    if args.json {
+        print_json(&json!({ "restored": !args.dry_run, "loss": loss }));
     }
-    let has_old_nodes = !restore.is_from_backup();
-    restore.run(&progress).await?;
-    if has_old_nodes {
-        progress("waiting for any surviving nodes to stop");
-        env.clock.sleep(SURVIVOR_GRACE).await;
-    }
-    out!(
-        "Restored into {}. Start node {node} with `headwater serve`, using the same --store, --data and \
-         --node-id.\nThen start the other nodes with empty data directories.",
-        args.data.display()
-    );
     Ok(Exit::Done)
 }
 
-fn describe(restore: &Restore, node: NodeId) {
+fn describe(restore: &Restore, node: NodeId, say: &impl Fn(&str)) {
     let state = restore.state();
     let nodes: Vec<String> = state.nodes().map(|node| node.id.to_string()).collect();
-    out!("log index      {}", state.index());
-    out!("streams        {}", state.totals().total());
-    out!("subscriptions  {}", state.subscription_count());
-    out!("policies       {}", state.policies().count());
-    out!("nodes          {}", nodes.join(", "));
+    say(&format!("log index      {}", state.index()));
+    say(&format!("streams        {}", state.totals().total()));
+    say(&format!("subscriptions  {}", state.subscription_count()));
+    say(&format!("policies       {}", state.policies().count()));
+    say(&format!("nodes          {}", nodes.join(", ")));
     if state.node(node).is_some_and(|node| node.draining || node.slots == 0) {
-        out!("Node {node} is drained or has no slots, so appends need another node.");
+        say(&format!("Node {node} is drained or has no slots, so appends need another node."));
     }
-    match restore.is_from_backup() {
-        true => out!("Restoring turns this backup into the store of a new cluster."),
-        false => out!("Restoring stops all old nodes permanently and invalidates their data directories."),
+    say(match restore.is_from_backup() {
+        true => "Restoring turns this backup into the store of a new cluster.",
+        false => "Restoring stops all old nodes permanently and invalidates their data directories.",
+    });
+}
+
+/// Prints the part of `loss` that is not in `shown`.
+fn describe_loss(loss: &Loss, shown: &Loss, say: &impl Fn(&str)) {
+    for cause in loss.causes.difference(&shown.causes) {
+        say(&format!("Giving up write-ahead logs: {}", sanitize(cause)));
+    }
+    if shown.causes.is_empty() && !loss.causes.is_empty() {
+        say("Creates, deletes and first appends of the last 3 s may be lost, and cannot be listed.");
+    }
+    for name in loss.streams.difference(&shown.streams) {
+        say(&format!("may have lost appends: {}", crate::paths::display(name)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Store URLs of the commands that access a store directly.
 
+use crate::output::format::sanitize;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_node_server::input::store_url;
@@ -26,4 +27,16 @@ pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
         env.disk.list(&path).with_context(|| format!("cannot read {}", path.display()))?;
     }
     Ok(Store::open(url.as_str(), env.clone())?)
+}
+
+/// Opens the store of a cluster or a backup. `wal_store` is another address for one of the cluster's WAL stores.
+pub async fn open_source(text: &str, wal_store: Option<&str>, env: &Env) -> Result<Store> {
+    let store = open_existing(text, env)?;
+    ensure!(!store.is_wal_store().await?, "--store is a WAL store; pass the cluster's main store");
+    let Some(url) = wal_store else { return Ok(store) };
+    // The cluster may not need it, or it may be lost. A WAL that is needed and not found is an error later.
+    Ok(store.with_wal_store(&persistent_url(url)?).await.unwrap_or_else(|error| {
+        note!("warning: ignoring --wal-store: {}", sanitize(&error.to_string()));
+        store
+    }))
 }

@@ -16,6 +16,9 @@ pub struct VerifyArgs {
     /// A cluster's store or a backup: file:///path, or an s3://, az://, gs:// or postgres:// URL.
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = store::persistent_url)]
     store: String,
+    /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes do.
+    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL")]
+    wal_store: Option<String>,
     /// Print JSON.
     #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     json: bool,
@@ -23,7 +26,7 @@ pub struct VerifyArgs {
 
 /// Verifies a store. Fails if it is damaged.
 pub async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
-    let store = store::open_existing(&args.store, &env)?;
+    let store = store::open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     let report = verify(&store, &|message| note!("{message}")).await?;
     if args.json {
         print_json(&serde_json::to_value(&report)?);

@@ -5,4 +5,4 @@ mod restore;
 mod scan;
 pub mod verify;
 
-pub use restore::{Restore, RestoreOptions};
+pub use restore::{Loss, Restore, RestoreOptions};

@@ -1,10 +1,12 @@
 //! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
 
 mod unarchived;
+mod wals;
 
-use crate::backup::TailWriter;
+pub use wals::Loss;
+
+use crate::scan::Progress;
 use crate::scan::damage::Damage;
-use crate::scan::wal;
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::future::join_all;
 use headwater_env::Env;
@@ -14,13 +16,11 @@ use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
 use headwater_store::{Generation, Store, StoreError};
 use std::path::PathBuf;
 use std::time::Duration;
-use unarchived::Unarchived;
+use wals::Wals;
 
 /// How long running nodes get to elect a leader before they count as having no quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-type Progress<'a> = &'a (dyn Fn(&str) + Sync);
 
 /// The first node of the restored cluster.
 #[derive(Clone)]
@@ -41,8 +41,8 @@ pub struct Restore {
     /// The generation to replace, or `None` for a backup.
     previous: Option<Generation>,
     state: State,
-    missing_wals: Vec<Damage>,
-    is_older_copy: bool,
+    wals: Wals,
+    allows_missing_wals: bool,
 }
 
 impl Restore {
@@ -57,16 +57,12 @@ impl Restore {
             open_unused(&env, &options).await?;
         }
         let previous = store.generation().await?;
-        let mut missing_wals = Vec::new();
         let state = match previous {
             Some(generation) => {
                 progress("checking for running nodes");
                 check_no_quorum(&env, &store, generation, &options.secret).await?;
                 progress("reading the metadata archive");
-                let state = archive_of(&store, generation).load().await.map_err(with_remedy)?.state;
-                progress("checking the write-ahead logs");
-                missing_wals = check_wals(&store, &state).await?;
-                state
+                archive_of(&store, generation).load().await.map_err(with_remedy)?.state
             }
             None => {
                 progress("looking for a backup");
@@ -74,19 +70,34 @@ impl Restore {
                 backup.context("the store holds neither a cluster nor a backup; check --store")?
             }
         };
-        Ok(Restore { env, store, options, previous, state, missing_wals, is_older_copy: false })
+        let mut wals = Wals::open(&store, &state).await;
+        if let Some(generation) = previous {
+            progress("checking the write-ahead logs");
+            wals.check(&archive_of(&store, generation), &state).await?;
+        }
+        Ok(Restore { env, store, options, previous, state, wals, allows_missing_wals: false })
     }
 
     /// Declares that the cluster went on after this store was copied. As with a backup, the offsets that it issued
     /// later will be rejected instead of being issued again.
     pub fn treat_as_older_copy(&mut self) {
-        self.is_older_copy = true;
+        self.wals.treat_as_older_copy(&self.state);
+    }
+
+    /// Accepts the loss of WALs in separate stores that cannot be read.
+    pub fn allow_missing_wals(&mut self) {
+        self.allows_missing_wals = true;
+    }
+
+    /// What the restore would give up. Fails unless that was accepted.
+    pub fn loss(&self) -> Result<Loss> {
+        accepted_loss(&self.wals, &self.state, self.allows_missing_wals, "Nothing was changed")
     }
 
     /// The WAL directories that streams need and the store lacks. The restored cluster marks those streams as
     /// damaged.
     pub fn missing_wals(&self) -> &[Damage] {
-        &self.missing_wals
+        &self.wals.missing
     }
 
     /// The state found in the store. Surviving nodes can still add to it until they are fenced.
@@ -99,26 +110,29 @@ impl Restore {
         self.previous.is_none()
     }
 
-    /// Fences the old cluster, writes the data directory and starts the next generation. After an interruption,
-    /// plan and run again.
-    pub async fn run(self, progress: Progress<'_>) -> Result<()> {
-        let Restore { env, store, options, previous, mut state, is_older_copy, .. } = self;
+    /// Fences the old cluster, writes the data directory and starts the next generation. Returns what it gave up.
+    /// After an interruption, plan and run again.
+    pub async fn run(self, progress: Progress<'_>) -> Result<Loss> {
+        let mut loss = self.loss()?;
+        let Restore { env, store, options, previous, mut state, mut wals, allows_missing_wals } = self;
         let mut dir = open_unused(&env, &options).await?;
         store.probe().await?;
         if let Some(generation) = previous {
             // The nodes may have returned while the operator was confirming.
             check_no_quorum(&env, &store, generation, &options.secret).await?;
             progress("fencing the old cluster");
-            state = archive_of(&store, generation).seal().await?;
+            let archive = archive_of(&store, generation);
+            // Only now are the sessions and their trim points final.
+            let sealed = archive.seal().await?;
+            let by = Session { node: options.node, epoch: Epoch(env.now_ms()) };
+            state = wals.seal(&archive, sealed, by, progress).await?;
+            loss = accepted_loss(&wals, &state, allows_missing_wals, "The old cluster is fenced already")?;
         } else {
             crate::backup::seal(&store, &state).await?;
         }
-        // Only now are the sessions and their trim points final.
-        let by = Session { node: options.node, epoch: Epoch(env.now_ms()) };
-        seal_wals(&store, &state, by, progress).await?.adopt(&mut state);
         let mut state = state.into_restored(options.node);
-        if is_older_copy && previous.is_some() {
-            branch(&store, &mut state, progress).await?;
+        if previous.is_some() && (wals.is_older_copy() || !loss.causes.is_empty()) {
+            loss.streams.extend(wals.branch(&store, &mut state, progress).await?);
         }
 
         let number = previous.map_or(0, |previous| previous.number + 1);
@@ -134,28 +148,21 @@ impl Restore {
                        restore was running, run this one again"
                 )
             }
-            claimed => Ok(claimed?),
+            claimed => Ok(claimed.map(|()| loss)?),
         }
     }
 }
 
-/// Commits the sealed WALs, because a new offset lineage starts at the committed end of a stream.
-async fn branch(store: &Store, state: &mut State, progress: Progress<'_>) -> Result<()> {
-    progress("committing the write-ahead logs");
-    let mut writer = TailWriter::new(store, store);
-    for wal in wal::pending(state) {
-        let range = wal.locate(store).await?;
-        match wal.replay(store, &state.view(), range, async || Ok(false)).await? {
-            Ok(tails) => writer.write(tails).await?,
-            // A copy of a running store is not atomic. Its streams end earlier, which the new lineage covers.
-            Err(damage) => {
-                progress(&format!("discarding the records of {}: {}", damage.object, damage.reason))
-            }
-        }
+fn accepted_loss(wals: &Wals, state: &State, is_allowed: bool, status: &str) -> Result<Loss> {
+    let loss = wals.loss(state);
+    if loss.causes.is_empty() || is_allowed || wals.is_older_copy() {
+        return Ok(loss);
     }
-    state.detach(&writer.runs, store.env().now_ms());
-    state.branch(store.env().entropy.u64());
-    Ok(())
+    bail!(
+        "{}. {status}. Set the credentials of the WAL store, and pass --wal-store if it has another address here. If \
+         it is lost for good, pass --allow-missing-wals to restore without the last seconds",
+        Vec::from_iter(loss.causes).join("; ")
+    )
 }
 
 fn archive_of(store: &Store, generation: Generation) -> Archive {
@@ -216,30 +223,4 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
         }
         env.clock.sleep(PROBE_INTERVAL).await;
     }
-}
-
-/// Fails if a WAL could not be sealed, while the old cluster is still intact. Returns the missing WALs that
-/// streams need.
-async fn check_wals(store: &Store, state: &State) -> Result<Vec<Damage>> {
-    let mut missing = Vec::new();
-    for wal in wal::unrecovered(state).collect::<Vec<_>>() {
-        if wal.locate(store).await?.is_none() && wal.is_needed(state) {
-            missing.push(wal.missing(&state.view()));
-        }
-    }
-    Ok(missing)
-}
-
-/// Seals all WALs. An `Open` precedes the end of its session, so only those of live sessions are read.
-async fn seal_wals(store: &Store, state: &State, by: Session, progress: Progress<'_>) -> Result<Unarchived> {
-    let (wals, mut unarchived) = (Vec::from_iter(wal::unrecovered(state)), Unarchived::default());
-    for (done, wal) in wals.iter().enumerate() {
-        progress(&format!("sealing write-ahead log {} of {}", done + 1, wals.len()));
-        match wal.seal(store, by).await? {
-            _ if !wal.is_live => {}
-            Some(log) => wal.scan(store, &log, |group| unarchived.push(wal.session, group)).await?,
-            None => unarchived.note_unknown_loss(),
-        }
-    }
-    Ok(unarchived)
 }

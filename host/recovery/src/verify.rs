@@ -6,6 +6,7 @@
 pub use crate::scan::damage::Damage;
 
 use crate::backup;
+use crate::scan::wal_stores::WalStores;
 use crate::scan::{Progress, RECHECK_DELAY, objects, wal};
 use anyhow::{Context, Result};
 use headwater_metadata::{ObjectKey, State};
@@ -64,14 +65,16 @@ async fn check(
     progress("reading the metadata");
     let (state, backup_started_ms) = load(store).await?;
     // A restore seals these too, so they may be missing but not unreadable.
-    for wal in wal::unrecovered(&state).filter(|wal| !wal.is_needed(&state)).collect::<Vec<_>>() {
+    for wal in wal::unrecovered(&state).filter(|wal| !wal.is_needed).collect::<Vec<_>>() {
         wal.locate(store).await?;
     }
     let (wals, mut suspect_wals) = (wal::pending(&state), Vec::new());
+    let wal_stores = WalStores::open(store, &state).await;
     for (done, wal) in wals.iter().enumerate() {
         progress(&format!("checking write-ahead log {} of {}", done + 1, wals.len()));
         let is_stale = async || Ok(!wal::pending(&load(store).await?.0).contains(wal));
-        if let Err(damage) = wal.replay(store, &state.view(), wal.locate(store).await?, is_stale).await? {
+        let source = wal_stores.get(wal)?;
+        if let Err(damage) = wal.replay(source, &state.view(), wal.locate(source).await?, is_stale).await? {
             suspect_wals.push((wal, damage));
         }
     }

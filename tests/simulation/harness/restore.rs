@@ -6,7 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use headwater_metadata::NodeId;
-use headwater_node_recovery::{Restore, RestoreOptions};
+use headwater_node_recovery::{Loss, Restore, RestoreOptions};
 use headwater_store::testing::Op;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
@@ -24,6 +24,12 @@ impl PlannedRestore {
     /// `--older-copy`.
     pub fn older_copy(mut self) -> PlannedRestore {
         self.restore.treat_as_older_copy();
+        self
+    }
+
+    /// `--allow-missing-wals`.
+    pub fn allow_missing_wals(mut self) -> PlannedRestore {
+        self.restore.allow_missing_wals();
         self
     }
 }
@@ -65,6 +71,11 @@ impl Cluster {
     }
 
     pub async fn run_restore(&self, plan: PlannedRestore) -> Result<()> {
+        self.run_restore_with_loss(plan).await.map(drop)
+    }
+
+    /// Runs a restore and returns what it gave up.
+    pub async fn run_restore_with_loss(&self, plan: PlannedRestore) -> Result<Loss> {
         let PlannedRestore { machine, restore, process, .. } = plan;
         let result = process.spawn(async move { restore.run(&|_| {}).await }).await?;
         self.world.crash(&machine);

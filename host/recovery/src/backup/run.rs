@@ -4,6 +4,8 @@ use super::inventory::Inventory;
 use super::journal::{self, Entry, Event, Manifest};
 use super::tails::TailWriter;
 use crate::scan::objects::{self, Referenced};
+use crate::scan::wal::PendingWal;
+use crate::scan::wal_stores::WalStores;
 use crate::scan::{Progress, RECHECK_DELAY, wal};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -92,11 +94,16 @@ impl<P: Pin> Run<'_, P> {
         let inventory = Inventory::list(destination).await?;
         progress("reading the metadata archive");
         let state = self.load().await?;
+        let (wal_stores, mut wals) = (WalStores::open(source, &state).await, Vec::new());
+        for wal in wal::pending(&state) {
+            let store = wal_stores.get(&wal)?;
+            wals.push((wal, store));
+        }
         ensure!(journal::append(destination, &started).await?, SUPERSEDED);
 
         let (detached, mut summary) = tokio::select! {
             biased;
-            result = self.copy(&state, &inventory) => result?,
+            result = self.copy(&state, &wals, &inventory) => result?,
             () = self.superseded(&started) => bail!(SUPERSEDED),
         };
 
@@ -127,8 +134,13 @@ impl<P: Pin> Run<'_, P> {
     }
 
     /// Copies all data and returns the state of the backup.
-    async fn copy(&self, state: &State, inventory: &Inventory) -> Result<(State, Summary)> {
-        let TailWriter { runs, mut sizes, .. } = self.copy_tails(state).await?;
+    async fn copy(
+        &self,
+        state: &State,
+        wals: &[(PendingWal, &Store)],
+        inventory: &Inventory,
+    ) -> Result<(State, Summary)> {
+        let TailWriter { runs, mut sizes, .. } = self.copy_tails(state, wals).await?;
         let mut detached = state.clone();
         detached.detach(&runs, self.source.env().now_ms());
         let (reused, missing): (Vec<_>, Vec<_>) = objects::referenced(&detached, |key| state.refers_to(key))
@@ -149,15 +161,14 @@ impl<P: Pin> Run<'_, P> {
         Ok((detached, summary))
     }
 
-    async fn copy_tails(&self, state: &State) -> Result<TailWriter<'_>> {
-        let wals = wal::pending(state);
+    async fn copy_tails(&self, state: &State, wals: &[(PendingWal, &Store)]) -> Result<TailWriter<'_>> {
         // Fix all ends first, so that no WAL grows while another is copied.
-        let ranges = try_join_all(wals.iter().map(|wal| wal.locate(self.source))).await?;
+        let ranges = try_join_all(Vec::from_iter(wals.iter().map(|(wal, store)| wal.locate(store)))).await?;
         let mut writer = TailWriter::new(self.source, self.destination);
-        for (done, (wal, range)) in wals.iter().zip(ranges).enumerate() {
+        for (done, ((wal, store), range)) in wals.iter().zip(ranges).enumerate() {
             (self.progress)(&format!("copying write-ahead log {} of {}", done + 1, wals.len()));
             let is_stale = async || Ok(!self.is_pinned().await?);
-            let written = match wal.replay(self.source, &state.view(), range, is_stale).await? {
+            let written = match wal.replay(store, &state.view(), range, is_stale).await? {
                 Ok(tails) => writer.write(tails).await,
                 Err(damage) => Err(anyhow!(
                     "in the source, {damage}; rerun the backup once the cluster has committed or recovered this WAL"

@@ -1,12 +1,16 @@
 //! Collects what the sealed WALs of live sessions know beyond the archive.
 
+use bytes::Bytes;
 use headwater_metadata::{Session, State, StreamEpoch, StreamId};
 use headwater_store::recover::Replayed;
+use headwater_store::wal::METADATA_STREAM;
 use std::collections::BTreeSet;
 
 /// Committed changes that the archive may lack.
 #[derive(Default)]
 pub(super) struct Unarchived {
+    /// The recent segments of all sessions.
+    pub segments: Vec<Bytes>,
     /// The streams with records at epoch 1. Their `Open` did not wait for the archive.
     first_opens: BTreeSet<(Session, StreamId)>,
     /// Records of unknown streams are lost.
@@ -14,19 +18,33 @@ pub(super) struct Unarchived {
 }
 
 impl Unarchived {
-    /// Adds a group of a session's WAL.
-    pub fn push(&mut self, session: Session, group: &Replayed) {
+    /// Adds a group of a session's WAL. Returns false if the group may have lost a recent segment.
+    pub fn push(&mut self, session: Session, group: &Replayed) -> bool {
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
-        let mut streams = Vec::from_iter(records.iter().map(|record| (record.stream, record.epoch)));
-        match group {
-            Replayed::Records { .. } => {}
-            Replayed::Damaged { held: Some(held), .. } => {
-                streams.extend(held.iter().map(|extent| (extent.stream, extent.epoch)))
+        for record in records {
+            match record.stream {
+                // A slice would keep the whole group in memory.
+                METADATA_STREAM => self.segments.push(Bytes::copy_from_slice(&record.bytes)),
+                stream => self.note_record(session, stream, record.epoch),
             }
-            Replayed::Damaged { held: None, .. } => self.note_unknown_loss(),
         }
-        let first = streams.into_iter().filter(|(_, epoch)| *epoch == StreamEpoch(1));
-        self.first_opens.extend(first.map(|(stream, _)| (session, stream)));
+        match group {
+            Replayed::Records { .. } => true,
+            Replayed::Damaged { held: Some(held), .. } => {
+                held.iter().for_each(|extent| self.note_record(session, extent.stream, extent.epoch));
+                held.iter().all(|extent| extent.stream != METADATA_STREAM)
+            }
+            Replayed::Damaged { held: None, .. } => {
+                self.note_unknown_loss();
+                false
+            }
+        }
+    }
+
+    fn note_record(&mut self, session: Session, stream: StreamId, epoch: StreamEpoch) {
+        if epoch == StreamEpoch(1) {
+            self.first_opens.insert((session, stream));
+        }
     }
 
     /// Notes that a WAL has lost records of unknown streams.

@@ -3,6 +3,7 @@
 pub mod damage;
 pub mod objects;
 pub mod wal;
+pub mod wal_stores;
 
 use std::time::Duration;
 

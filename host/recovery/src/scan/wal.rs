@@ -3,79 +3,87 @@
 use super::damage::Damage;
 use anyhow::{Context, Result};
 use futures_util::TryStreamExt;
-use headwater_metadata::{Session, State, View, WalFormat, WalSeq};
+use headwater_metadata::{Session, State, View, WalFormat, WalSeq, WalStore};
 use headwater_node_stream::recover::offline::{TailReplay, WalTail};
 use headwater_store::recover::{Replayed, try_replay};
-use headwater_store::wal::peek;
 use headwater_store::wal::seal::{SealedLog, is_lost, seal};
-use headwater_store::{Store, layout};
+use headwater_store::wal::{peek, reaches};
+use headwater_store::{Kind, Store, layout};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for one step of a read, because WAL reads retry indefinitely.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The part of a session's WAL that may hold uncommitted records.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The part of a session's WAL that may hold uncommitted records. Its methods take the store that holds it.
+#[derive(Clone, PartialEq, Eq)]
 pub struct PendingWal {
     pub session: Session,
     /// Whether the state lacks the end of the session.
     pub is_live: bool,
+    /// Whether the session has open streams, or may have logged recent segments that the state lacks.
+    pub is_needed: bool,
+    /// Its separate WAL store.
+    pub location: Option<WalStore>,
     nonce: u128,
     format: WalFormat,
     trim: WalSeq,
 }
 
-/// The WALs of the live and unrecovered sessions that have open streams.
+/// The WALs that must not be missing.
 pub fn pending(state: &State) -> Vec<PendingWal> {
-    unrecovered(state).filter(|wal| wal.is_needed(state)).collect()
+    unrecovered(state).filter(|wal| wal.is_needed).collect()
 }
 
-/// The WALs that a restore would seal.
+/// The WALs that a restore would seal. It leaves a separate WAL store alone unless it needs it.
 pub fn unrecovered(state: &State) -> impl Iterator<Item = PendingWal> {
-    let live = state.sessions().filter_map(|live| {
-        let trim = state.progress(live.session)?.trim;
-        Some(PendingWal {
-            session: live.session,
-            is_live: true,
-            nonce: live.nonce,
-            format: live.info.wal,
-            trim,
-        })
+    let wal = move |session, is_live: bool, nonce, format, trim| {
+        let location = state.wal_store(session).cloned();
+        let is_needed = state.open_count(session) > 0 || (is_live && location.is_some());
+        PendingWal { session, is_live, is_needed, location, nonce, format, trim }
+    };
+    let live = state.sessions().filter_map(move |live| {
+        Some(wal(live.session, true, live.nonce, live.info.wal, state.progress(live.session)?.trim))
     });
-    let retired = state.unrecovered().map(|retired| PendingWal {
-        session: retired.session,
-        is_live: false,
-        nonce: retired.nonce,
-        format: retired.wal,
-        trim: retired.progress.trim,
-    });
-    live.chain(retired)
+    let retired = state
+        .unrecovered()
+        .map(move |ended| wal(ended.session, false, ended.nonce, ended.wal, ended.progress.trim));
+    live.chain(retired).filter(|wal| wal.is_needed || wal.location.is_none())
 }
 
 impl PendingWal {
-    /// Whether its session has open streams. Otherwise all its records are committed.
-    pub fn is_needed(&self, state: &State) -> bool {
-        state.open_count(self.session) > 0
+    /// The streams that are open in its session.
+    pub fn streams(&self, state: &State) -> BTreeSet<Arc<str>> {
+        state
+            .open_in(self.session)
+            .filter_map(|id| state.stream(id))
+            .map(|stream| stream.name.clone())
+            .collect()
     }
 
-    /// The damage if its directory is missing.
-    pub fn missing(&self, view: &View) -> Damage {
-        let open = view.open_in(self.session).filter_map(|id| view.stream(id));
-        Damage {
-            streams: open.map(|stream| stream.name.clone()).collect(),
-            ..self.damage("directory not found")
-        }
+    /// The damage if it is missing.
+    pub fn missing(&self, state: &State) -> Damage {
+        let reason = match &self.location {
+            Some(location) => {
+                format!("the WAL store {} has lost it, or the store is an older copy", location.url)
+            }
+            None => "directory not found".to_owned(),
+        };
+        Damage { streams: self.streams(state), ..self.damage(&reason) }
     }
 
-    /// Determines the range to replay. Returns `None` if the WAL's directory is missing.
+    /// Determines the range to replay. Returns `None` if the WAL is missing.
     pub async fn locate(&self, store: &Store) -> Result<Option<SealedLog>> {
+        if self.is_absent(store).await? {
+            return Ok(None);
+        }
         Ok(self.timeout(store, peek(store, self.session, self.nonce, self.format, self.trim)).await??)
     }
 
-    /// Seals the WAL. Returns `None` if its directory is lost, which fences its writer too.
+    /// Seals the WAL. Returns `None` if it is missing. The loss of a directory fences its writer too.
     pub async fn seal(&self, store: &Store, by: Session) -> Result<Option<SealedLog>> {
-        if is_lost(store, self.session, self.format).await? {
+        if self.is_absent(store).await? || is_lost(store, self.session, self.format).await? {
             return Ok(None);
         }
         let sealing = seal(store, self.session, self.nonce, self.format, self.trim, by);
@@ -83,6 +91,14 @@ impl PendingWal {
         let timed_out =
             || format!("timed out sealing the WAL of session {}; rerun the restore", self.session);
         Ok(Some(sealed.with_context(timed_out)??))
+    }
+
+    async fn is_absent(&self, store: &Store) -> Result<bool> {
+        if self.location.is_none() {
+            // The session may have ended before it recorded the WAL store that has its directory.
+            return Ok(!self.is_needed && self.format == WalFormat::Files && store.kind() != Kind::File);
+        }
+        Ok(!self.timeout(store, reaches(store, self.session, self.nonce, self.format, self.trim)).await??)
     }
 
     /// Passes each group of a range to `visit`.
@@ -134,7 +150,8 @@ impl PendingWal {
         Ok(Err(Damage { streams, ..first_loss.unwrap_or_else(|| self.damage("records are missing")) }))
     }
 
-    fn damage(&self, reason: &str) -> Damage {
+    /// Damage that affects no known stream.
+    pub fn damage(&self, reason: &str) -> Damage {
         let path = match self.format {
             WalFormat::Objects => layout::wal_of(self.session),
             WalFormat::Files => layout::log_folder(self.session),

@@ -1,0 +1,189 @@
+//! The part of a restore that checks, seals and commits the WALs.
+
+use super::unarchived::Unarchived;
+use crate::backup::TailWriter;
+use crate::scan::Progress;
+use crate::scan::damage::Damage;
+use crate::scan::wal::{self, PendingWal};
+use crate::scan::wal_stores::WalStores;
+use anyhow::{Context, Result, ensure};
+use headwater_metadata::{Session, State};
+use headwater_node_archive::{Archive, Extended};
+use headwater_store::Store;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What a restore gives up with the WALs in separate stores that it cannot read.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Loss {
+    /// Why they cannot be read. Empty if nothing is lost.
+    pub causes: BTreeSet<String>,
+    /// The streams that may have lost their last appends.
+    pub streams: BTreeSet<Arc<str>>,
+}
+
+/// The WALs of the old cluster.
+pub(super) struct Wals {
+    stores: WalStores,
+    /// The WAL directories that streams need and the shared store lacks.
+    pub missing: Vec<Damage>,
+    /// The sessions whose WAL in a separate store is given up, and the cause.
+    lost: BTreeMap<Session, String>,
+    is_older_copy: bool,
+}
+
+impl Wals {
+    /// The WALs of `state`, unchecked.
+    pub async fn open(store: &Store, state: &State) -> Wals {
+        let stores = WalStores::open(store, state).await;
+        Wals { stores, missing: Vec::new(), lost: BTreeMap::new(), is_older_copy: false }
+    }
+
+    /// Fails if a WAL could not be sealed, while the old cluster is still intact. Notes those that are missing.
+    pub async fn check(&mut self, archive: &Archive, state: &State) -> Result<()> {
+        for wal in Vec::from_iter(wal::unrecovered(state)) {
+            let store = match self.stores.find(&wal) {
+                Ok(store) => store,
+                Err(cause) => {
+                    self.lost.insert(wal.session, cause.to_owned());
+                    continue;
+                }
+            };
+            if wal.locate(store).await?.is_some() || !wal.is_needed {
+                continue;
+            }
+            if wal.location.is_none() {
+                self.missing.push(wal.missing(state));
+                continue;
+            }
+            // A cluster that still runs may have trimmed it.
+            let latest = archive.load().await?.state;
+            if wal::pending(&latest).contains(&wal) {
+                self.lost.insert(wal.session, absence(&wal, state));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives up all separate WAL stores. They have moved on, and the original cluster may still use them.
+    pub fn treat_as_older_copy(&mut self, state: &State) {
+        self.is_older_copy = true;
+        for wal in wal::unrecovered(state).filter(|wal| wal.location.is_some()) {
+            self.lost.insert(wal.session, "an older copy is restored without its WAL stores".to_owned());
+        }
+    }
+
+    /// Whether the store is an older copy.
+    pub fn is_older_copy(&self) -> bool {
+        self.is_older_copy
+    }
+
+    /// What is known to be lost.
+    pub fn loss(&self, state: &State) -> Loss {
+        let lost = wal::pending(state).into_iter().filter(|wal| self.lost.contains_key(&wal.session));
+        Loss {
+            causes: self.lost.values().cloned().collect(),
+            streams: lost.flat_map(|wal| wal.streams(state)).collect(),
+        }
+    }
+
+    /// Seals the WALs of the archive's final state, and returns it with the changes that only they hold.
+    pub async fn seal(
+        &mut self,
+        archive: &Archive,
+        state: State,
+        by: Session,
+        progress: Progress<'_>,
+    ) -> Result<State> {
+        self.lost.clear();
+        match self.is_older_copy {
+            true => self.treat_as_older_copy(&state),
+            false => self.stores.add(&state).await,
+        }
+        let (wals, mut unarchived) = (Vec::from_iter(wal::unrecovered(&state)), Unarchived::default());
+        for (done, wal) in wals.iter().enumerate() {
+            progress(&format!("sealing write-ahead log {} of {}", done + 1, wals.len()));
+            if !self.lost.contains_key(&wal.session)
+                && let Some(cause) = self.seal_one(wal, &state, by, &mut unarchived).await?
+                && wal.location.is_some()
+            {
+                self.lost.insert(wal.session, cause);
+            }
+        }
+        // Planted bug: see tests/simulation/workloads/planted.rs.
+        headwater_env::fail_point!("bug.skip_recent_segment", {
+            unarchived.segments.clear();
+        });
+        let extended = archive.extend(state, std::mem::take(&mut unarchived.segments)).await;
+        let Extended { mut state, has_gap } = extended
+            .context("cannot read the metadata in the WAL store; pass --older-copy to restore without it")?;
+        ensure!(
+            !has_gap || !self.lost.is_empty(),
+            "the WAL store is ahead of the store, which ends at log entry {}; rerun with --older-copy",
+            state.index()
+        );
+        unarchived.adopt(&mut state);
+        Ok(state)
+    }
+
+    /// Returns the cause if the WAL may have lost changes to the metadata.
+    async fn seal_one(
+        &self,
+        wal: &PendingWal,
+        state: &State,
+        by: Session,
+        unarchived: &mut Unarchived,
+    ) -> Result<Option<String>> {
+        let store = match self.stores.find(wal) {
+            Ok(store) => store,
+            Err(cause) => return Ok(Some(cause.to_owned())),
+        };
+        let Some(log) = wal.seal(store, by).await? else {
+            if wal.is_live {
+                unarchived.note_unknown_loss();
+            }
+            return Ok(Some(absence(wal, state)));
+        };
+        let mut is_intact = true;
+        // All that a session has logged or opened precedes its end in the metadata log.
+        if wal.is_live {
+            wal.scan(store, &log, |group| is_intact &= unarchived.push(wal.session, group)).await?;
+        }
+        Ok((!is_intact).then(|| wal.damage("changes to the metadata may be lost").to_string()))
+    }
+
+    /// Commits the WALs that are not lost, and starts new offset lineages at the resulting ends. Returns the
+    /// streams whose WAL is damaged.
+    pub async fn branch(
+        &self,
+        store: &Store,
+        state: &mut State,
+        progress: Progress<'_>,
+    ) -> Result<BTreeSet<Arc<str>>> {
+        progress("committing the write-ahead logs");
+        let (mut writer, mut discarded) = (TailWriter::new(store, store), BTreeSet::new());
+        for wal in wal::pending(state) {
+            if self.lost.contains_key(&wal.session) || state.open_count(wal.session) == 0 {
+                continue;
+            }
+            let source = self.stores.get(&wal)?;
+            let range = wal.locate(source).await?;
+            match wal.replay(source, &state.view(), range, async || Ok(false)).await? {
+                Ok(tails) => writer.write(tails).await?,
+                // A copy of a running store is not atomic. Its streams end earlier, which the new lineage covers.
+                Err(damage) => {
+                    progress(&format!("discarding the records of {}: {}", damage.object, damage.reason));
+                    discarded.extend(wal.streams(state));
+                }
+            }
+        }
+        state.detach(&writer.runs, store.env().now_ms());
+        state.branch(store.env().entropy.u64());
+        Ok(discarded)
+    }
+}
+
+fn absence(wal: &PendingWal, state: &State) -> String {
+    Damage { streams: BTreeSet::new(), ..wal.missing(state) }.to_string()
+}
