@@ -4,6 +4,8 @@
 //! stream exists with at least the bytes that were seen until its delete is sent, and a deleted one stays
 //! deleted.
 
+mod loss;
+
 use crate::eventually;
 use crate::http::{Client, Response, TimedOut};
 use crate::node::held;
@@ -13,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 const WRITERS: usize = 3;
 /// Attempts of a create or delete, each at a different node.
@@ -27,6 +30,16 @@ struct Knowledge {
     sent: String,
     delete_sent: bool,
     deleted: bool,
+    /// The requests that changed the stream, by method.
+    changes: BTreeMap<String, Change>,
+}
+
+/// An acknowledged change.
+#[derive(Clone, Debug)]
+struct Change {
+    sent: Instant,
+    acknowledged: Instant,
+    offset: Option<String>,
 }
 
 impl Knowledge {
@@ -102,12 +115,18 @@ impl Churn {
         self.shared.stopped.store(true, Relaxed);
     }
 
-    /// Stops the workload and compares the node at `base` with everything that clients saw.
-    pub async fn verify(&mut self, base: &str) -> Result<()> {
+    /// Stops the workload and waits for its last requests.
+    pub async fn finish(&mut self) -> Result<()> {
         self.stop();
         while let Some(task) = self.tasks.join_next().await {
             task?;
         }
+        Ok(())
+    }
+
+    /// Stops the workload and compares the node at `base` with everything that clients saw.
+    pub async fn verify(&mut self, base: &str) -> Result<()> {
+        self.finish().await?;
         let shared = &self.shared;
         let mut streams = held(&shared.streams).clone();
         streams.retain(|_, known| known.content.is_some());
@@ -179,10 +198,15 @@ impl Shared {
 
     /// Sends one request and records its response. Fails if the outcome is unknown.
     async fn request(&self, method: &str, base: &str, name: &str, body: &str) -> Result<()> {
-        let before = self.update(name, |known| known.clone());
+        let (before, sent) = (self.update(name, |known| known.clone()), Instant::now());
         let request = self.client.request(method, format!("{base}{name}")).content_type("text/plain");
         let response = request.body(body.to_owned()).follow().await?;
         ensure!(!matches!(response.status.as_u16(), 502..=504), "{}", response.describe());
+        if matches!(response.status.as_u16(), 201 | 204) {
+            let offset = response.next_offset().map(str::to_owned);
+            let change = Change { sent, acknowledged: Instant::now(), offset };
+            self.update(name, |known| known.changes.insert(method.to_owned(), change));
+        }
         let observed = implied_content(method, &response, &before)
             .and_then(|content| self.update(name, |known| known.observe(&before, content)));
         if let Err(violation) = observed {

@@ -1,11 +1,14 @@
 //! `headwater restore` on real processes. The simulation covers survivors, crashes and damage.
 
+use super::backup::headwater;
 use anyhow::{Result, ensure};
 use headwater_harness::churn::Churn;
 use headwater_harness::load::{Load, Shape};
+use headwater_harness::postgres::{self, Postgres};
 use headwater_harness::{
     Cluster, Node, Store, eventually, files_below, placed_stream, reads_everywhere, run,
 };
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Output;
 use std::time::Duration;
@@ -98,5 +101,51 @@ fn restore_is_suggested_and_needs_confirmation() {
         ensure!(report.contains("headwater serve"), "{report}");
         cluster.start_all().await?;
         reads_everywhere(&cluster, "/a", b"first of /a\n").await
+    });
+}
+
+#[test]
+fn verify_backup_and_restore_read_a_wal_store_in_postgres() {
+    run(async {
+        let database = Postgres::start().await?;
+        let builder = || headwater_harness::cluster!().nodes(1).slow_eviction();
+        let cluster = builder().each(database.as_wal_store("wal")).start().await?;
+        let (node, copy, env) = (cluster.node(1), builder().prepare().await?, database.environment());
+        placed_stream(&cluster, node, "/a").await?;
+        let admin = node.admin();
+        headwater(0, &["backup", "--to", copy.store_url(), "--admin", admin.base()], &env).await?;
+        placed_stream(&cluster, node, "/b").await?;
+        cluster.kill_all().await?;
+        node.wipe()?;
+
+        let verify = ["verify", "--store", cluster.store_url()];
+        headwater(0, &verify, &env).await?;
+        let (_, refusal) = headwater(1, &["verify", "--store", &database.url("wal")], &env).await?;
+        ensure!(refusal.contains("is a WAL store"), "{refusal}");
+        // The database moves to another address.
+        let moved = database.copy().await?;
+        database.stop().await?;
+        let (url, before) = (moved.url("wal"), store_contents(&cluster)?);
+        let (verified, restored) =
+            tokio::try_join!(headwater(1, &verify, &env), node.restore(&["--yes"], ""))?;
+        for refusal in [verified.1, expect_exit(restored, 1)?] {
+            ensure!(refusal.contains("--wal-store") && refusal.contains("--allow-missing-wals"), "{refusal}");
+            ensure!(!refusal.contains(postgres::PASSWORD), "{refusal}");
+        }
+        let plan = node.restore(&["--dry-run", "--allow-missing-wals", "--json"], "").await?;
+        let plan: Value = serde_json::from_slice(&plan.stdout)?;
+        ensure!(plan["loss"]["streams"][0] == json!("/a"), "{plan}");
+        ensure!(store_contents(&cluster)? == before, "the store was changed");
+
+        headwater(0, &[&verify[..], &["--wal-store", &url]].concat(), &env).await?;
+        node.configure(moved.as_wal_store("wal"));
+        let (original, backup) =
+            tokio::try_join!(node.restore(&["--yes"], ""), copy.node(1).restore(&["--yes"], ""))?;
+        expect_exit(original, 0)?;
+        expect_exit(backup, 0)?;
+        tokio::try_join!(cluster.start_all(), copy.start_all())?;
+        reads_everywhere(&cluster, "/a", b"first of /a\n").await?;
+        reads_everywhere(&cluster, "/b", b"first of /b\n").await?;
+        reads_everywhere(&copy, "/a", b"first of /a\n").await
     });
 }

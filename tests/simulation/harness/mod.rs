@@ -318,9 +318,14 @@ impl Cluster {
         self.running[&node].resume();
     }
 
+    /// SIGTERM.
+    pub fn signal_stop(&self, node: u64) {
+        self.running[&node].stop.notify_one();
+    }
+
     /// Shuts the node down gracefully and returns its exit code.
     pub async fn stop(&mut self, node: u64) -> Exit {
-        self.running[&node].stop.notify_one();
+        self.signal_stop(node);
         self.wait_for_exit(node).await.unwrap()
     }
 

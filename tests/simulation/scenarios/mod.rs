@@ -34,6 +34,7 @@ mod producers;
 mod pruning;
 mod readiness;
 mod reads;
+mod recent_segments;
 mod relays;
 mod removal;
 mod repairs;

@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// Expects a restore of node 9 to fail without changing anything, and returns its error.
-    async fn failed_restore(&mut self) -> Result<String> {
+    pub(super) async fn failed_restore(&mut self) -> Result<String> {
         let before = self.stored("").await;
         let error = self.restore(9).await.err().context("the restore succeeded")?;
         ensure!(self.stored("").await == before, "the store was changed before: {error:#}");

@@ -6,6 +6,8 @@
 //! Survivors may serve stale reads, so the old clients stay with them until they have exited. Meanwhile new
 //! clients use the restored cluster.
 
+pub mod wal_stores;
+
 use super::chaos::{Options, Report, report_of, wal_of};
 use crate::harness::{Cluster, CrashPoint, Wal, client_url, machine, until};
 use anyhow::{Context, Result, ensure};
@@ -15,7 +17,7 @@ use headwater_harness::chaos::Random;
 use headwater_harness::churn::Churn;
 use headwater_harness::load::{Load, Shape};
 use headwater_node::Exit;
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_store::testing::{Fault, Faults, Gate, Op};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -58,6 +60,8 @@ struct Simulation {
     hidden: watch::Sender<Vec<String>>,
     /// One for each generation of the cluster.
     churns: Vec<Churn>,
+    /// The faults of each separate WAL store. Empty if there is none.
+    wal_faults: Vec<Faults>,
 }
 
 impl Simulation {
@@ -80,7 +84,16 @@ impl Simulation {
             cluster.world.delay("client", &name, Duration::from_millis(10 + random.below(30)));
         }
         let hosts = [1, 2, 3].map(|node| Host { node, machine: node });
-        Simulation { seed, bug, cluster, random, hosts, hidden: watch::Sender::default(), churns: Vec::new() }
+        Simulation {
+            seed,
+            bug,
+            cluster,
+            random,
+            hosts,
+            hidden: watch::Sender::default(),
+            churns: Vec::new(),
+            wal_faults: Vec::new(),
+        }
     }
 
     async fn run(mut self) -> Result<()> {
@@ -92,10 +105,11 @@ impl Simulation {
         for generation in 0..1 + usize::from(self.random.below(4) == 0) {
             self.make_store_flaky();
             self.churns[generation].wait_for_deletes(3).await?;
+            self.upset_wal_stores().await?;
             self.disturb().await?;
             self.lose_and_restore().await?;
         }
-        self.cluster.faults.clear();
+        self.clear_faults();
         self.churns[self.churns.len() - 1].wait_for_deletes(1).await?;
         self.churns.iter().for_each(Churn::stop);
         let base = client_url(self.hosts[2].machine);
@@ -125,10 +139,16 @@ impl Simulation {
         Duration::from_millis(self.random.below(limit))
     }
 
-    async fn start(&mut self, host: Host) -> Result<()> {
+    /// Plants the bug in the node's next process.
+    fn plant_bug(&self, node: u64) {
         if let Some(bug) = self.bug {
-            self.cluster.fail_point(host.node, bug, "error");
+            self.cluster.fail_point(node, bug, "error");
         }
+    }
+
+    async fn start(&mut self, host: Host) -> Result<()> {
+        self.plant_bug(host.node);
+        self.choose_wal_store();
         let mut config = self.cluster.config(host.node);
         config.advertise = Some(client_url(host.machine));
         self.cluster
@@ -151,17 +171,28 @@ impl Simulation {
         Ok(())
     }
 
-    /// Replaces the store's faults with occasional errors, which also affect the restore.
+    /// The faults of the main store, and then those of the WAL stores.
+    fn all_faults(&self) -> Vec<Faults> {
+        std::iter::once(&self.cluster.faults).chain(&self.wal_faults).cloned().collect()
+    }
+
+    fn clear_faults(&self) {
+        self.all_faults().iter().for_each(Faults::clear);
+    }
+
+    /// Replaces the faults of all stores with occasional errors, which also affect the restore.
     fn make_store_flaky(&mut self) {
-        self.cluster.faults.clear();
-        for (op, prefix, fault) in [
-            (Op::Put, "", Fault::Unavailable),
-            (Op::Put, "", Fault::AnswerLost),
-            (Op::Put, "meta/", Fault::DoneThenConflict),
-            (Op::Put, "meta/", Fault::Conflict),
-            (Op::Get, "", Fault::Unavailable),
-        ] {
-            self.cluster.faults.one_in(7 + self.random.below(40), op, prefix, fault);
+        self.clear_faults();
+        for (faults, prefix) in self.all_faults().into_iter().zip(["meta/", "wal/", "wal/"]) {
+            for (op, prefix, fault) in [
+                (Op::Put, "", Fault::Unavailable),
+                (Op::Put, "", Fault::AnswerLost),
+                (Op::Put, prefix, Fault::DoneThenConflict),
+                (Op::Put, prefix, Fault::Conflict),
+                (Op::Get, "", Fault::Unavailable),
+            ] {
+                faults.one_in(7 + self.random.below(40), op, prefix, fault);
+            }
         }
     }
 
@@ -253,6 +284,7 @@ impl Simulation {
     async fn restore(&mut self, crashes: &[CrashPoint]) -> Result<()> {
         let (target, node) = (machine(self.hosts[0].machine), self.hosts[0].node);
         for &point in crashes {
+            self.plant_bug(node);
             let plan = self.cluster.plan_restore(&target, node).await.context("planning the restore")?;
             let interrupted = self.cluster.crash_restore(plan, point).await;
             self.log(&format!("restore interrupted={interrupted} at {point:?}"));
@@ -264,6 +296,7 @@ impl Simulation {
                 self.cluster.erase(&target);
             }
         }
+        self.plant_bug(node);
         let plan = self.cluster.plan_restore(&target, node).await.context("planning the restore")?;
         self.cluster.run_restore(plan).await.context("running the restore")
     }

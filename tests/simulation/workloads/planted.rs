@@ -4,7 +4,7 @@
 //! feature. The workloads are those that `seeds.rs` runs, where the same seeds pass.
 
 use super::chaos::{Options, wal_of};
-use super::seeds::{ANY_NODE, CHAOS, CONSTRAINTS, DISASTER, WRONG_STORE, Workload};
+use super::seeds::{ANY_NODE, CHAOS, CONSTRAINTS, DISASTER, WAL_STORES, WRONG_STORE, Workload};
 use crate::harness::Wal;
 
 const LOST_APPEND: &str = "acknowledged and lost";
@@ -66,6 +66,16 @@ fn finds_a_create_acknowledged_before_it_is_archived() {
 #[test]
 fn finds_a_delete_acknowledged_before_it_is_archived() {
     assert_found(DISASTER, "bug.skip_archive", Wal::Files, 8, "deleted and back");
+}
+
+#[test]
+fn finds_a_first_open_that_restore_does_not_adopt() {
+    assert_found(WAL_STORES, "bug.skip_adoption", Wal::Objects, 1, "acknowledged and lost: an append");
+}
+
+#[test]
+fn finds_recent_segments_that_restore_ignores() {
+    assert_found(WAL_STORES, "bug.skip_recent_segment", Wal::Objects, 1, "acknowledged and lost: the stream");
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub struct Workload {
 pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
 pub const ANY_NODE: Workload = Workload { simulate: any_node::simulate, test: "a_few_any_node_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
+pub const WAL_STORES: Workload =
+    Workload { simulate: disaster::wal_stores::simulate, test: "a_few_wal_store_disasters_pass" };
 pub const CONSTRAINTS: Workload =
     Workload { simulate: constraints::simulate, test: "a_few_constrained_seeds_pass" };
 pub const WRONG_STORE: Workload =
@@ -82,6 +84,11 @@ fn a_few_disasters_pass() {
 }
 
 #[test]
+fn a_few_wal_store_disasters_pass() {
+    run_here(WAL_STORES, seeds(1, 3));
+}
+
+#[test]
 fn a_few_constrained_seeds_pass() {
     run_here(CONSTRAINTS, seeds(1, 2));
 }
@@ -130,6 +137,12 @@ fn many_any_node_seeds_pass() {
 #[ignore = "long"]
 fn many_disasters_pass() {
     run_in_parallel(DISASTER, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_wal_store_disasters_pass() {
+    run_in_parallel(WAL_STORES, seeds(1, 500));
 }
 
 #[test]
