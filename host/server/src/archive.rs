@@ -42,6 +42,15 @@ pub fn run(parts: Arc<Components>, archive: Archive) -> impl Future<Output = ()>
     }
 }
 
+/// Archives the local view before the node exits, so that its WAL store holds nothing that a restore needs.
+pub async fn flush(parts: &Components) {
+    if parts.store.own_wal_store().is_some()
+        && let Err(error) = parts.metadata.archive(parts.metadata.view().index()).await
+    {
+        tracing::warn!(%error, "exiting before the latest changes are archived; a restore needs the WAL store");
+    }
+}
+
 /// Runs a startup step that needs other nodes, and names `headwater restore` if it takes long.
 pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T {
     let mut step = Box::pin(step);

@@ -5,11 +5,12 @@
 
 use super::addresses::advertise;
 use super::session::register;
-use super::{Components, NodeError, Phase, policy_sync, store_check, wal_store};
+use super::{Components, NodeError, Phase, archive, policy_sync, store_check, wal_store};
 use headwater_env::Listener;
 use headwater_env::task::critical;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
 use headwater_node_api::Exit;
+use headwater_node_archive::{Archive, log_recent};
 use headwater_node_control as control;
 use headwater_node_stream::Streams;
 use headwater_raft::{ConsistencyStatus, Fatal, StoreHealth};
@@ -131,6 +132,7 @@ pub async fn serve(
             }
             tasks.shutdown().await;
             shut_down(parts, &streams, session, &mut front, until).await;
+            archive::flush(parts).await;
             return Ok(Exit::Done);
         };
         tasks.shutdown().await;
@@ -138,6 +140,7 @@ pub async fn serve(
             tracing::error!(%error, "a store has lost data; committing the open streams and exiting");
             let until = parts.env.clock.monotonic() + RESCUE_TIMEOUT;
             shut_down(parts, &streams, session, &mut front, Some(until)).await;
+            archive::flush(parts).await;
         }
         parts.phase.send_replace(Phase::Registering);
         abandon_streams(parts).await;
@@ -198,6 +201,8 @@ async fn start_serving(
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
     if parts.store.own_wal_store().is_some() {
         let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
+        let archive = Archive::new(&parts.store, cluster);
+        tasks.spawn(log_recent(&archive, parts.metadata.clone(), streams.wal().clone()));
         tasks.spawn(store_check::position::record_wal(
             parts.env.clone(),
             data,
