@@ -149,3 +149,24 @@ fn verify_backup_and_restore_read_a_wal_store_in_postgres() {
         reads_everywhere(&copy, "/a", b"first of /a\n").await
     });
 }
+
+#[test]
+fn a_running_node_leaves_no_gap_in_a_database_that_went_back_in_time() {
+    run(async {
+        let database = Postgres::start().await?;
+        let builder = headwater_harness::cluster!().nodes(1).slow_eviction();
+        let cluster = builder.each(database.as_store("main")).start().await?;
+        let (node, client) = (cluster.node(1), cluster.client());
+        client.create(node.url("/kept")).await?;
+        let older = database.copy().await?;
+        client.create(node.url("/lost")).await?;
+        database.replace_with(&older).await?;
+        // The node may exit before it responds.
+        let created = client.put(node.url("/later")).send().await;
+        ensure!(!created.is_ok_and(|response| response.status.is_success()), "the create was acknowledged");
+        let verify = ["verify", "--store", &database.url("main")];
+        let (report, _) = headwater(0, &verify, &database.environment()).await?;
+        ensure!(report.contains(": 1 stream,"), "{report}");
+        Ok(())
+    });
+}
