@@ -175,6 +175,7 @@ impl Frontend {
 
     pub(crate) async fn respond(self, sender: Sender, request: Request<Source>) -> Response<Body> {
         let (head, body) = request.into_parts();
+        let is_batched = matches!(body, Source::Received(_));
         let id = response::request_id(&head.headers, || self.shared.next_id());
         let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
         let deadline = observation.started + self.timeout(sender, &head.headers);
@@ -231,7 +232,10 @@ impl Frontend {
         if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
             access::protect(auth, &self.shared.env.clock, credential, &mut response);
         }
-        response::finish(&mut response, id);
+        // The forwarding node adds the same headers.
+        if !is_batched {
+            response::finish(&mut response, id);
+        }
         if let Some(allowed) = self.shared.settings.cors_origins.as_ref().filter(|_| sender == Sender::Client)
         {
             cors::restrict(allowed, &head.headers, response.headers_mut());

@@ -88,7 +88,7 @@ enum State {
     /// Complete, but not admitted to the memory budget.
     Received(Bytes),
     /// Buffered, with its share of the memory budget.
-    Memory(Bytes, OwnedSemaphorePermit),
+    Memory(Bytes, #[expect(dead_code, reason = "released on drop")] OwnedSemaphorePermit),
     /// Forwarded or absent.
     Gone,
 }
