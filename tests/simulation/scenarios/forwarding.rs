@@ -177,6 +177,21 @@ fn appends_in_flight_to_an_owner_that_dies_are_not_sent_again() {
 }
 
 #[test]
+fn a_stopping_owner_finishes_the_appends_of_a_channel() {
+    scenario(async |cluster| {
+        start(cluster, 30).await?;
+        cluster.fail_point(OWNER, "stream.append.submitted", "sleep:3000");
+        let client = cluster.client();
+        let stop = async {
+            sleep_ms(100).await;
+            cluster.stop(OWNER).await
+        };
+        tokio::join!(client.append_once(url(ENTRY, "/s"), "x"), stop).0?;
+        cluster.expect_content("/s", "first,x").await
+    });
+}
+
+#[test]
 fn a_silent_owner_is_given_up() {
     scenario(async |cluster| {
         start(cluster, 60).await?;

@@ -356,12 +356,13 @@ fn stopping_node_completes_forwarded_requests() {
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(2).await;
         let mut append = connect(&cluster, 2).await;
-        let head = "POST /a HTTP/1.1\r\nhost: n2\r\ncontent-type: text/plain\r\nconnection: close\r\ncontent-length: 1\r\n\r\n";
+        // Without a length, the request reaches the owner before its body.
+        let head = "POST /a HTTP/1.1\r\nhost: n2\r\ncontent-type: text/plain\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
         append.write_all(head.as_bytes()).await.expect("write failed");
         until(|| cluster.parts(1).frontend.counters().relayed_here == 1).await;
         let body = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
-            finish_request(append, "y").await
+            finish_request(append, "1\r\ny\r\n0\r\n\r\n").await
         };
         let (response, _) = tokio::join!(body, cluster.stop(1));
         // The stream has moved to the other node by then.

@@ -49,10 +49,8 @@ fn from_version_16_only_a_wake_event_needs_no_token() {
         cluster.start_secured(&[]).await?;
         let root = cluster.open_secured(&["/s", "/wake", "/job"]).await?.text;
         // The owner of `/job` sends its events to the owner of `/wake`.
-        cluster.kill(ENTRY);
-        let mut config = cluster.config(ENTRY);
-        config.slots = 1;
-        cluster.try_start(config).await?;
+        let node = format!("/admin/nodes/{ENTRY}");
+        cluster.call_admin(OWNER, ADMIN_TOKEN, "POST", &node, r#"{ "slots": 1 }"#).await?.expect(200)?;
         let (cluster, transfer) = (&*cluster, json!({ "stream": "/job", "to": ENTRY }).to_string());
         eventually("the transfer to start", || async {
             sleep_ms(100).await;
