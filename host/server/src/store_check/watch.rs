@@ -8,6 +8,7 @@ use crate::Components;
 use headwater_metadata::{WalFormat, WalSeq};
 use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
@@ -22,14 +23,21 @@ pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
     if !has_objects || !store.keeps_anchors() {
         return pending().await;
     }
-    let mut end = streams.wal().durable();
-    loop {
+    // A round that fails leaves its position for the next, so the last one before an outage is among them.
+    let mut unchecked = BTreeSet::new();
+    let mut newest = streams.wal().durable();
+    'rounds: loop {
         parts.env.clock.sleep(WAL_INTERVAL).await;
-        let next = streams.wal().durable();
-        match has_lost(parts, streams, end).await {
-            Ok(true) => break,
-            Ok(false) => end = next,
-            Err(why) => tracing::debug!(%why, "failed to look for the newest WAL group"),
+        unchecked.insert(std::mem::replace(&mut newest, streams.wal().durable()));
+        while let Some(end) = unchecked.first().copied() {
+            match has_lost(parts, streams, end).await {
+                Ok(true) => break 'rounds,
+                Ok(false) => unchecked.remove(&end),
+                Err(why) => {
+                    tracing::debug!(%why, "failed to look for a durable WAL group");
+                    break;
+                }
+            };
         }
     }
     let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
