@@ -64,10 +64,6 @@ impl Store {
 
     /// Whether the directory of a file WAL exists, sealed or not.
     pub async fn has_wal_directory(&self, session: Session) -> bool {
-        let paths = [layout::log_folder(session), layout::sealed_folder(session)];
-        let [Some(live), Some(sealed)] = paths.map(|path| self.file_path(&path)) else { return false };
-        let disk = self.env().disk.clone();
-        let opened = self.env().blocking(move || folder::open_either(&*disk, &live, &sealed).map(drop)).await;
-        !opened.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        !folder::is_gone(&self.env().blocking(folder::opener(self, session)).await)
     }
 }

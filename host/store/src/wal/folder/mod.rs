@@ -16,7 +16,7 @@ mod seal;
 mod segment;
 mod writer;
 
-pub(crate) use peek::{open_either, peek};
+pub(crate) use peek::{is_gone, opener, peek};
 pub(crate) use read::{reaches, read};
 pub(crate) use seal::{delete, seal};
 pub(super) use writer::FolderLog;

@@ -11,8 +11,25 @@ use headwater_metadata::Session;
 use std::io;
 use std::path::Path;
 
-/// Opens a WAL directory under its current name.
-pub(crate) fn open_either(disk: &dyn Disk, live: &Path, sealed: &Path) -> io::Result<Box<dyn Folder>> {
+/// Returns a blocking call that opens a WAL directory under its current name. A bucket has none.
+pub(crate) fn opener(
+    store: &Store,
+    session: Session,
+) -> impl Fn() -> io::Result<Box<dyn Folder>> + Clone + Send + use<> {
+    let paths = [layout::log_folder(session), layout::sealed_folder(session)];
+    let (disk, paths) = (store.env().disk.clone(), paths.map(|path| store.file_path(&path)));
+    move || match &paths {
+        [Some(live), Some(sealed)] => open_either(&*disk, live, sealed),
+        _ => Err(io::ErrorKind::NotFound.into()),
+    }
+}
+
+/// Whether [`opener`] found no directory. Other errors do not show that.
+pub(crate) fn is_gone(opened: &io::Result<Box<dyn Folder>>) -> bool {
+    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+fn open_either(disk: &dyn Disk, live: &Path, sealed: &Path) -> io::Result<Box<dyn Folder>> {
     for path in [sealed, live] {
         match disk.open_folder(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -31,13 +48,11 @@ pub(crate) async fn peek(
     from: u64,
 ) -> Result<Option<u64>, StoreError> {
     let failed = |reason| StoreError::Failed { what: format!("read the WAL of session {session}"), reason };
-    let path =
-        |key| store.file_path(&key).ok_or_else(|| failed("a file WAL requires a file:// store".into()));
-    let (live, sealed) = (path(layout::log_folder(session))?, path(layout::sealed_folder(session))?);
+    let sealed = store.file_path(&layout::sealed_folder(session));
+    let sealed = sealed.ok_or_else(|| failed("a file WAL requires a file:// store".into()))?;
     let env = store.env();
     let scan = async {
-        let (disk, renamed) = (env.disk.clone(), sealed.clone());
-        let folder = env.blocking(move || open_either(&*disk, &live, &renamed)).await?;
+        let folder = env.blocking(opener(store, session)).await?;
         let end = read::end(store, folder.into(), session, nonce, from).await?;
         let disk = env.disk.clone();
         io::Result::Ok(env.blocking(move || read_end(&*disk, &sealed)).await?.unwrap_or(end))

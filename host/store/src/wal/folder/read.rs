@@ -4,7 +4,7 @@
 //! retried. A block is skipped only if it fails repeatedly while the disk still accepts writes: a bad sector
 //! will not recover, and the rest of the WAL must still be replayed.
 
-use super::peek::open_either;
+use super::peek::{is_gone, opener};
 use super::segment::{Group, check_versions, groups};
 use super::{ALIGN, SEGMENT, SPARE, name, parse_name};
 use crate::layout;
@@ -23,23 +23,9 @@ use std::sync::Arc;
 /// Attempts, over about five seconds, before data counts as unreadable.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// Opens a WAL directory, sealed or not. A bucket has none.
-async fn open_folder(store: &Store, session: Session) -> io::Result<Box<dyn Folder>> {
-    let paths = [layout::log_folder(session), layout::sealed_folder(session)];
-    let [Some(live), Some(sealed)] = paths.map(|path| store.file_path(&path)) else {
-        return Err(io::ErrorKind::NotFound.into());
-    };
-    let disk = store.env().disk.clone();
-    retry(store, move || open_either(&*disk, &live, &sealed)).await
-}
-
-fn is_gone(opened: &io::Result<Box<dyn Folder>>) -> bool {
-    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-}
-
 /// Whether the directory exists and its groups go on until `end`. Replay reports unreadable ones.
 pub(crate) async fn reaches(store: &Store, session: Session, nonce: u128, end: u64) -> bool {
-    let opened = open_folder(store, session).await;
+    let opened = retry(store, opener(store, session)).await;
     let is_present = !is_gone(&opened);
     let Ok(folder) = opened else { return is_present };
     let Ok(mut reader) = SegmentReader::new(store, folder.into(), session, nonce, end).await else {
@@ -52,11 +38,11 @@ pub(crate) async fn reaches(store: &Store, session: Session, nonce: u128, end: u
 /// Streams the groups of a sealed WAL. Anything written past the end marker is ignored.
 pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group> {
     let SealedLog { session, nonce, from, end, .. } = *log;
-    let open = async move {
-        let folder = store.confirm_loss_with_retry(|| open_folder(store, session), is_gone).await.ok()?;
+    let reader = async move {
+        let folder = store.confirm_loss_with_retry(|| retry(store, opener(store, session)), is_gone).await.ok()?;
         SegmentReader::new(store, folder.into(), session, nonce, from.0).await.ok()
     };
-    let files = stream::once(open).flat_map(|reader| {
+    let files = stream::once(reader).flat_map(|reader| {
         stream::unfold(reader, |reader| async {
             let mut reader = reader?;
             Some((reader.step().await?, Some(reader)))
