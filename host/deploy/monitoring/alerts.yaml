@@ -109,6 +109,20 @@ groups:
         annotations:
           summary: "The store rejects writes from {{ $labels.instance }} for lack of space"
           description: Add space, or delete or trim streams.
+      - alert: HeadwaterWalStoreFailing
+        expr: headwater_wal_store_failing == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Requests from {{ $labels.instance }} to its WAL store are failing"
+          description: Run `headwater doctor` to see the WAL store and its error.
+      - alert: HeadwaterWalStoreFull
+        expr: headwater_wal_store_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The WAL store rejects writes from {{ $labels.instance }} for lack of space"
+          description: Add space to the WAL store.
       - alert: HeadwaterSlowWalFlushes
         expr: histogram_quantile(0.99, rate(headwater_wal_flush_duration_seconds_bucket[5m])) > 1
         for: 10m

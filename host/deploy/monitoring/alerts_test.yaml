@@ -185,14 +185,18 @@ tests:
     interval: 1m
     input_series:
       - { series: 'headwater_store_failing{job="headwater",instance="a"}', values: '0 0 1x10 0x10' }
+      - { series: 'headwater_wal_store_failing{job="headwater",instance="a"}', values: '0 0 1x10 0x10' }
       - { series: 'headwater_store_full{job="headwater",instance="b"}', values: '0 0 1x10 0x10' }
+      - { series: 'headwater_wal_store_full{job="headwater",instance="b"}', values: '0 0 1x10 0x10' }
     promql_expr_test:
       - { expr: *firing, eval_time: 2m, exp_samples: [] }
       - expr: *firing
         eval_time: 3m
         exp_samples:
           - { labels: '{alertname="HeadwaterStoreFailing",job="headwater",instance="a"}', value: 1 }
+          - { labels: '{alertname="HeadwaterWalStoreFailing",job="headwater",instance="a"}', value: 1 }
           - { labels: '{alertname="HeadwaterStoreFull",job="headwater",instance="b"}', value: 1 }
+          - { labels: '{alertname="HeadwaterWalStoreFull",job="headwater",instance="b"}', value: 1 }
       - { expr: *firing, eval_time: 13m, exp_samples: [] }
 
   - name: slow flushes

@@ -96,8 +96,13 @@ fn the_dashboard_queries_are_valid() {
 #[test]
 fn promtool_accepts_a_scrape_that_has_every_metric_in_use() {
     run(async {
-        // With TLS and a peer, so that their metrics exist.
-        let cluster = cluster!().nodes(2).tls().slow_eviction().start().await?;
+        // With TLS, a peer and a WAL store, so that their metrics exist.
+        let builder = cluster!().nodes(2).tls().slow_eviction().each(|settings| {
+            settings
+                .args
+                .extend(["--wal-store".to_owned(), format!("{}-wal", settings.store.trim_end_matches('/'))]);
+        });
+        let cluster = builder.start().await?;
         let leader = cluster.node(cluster.leader().await?);
         placed_stream(&cluster, leader, "/a").await?;
         let response = leader.admin().get("/metrics").await?.expect(200)?;
