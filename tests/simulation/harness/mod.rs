@@ -15,6 +15,7 @@ pub use client::{Response, admin_url, client_url};
 pub use executor::{run, run_isolated};
 pub use restore::CrashPoint;
 pub use store_copy::StoreLocation;
+pub use wal_store::WalStore;
 pub use webhooks::WEBHOOK_ADDRESS;
 pub use writer::Writer;
 

@@ -22,6 +22,13 @@ pub struct WalStore {
     wal: Wal,
 }
 
+impl WalStore {
+    /// For a node that has it as `--store`.
+    pub fn location(&self) -> StoreLocation {
+        StoreLocation { objects: self.objects.clone(), root: self.root.clone() }
+    }
+}
+
 /// The WAL stores of a cluster.
 #[derive(Default)]
 pub struct WalStores {

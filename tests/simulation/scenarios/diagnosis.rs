@@ -43,12 +43,12 @@ async fn expect(cluster: &Cluster, node: u64, holds: impl Fn(&[String]) -> bool)
     result.with_context(|| format!("node {node} reports {last:?}"))?
 }
 
-async fn expect_named(cluster: &Cluster, node: u64, expected: &[&str]) -> Result<()> {
+pub(super) async fn expect_named(cluster: &Cluster, node: u64, expected: &[&str]) -> Result<()> {
     let all = |found: &[String]| expected.iter().all(|code| found.iter().any(|it| it == code));
     expect(cluster, node, all).await.with_context(|| format!("expected {expected:?}"))
 }
 
-async fn expect_healthy(cluster: &Cluster) -> Result<()> {
+pub(super) async fn expect_healthy(cluster: &Cluster) -> Result<()> {
     let nodes = cluster.running().into_iter().map(|node| expect(cluster, node, <[String]>::is_empty));
     futures_util::future::try_join_all(nodes).await.map(drop).context("expected no problems")
 }

@@ -54,6 +54,7 @@ mod transfers;
 mod uploads;
 mod versions;
 mod wal;
+mod wal_store;
 
 use crate::harness::{Cluster, Wal, run};
 use anyhow::Result;

@@ -11,7 +11,7 @@ const COPY: &str = "--store is a copy";
 const OLDER: &str = "older copy of the cluster's store";
 
 /// Starts a node that must exit with an error containing `expected`.
-async fn expect_refused(cluster: &mut Cluster, node: u64, expected: &str) -> Result<()> {
+pub(super) async fn expect_refused(cluster: &mut Cluster, node: u64, expected: &str) -> Result<()> {
     let error = match cluster.try_start(cluster.config(node)).await {
         Err(error) => error,
         Ok(()) => match tokio::time::timeout(std::time::Duration::from_secs(30), cluster.wait_for_exit(node))

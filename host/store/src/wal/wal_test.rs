@@ -629,6 +629,18 @@ async fn shutdown_flushes_submitted_records() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn metadata_does_not_wait_for_the_interval() {
+    let (store, _) = bucket();
+    let settings = crate::wal::WalSettings { interval: Duration::from_millis(250), ..Default::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
+    let now = || store.env().clock.monotonic().as_millis();
+    submit(&wal, record(1, 0, "x")).await.await.expect("durable");
+    assert_eq!((wal.log_metadata("entries".into()).await, now()), (Ok(WalSeq(1)), 0));
+    submit(&wal, record(1, 1, "x")).await.await.expect("durable");
+    assert_eq!(now(), 250, "later records wait again");
+}
+
+#[tokio::test(start_paused = true)]
 async fn interval_delays_writes_unless_idle_full_or_closing() {
     let (store, faults) = bucket();
     let interval = Duration::from_millis(250);
