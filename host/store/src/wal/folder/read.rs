@@ -39,7 +39,8 @@ pub(crate) async fn reaches(store: &Store, session: Session, nonce: u128, end: u
 pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group> {
     let SealedLog { session, nonce, from, end, .. } = *log;
     let reader = async move {
-        let folder = store.confirm_loss_with_retry(|| retry(store, opener(store, session)), is_gone).await.ok()?;
+        let folder =
+            store.confirm_loss_with_retry(|| retry(store, opener(store, session)), is_gone).await.ok()?;
         SegmentReader::new(store, folder.into(), session, nonce, from.0).await.ok()
     };
     let files = stream::once(reader).flat_map(|reader| {
