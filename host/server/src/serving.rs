@@ -174,8 +174,8 @@ async fn start_serving(
     settings.idle_close = parts.settings.storage.idle_close;
     settings.max_open = parts.settings.storage.max_open;
     let wal_store = parts.store.for_wal();
-    settings.wal.interval = parts.settings.wal_interval(wal_store.kind());
-    if parts.store.own_wal_store().is_some() {
+    settings.wal.interval = parts.settings.storage.wal_interval.unwrap_or(wal_store.default_wal_interval());
+    if wal_store.is_database() || parts.store.own_wal_store().is_some() {
         settings.commit_objects = FAST_WAL_COMMIT_OBJECTS;
     }
     let stream_parts = headwater_node_stream::Parts {

@@ -17,13 +17,11 @@ use flags::{AdminFlags, ClientFlags, ClusterFlags, NodeFlags, ProcessFlags, Stor
 use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
 use headwater_node_api::values::{advertise_listener, advertised, labels, peer, show_duration};
 use headwater_node_protocol::limits;
-use headwater_store::Kind;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const S3_WAL_INTERVAL: Duration = Duration::from_millis(50);
 /// A read without a lease may wait for one interval and one write, and times out after two seconds.
 const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -170,10 +168,6 @@ impl Settings {
     /// The labels of the first registration.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
         self.node.label.iter().flatten().cloned().collect()
-    }
-
-    pub(crate) fn wal_interval(&self, store: Kind) -> Duration {
-        self.storage.wal_interval.unwrap_or(if store == Kind::S3 { S3_WAL_INTERVAL } else { Duration::ZERO })
     }
 
     /// The URL of the WAL store, if it is a separate one.

@@ -4,8 +4,10 @@
 //! Each round looks for what was newest one round earlier. Later writes succeed on the older state, so the newest
 //! object proves nothing.
 
+use super::position::{self, ArchiveEnd};
 use crate::Components;
 use headwater_metadata::{WalFormat, WalSeq};
+use headwater_node_archive::Archive;
 use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
@@ -13,9 +15,18 @@ use std::future::pending;
 use std::time::Duration;
 
 const WAL_INTERVAL: Duration = Duration::from_secs(1);
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Resolves once a store is confirmed to have lost what was durable in it.
 pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
+    tokio::select! {
+        biased;
+        error = wal_loss(parts, streams) => error,
+        error = archive_loss(parts) => error,
+    }
+}
+
+async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     let (store, session) = (parts.store.for_wal(), streams.session());
     // A file WAL checks its directory with every write.
     let has_objects =
@@ -71,4 +82,26 @@ async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow:
     // A successor deletes the WAL of an evicted session.
     parts.metadata.barrier().await?;
     Ok(is_lost && trim().is_some())
+}
+
+async fn archive_loss(parts: &Components) -> StoreError {
+    // Buckets bill listings, and do not go back in time under a running node.
+    if !parts.store.is_database() {
+        return pending().await;
+    }
+    let archive = Archive::new(&parts.store, parts.metadata.status().cluster);
+    let mut newest = parts.metadata.archived();
+    loop {
+        parts.env.clock.sleep(ARCHIVE_INTERVAL).await;
+        let archived = std::mem::replace(&mut newest, parts.metadata.archived());
+        match position::find_end(&parts.env, &archive, archived).await {
+            Ok(ArchiveEnd::Early(found)) => {
+                return super::outdated(&format!(
+                    "its archive ends at log entry {found}, but had reached entry {archived}"
+                ));
+            }
+            Ok(ArchiveEnd::Expected(_)) => {}
+            Err(why) => tracing::debug!(%why, "failed to look for the end of the archive"),
+        }
+    }
 }

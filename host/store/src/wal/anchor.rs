@@ -28,7 +28,7 @@ impl Store {
 
     /// Whether an object WAL here keeps its anchor.
     pub fn keeps_anchors(&self) -> bool {
-        self.wal_stores().is_separate
+        self.wal_stores().is_separate || self.is_database()
     }
 
     /// Looks once for the last group before `end` in an object WAL.

@@ -77,7 +77,7 @@ impl Log for ObjectLog {
     }
 
     fn in_flight(&self) -> usize {
-        if self.store.kind() == Kind::File { 2 } else { 4 }
+        if self.store.kind() == Kind::File || self.store.is_database() { 2 } else { 4 }
     }
 
     fn overlaps(&self) -> bool {
