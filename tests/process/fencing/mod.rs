@@ -14,4 +14,5 @@ mod registration;
 mod rolling;
 mod supervision;
 mod twins;
+mod wal_store;
 mod wrong_store;

@@ -1,0 +1,164 @@
+//! Real processes under load, with their WALs in PostgreSQL.
+
+use super::common::{Lines, owned_by};
+use anyhow::{Context, Result, ensure};
+use headwater_harness::load::{Load, Shape};
+use headwater_harness::node::Ended;
+use headwater_harness::postgres::{self, Postgres};
+use headwater_harness::wait::WAIT_TIMEOUT;
+use headwater_harness::{Cluster, Node, Store, cluster, eventually, run, scale};
+use serde_json::json;
+use std::time::Duration;
+
+const VARIABLE: &str = "HEADWATER_WAL_STORE";
+
+async fn start_load(cluster: &Cluster) -> Result<Load> {
+    let load = Load::start(cluster, Shape { pause: Duration::from_millis(10), ..Shape::default() }).await?;
+    load.progress(30).await?;
+    Ok(load)
+}
+
+/// The owner of one of the load's streams.
+async fn busy_node<'a>(cluster: &'a Cluster, load: &Load) -> Result<&'a Node> {
+    Ok(cluster.node(cluster.agreed_owner(&load.streams()[0]).await?))
+}
+
+/// Waits until the other nodes have evicted `node` and recovered its WAL.
+async fn wait_for_takeover(cluster: &Cluster, node: &Node) -> Result<()> {
+    let admin = cluster.other_than(node.id())?.admin();
+    eventually("the takeover", || async {
+        ensure!(admin.node(node.id()).await?["state"] == "evicted");
+        ensure!(admin.cluster().await?["recoveries"] == json!([]));
+        Ok(())
+    })
+    .await
+}
+
+async fn wait_for_problem(node: &Node, code: &str) -> Result<String> {
+    eventually(code, || async {
+        let report = String::from_utf8(node.try_command(&["doctor"]).await?.stdout)?;
+        ensure!(report.contains(code), "{report}");
+        Ok(report)
+    })
+    .await
+}
+
+#[test]
+fn kills_and_pauses_lose_nothing() {
+    run(async {
+        let database = Postgres::start().await?;
+        let cluster = cluster!().each(database.as_wal_store("wal")).start().await?;
+        let load = start_load(&cluster).await?;
+        for _ in 0..scale("HEADWATER_ROUNDS", 1, 5) {
+            let killed = busy_node(&cluster, &load).await?;
+            killed.kill().await?;
+            wait_for_takeover(&cluster, killed).await?;
+            killed.start().await?;
+            load.progress(30).await.context("after a kill")?;
+
+            let paused = busy_node(&cluster, &load).await?;
+            paused.pause()?;
+            wait_for_takeover(&cluster, paused).await?;
+            paused.resume()?;
+            paused.wait_ready().await?;
+            load.progress(30).await.context("after a pause")?;
+        }
+        load.verify(&cluster).await
+    });
+}
+
+#[test]
+fn a_database_crash_and_cut_connections_lose_nothing() {
+    run(async {
+        let database = Postgres::start().await?;
+        let proxy = database.proxy().await?;
+        let url = postgres::url_at(proxy.port(), "wal");
+        let builder = cluster!().slow_eviction().each(database.as_wal_store("wal"));
+        let cluster = builder.env(VARIABLE, &url).start().await?;
+        let load = start_load(&cluster).await?;
+
+        database.stop().await?;
+        let report = wait_for_problem(cluster.node(1), "wal_store_failing").await?;
+        ensure!(report.contains(&url) && !report.contains(postgres::PASSWORD), "{report}");
+        database.restart().await?;
+        load.progress(30).await.context("after the crash")?;
+
+        for _ in 0..scale("HEADWATER_ROUNDS", 3, 30) {
+            let before = proxy.affected();
+            proxy.reset_when_cut();
+            proxy.cut_all();
+            eventually("a cut", || async { (proxy.affected() > before).then_some(()).context("none") })
+                .await?;
+            proxy.clear();
+            load.progress(30).await.context("after a cut")?;
+        }
+        // The WALs now include groups whose outcome was unknown.
+        busy_node(&cluster, &load).await?.restart_hard().await?;
+        load.progress(30).await?;
+        load.verify(&cluster).await
+    });
+}
+
+#[test]
+fn a_rolling_move_from_a_bucket_to_a_database_and_back_loses_nothing() {
+    run(async {
+        let database = Postgres::start().await?;
+        let builder = cluster!().store(Store::S3).slow_eviction().env("PGPASSWORD", postgres::PASSWORD);
+        let cluster = builder.start().await?;
+        let load = start_load(&cluster).await?;
+        for target in [Some(database.url("wal")), None] {
+            for node in cluster.nodes() {
+                if node.id() == 2 {
+                    node.kill().await?;
+                } else {
+                    ensure!(node.terminate().await? == Ended::Code(0));
+                }
+                node.configure(|settings| {
+                    settings.env.remove(VARIABLE);
+                    settings.env.extend(target.clone().map(|url| (VARIABLE.to_owned(), url)));
+                });
+                node.start().await?;
+                load.progress(10).await?;
+            }
+            for command in ["nodes", "cluster"] {
+                eventually("the status", || async {
+                    let output = cluster.node(1).command(&[command]).await?;
+                    ensure!(output.contains(&database.url("wal")) == target.is_some(), "{output}");
+                    Ok(())
+                })
+                .await?;
+            }
+        }
+        database.stop().await?;
+        load.progress(10).await?;
+        eventually("a healthy cluster", || cluster.node(1).command(&["doctor"])).await?;
+        load.verify(&cluster).await
+    });
+}
+
+#[test]
+fn a_node_exits_if_its_database_goes_back_in_time() {
+    for is_separate in [true, false] {
+        run(async {
+            let database = Postgres::start().await?;
+            let builder = cluster!().nodes(1).slow_eviction();
+            let builder = match is_separate {
+                true => builder.each(database.as_wal_store("wal")),
+                false => builder.each(database.as_store("main")),
+            };
+            let cluster = builder.start().await?;
+            let (node, mut lines) = (cluster.node(1), Lines::default());
+            let first = owned_by(&cluster, 1, "/s").await?;
+            let replica = database.copy().await?;
+            lines.append(cluster.client(), node.url("/s")).await?;
+            database.replace_with(&replica).await?;
+            ensure!(node.wait_exit(WAIT_TIMEOUT).await? == Ended::Code(1));
+            ensure!(node.log().contains("headwater restore"), "{}", node.last_lines(10));
+            if is_separate {
+                node.start().await?;
+                lines.verify(&cluster, "/s", &first).await?;
+            }
+            Ok(())
+        });
+    }
+}
