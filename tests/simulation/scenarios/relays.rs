@@ -219,6 +219,24 @@ fn every_node_responds_as_the_owner_does() {
 }
 
 #[test]
+fn trimmed_data_is_gone_although_a_feed_has_it() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let mut readers = connect(cluster).await?;
+        deliver(cluster, &mut readers, "zero").await?;
+        let gone = tail(cluster, "/a").await?;
+        deliver(cluster, &mut readers, "one").await?;
+        let earliest = tail(cluster, "/a").await?;
+        deliver(cluster, &mut readers, "two").await?;
+        let trim = serde_json::json!({ "before": earliest });
+        cluster.api(1).post("/admin/streams/a/trim", &trim).await?.expect(200)?;
+        expect_same(cluster, "/a", &gone, 410).await?;
+        expect_same(cluster, "/a", &earliest, 200).await?;
+        deliver(cluster, &mut readers, "three").await
+    });
+}
+
+#[test]
 fn relayed_readers_keep_a_stream_from_expiring() {
     scenario(async |cluster| {
         start(cluster).await?;

@@ -340,7 +340,7 @@ fn forwarded_live_reads_end_cleanly_on_shutdown() {
         );
         let (events, poll) = (events.await.unwrap(), poll.await.unwrap());
         assert!(events.contains("upToDate") && events.ends_with("\r\n0\r\n\r\n"), "{events}");
-        assert!(poll.starts_with("HTTP/1.1 503") && poll.contains("retry-after"), "{poll}");
+        assert!(poll.starts_with("HTTP/1.1 204") && poll.contains("stream-next-offset"), "{poll}");
     });
 }
 

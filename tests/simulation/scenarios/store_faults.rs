@@ -356,6 +356,10 @@ impl DamagedWal {
     async fn new(cluster: &Cluster) -> DamagedWal {
         cluster.create(1, "/a").await;
         cluster.append(1, "/a", "before ").await;
+        DamagedWal::of_open_stream(cluster).await
+    }
+
+    async fn of_open_stream(cluster: &Cluster) -> DamagedWal {
         let owner = cluster.owner(1, "/a").unwrap();
         let other = 1 + owner % 3;
         for _ in 0..3 {
@@ -385,6 +389,29 @@ impl DamagedWal {
         let accepted = cluster.admin(self.other, Method::POST, "/admin/streams/a/accept-loss", "{}").await;
         assert_eq!(accepted.status, StatusCode::OK, "{accepted:?}");
     }
+}
+
+/// The same positions will hold other bytes, so the readers must not continue.
+#[test]
+fn relayed_readers_end_when_their_data_is_lost() {
+    run(async {
+        let cluster = Cluster::three(38).await;
+        cluster.create(1, "/a").await;
+        cluster.append(1, "/a", "before ").await;
+        let other = 1 + cluster.owner(1, "/a").unwrap() % 3;
+        let mut readers = Vec::new();
+        for _ in 0..3 {
+            readers.push(cluster.tail_events(other, "/a?offset=now&live=sse").await.unwrap());
+        }
+        let damaged = DamagedWal::of_open_stream(&cluster).await;
+        damaged.wait_for_damage(&cluster).await;
+        damaged.accept(&cluster).await;
+        cluster.append(other, "/a", &"other words ".repeat(10)).await;
+        for mut reader in readers {
+            reader.until(|control| control["streamNextOffset"] == damaged.end).await.unwrap();
+            assert_eq!(reader.next().await.unwrap(), None);
+        }
+    });
 }
 
 /// The body arrives after the stream has lost its end and has grown to the same position again.
