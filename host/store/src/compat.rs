@@ -8,8 +8,8 @@ use std::sync::Arc;
 /// Settings of a write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// Maximum uploads in flight. `None` means two on a disk (the second fills the gap between fsyncs; more
-    /// only split groups) and four elsewhere, to hide network latency. A file WAL always uses one.
+    /// Maximum uploads in flight. `None` means two on a disk or in PostgreSQL (the second fills the gap between
+    /// fsyncs; more only split groups) and four elsewhere, to hide network latency. A file WAL always uses one.
     pub in_flight: Option<usize>,
     /// Records are batched up to this size.
     pub object_bytes: usize,
