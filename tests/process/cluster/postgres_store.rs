@@ -88,8 +88,9 @@ fn objects_behave_alike_directly_and_through_pgbouncer() {
             let stores = [open(&url)?, open(&url)?, open(&url)?];
             ensure!(stores[0].default_wal_interval().is_zero());
             ensure!(stores[0].cluster_id().await?.is_none() && stores[0].peers().await?.is_empty());
-            try_join_all(stores.iter().map(|store| store.claim_cluster(7))).await?;
-            ensure!(stores.iter().all(|store| store.counters().snapshot().retries == 0), "a create failed");
+            // Without retries, so all three must cope with the race for the table.
+            let key = Path::from("first");
+            try_join_all(stores.iter().map(|store| store.objects().put(&key, "x".into()))).await?;
             check_objects(&stores[0]).await.with_context(|| url.clone())?;
         }
         let pooled = url_at(pooler.port(), "direct");
