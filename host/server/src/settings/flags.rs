@@ -41,8 +41,8 @@ pub struct NodeFlags {
 #[derive(Args, Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct StorageFlags {
-    /// Shared store: ./path, file:///path, s3://bucket/prefix, az://container/prefix, gs://bucket/prefix, or
-    /// memory:// (single node, not persistent).
+    /// Shared store: ./path, file:///path, s3://bucket/prefix, az://container/prefix, gs://bucket/prefix,
+    /// postgres://user@host/database, or memory:// (single node, not persistent).
     #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = crate::input::store_url)]
     pub store: String,
     /// Separate store for this node's write-ahead log, such as a database with lower latency than --store. Every
