@@ -160,6 +160,8 @@ async fn without_wal_directory() -> Result<Cluster> {
         .send()
         .await?
         .expect(204)?;
+    // A create also archives the first open before it.
+    cluster.client().create(cluster.url(1, "/later")).await?;
     cluster.kill_all().await?;
     fs::remove_dir_all(cluster.store_dir().join("files"))?;
     Ok(cluster)

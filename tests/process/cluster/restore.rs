@@ -66,6 +66,8 @@ fn restore_is_suggested_and_needs_confirmation() {
         let cluster = headwater_harness::cluster!().nodes(2).start().await?;
         let node = cluster.node(1);
         placed_stream(&cluster, node, "/a").await?;
+        // A create also archives the first open before it.
+        cluster.client().create(node.url("/later")).await?;
         let refusal = expect_exit(cluster.twin(1).await?.restore(&["--yes"], "").await?, 1)?;
         ensure!(refusal.contains("quorum"), "{refusal}");
         cluster.kill_all().await?;
@@ -93,7 +95,7 @@ fn restore_is_suggested_and_needs_confirmation() {
         ensure!(refusal.contains("WAL directory files/1/"), "{refusal}");
         std::fs::rename(aside, wals)?;
         let plan = expect_exit(empty.restore(&["--dry-run"], "").await?, 0)?;
-        ensure!(plan.lines().any(|line| line.split_whitespace().eq(["streams", "1"])), "{plan}");
+        ensure!(plan.lines().any(|line| line.split_whitespace().eq(["streams", "2"])), "{plan}");
         ensure!(store_contents(&cluster)? == before, "the store was changed");
         ensure!(!empty.settings().data.exists(), "the data directory was created");
 

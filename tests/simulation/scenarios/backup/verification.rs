@@ -116,6 +116,8 @@ fn a_missing_wal_object_is_not_taken_for_the_end() {
         for body in ["first", "needle", "last"] {
             source.append(1, "/a", body).await;
         }
+        // Until the first open is archived.
+        sleep(2).await;
         source.kill(1);
         let key = corrupt(&source, "wal/", "needle").await;
         remove(&source, &key).await;
