@@ -3,7 +3,7 @@
 use super::{groups, on_both_formats, on_format, session_of};
 use crate::harness::{Wal, until};
 use crate::scenarios::diagnosis::{expect_healthy, expect_named, problems};
-use crate::scenarios::helpers::{BINARY, NODES, is_retryable, sleep_ms, url};
+use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
 use anyhow::ensure;
 use headwater_store::testing::{Fault, Op};
 
@@ -17,8 +17,7 @@ fn while_the_wal_store_is_down_appends_fail_and_reads_work() {
             store.faults.one_in(1, op, "", Fault::Unavailable);
         }
         let client = cluster.client();
-        let response = client.post(url(1, "/s")).content_type(BINARY).body("second,").send().await?;
-        ensure!(is_retryable(&response), "{}", response.describe());
+        client.post(url(1, "/s")).content_type(BINARY).body("second,").send().await?.expect(503)?;
         sleep_ms(20_000).await;
         cluster.expect_content("/s", "first,").await?;
         expect_named(cluster, 2, &["wal_store_failing"]).await?;
