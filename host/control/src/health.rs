@@ -34,7 +34,9 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         let seen = health.sample(retries, durable);
         if (seen == StoreHealth::Fails) != (before == StoreHealth::Fails) {
             let works = seen != StoreHealth::Fails;
-            tracing::warn!(works, "the shared store {}", if works { "has recovered" } else { "is failing" });
+            let subject =
+                if wal_store.is_some() { "the shared store or the WAL store" } else { "the shared store" };
+            tracing::warn!(works, "{subject} {}", if works { "has recovered" } else { "is failing" });
         }
         lease.store_seen(seen);
         if health.retry_ttl > 0 || (health.success_ttl < SUCCESS_SAMPLES / 2 && lease.shall_try_store()) {
