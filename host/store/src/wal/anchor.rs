@@ -5,7 +5,7 @@
 
 use super::{folder, format};
 use crate::header::Version;
-use crate::request::{Created, Failure};
+use crate::request::Created;
 use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq};
 
@@ -31,16 +31,11 @@ impl Store {
         self.wal_stores().is_separate || self.is_database()
     }
 
-    /// Looks once for the last group before `end` in an object WAL.
+    /// Looks for the last group before `end` in an object WAL.
     pub async fn has_group_before(&self, session: Session, end: WalSeq) -> Result<bool, StoreError> {
         let path = layout::wal(session, WalSeq(end.0.saturating_sub(1)));
-        match self.get_once(&path, Some(0..1)).await {
-            Ok(_) => Ok(true),
-            Err(Failure::NotFound) => Ok(false),
-            Err(Failure::Transient(reason) | Failure::Permanent(reason)) => {
-                Err(StoreError::Failed { what: format!("read {path}"), reason })
-            }
-        }
+        let found = self.retry(|| self.get_once(&path, Some(0..1))).await;
+        Ok(found.map_err(|reason| StoreError::Failed { what: format!("read {path}"), reason })?.is_some())
     }
 }
 
