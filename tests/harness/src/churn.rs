@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -74,6 +75,7 @@ struct Shared {
     bases: Vec<String>,
     pause: Duration,
     stopped: AtomicBool,
+    appended: Notify,
     /// The stream that each writer is working on.
     current: Mutex<BTreeMap<usize, String>>,
     streams: Mutex<BTreeMap<String, Knowledge>>,
@@ -88,6 +90,7 @@ impl Churn {
             bases,
             pause,
             stopped: AtomicBool::new(false),
+            appended: Notify::new(),
             current: Mutex::default(),
             streams: Mutex::default(),
             violations: Mutex::default(),
@@ -108,6 +111,11 @@ impl Churn {
             Ok(())
         })
         .await
+    }
+
+    /// Resolves as soon as the next first append to a stream is acknowledged.
+    pub async fn next_append(&self) {
+        self.shared.appended.notified().await;
     }
 
     /// Starts no further streams. Requests in flight are still recorded.
@@ -206,6 +214,9 @@ impl Shared {
             let offset = response.next_offset().map(str::to_owned);
             let change = Change { sent, acknowledged: Instant::now(), offset };
             self.update(name, |known| known.changes.insert(method.to_owned(), change));
+            if method == "POST" {
+                self.appended.notify_waiters();
+            }
         }
         let observed = implied_content(method, &response, &before)
             .and_then(|content| self.update(name, |known| known.observe(&before, content)));

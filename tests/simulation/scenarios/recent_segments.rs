@@ -16,7 +16,7 @@ fn scenario(test: impl AsyncFn(&mut Cluster, &Faults) -> Result<()>) {
     scenario_on(Wal::Objects, async |cluster| {
         let faults = cluster.add_wal_store(WAL_STORE, Wal::Objects).faults.clone();
         cluster.wal_store = Some(WAL_STORE);
-        cluster.base_store_latency = Duration::from_millis(30);
+        cluster.base_store_latency = Duration::from_millis(100);
         cluster.start_three(5).await?;
         sleep_ms(1_500).await;
         test(cluster, &faults).await
@@ -47,7 +47,8 @@ fn a_create_costs_one_write_to_the_wal_store_and_survives_a_restore() {
             cluster.client().create(url(node, &name)).await?;
             ensure!(wal_faults.asked(Op::Put) == writes + 1, "the create through node {node}");
             cluster.client().append(url(node, &name), "x").await?;
-            ensure!(started.elapsed() < cluster.base_store_latency, "waited for the store");
+            let elapsed = started.elapsed();
+            ensure!(elapsed < cluster.base_store_latency, "took {elapsed:?} through node {node}");
         }
         cluster.client().delete(url(1, "/3")).follow().await?.expect(204)?;
         cluster.rebuild_from_blocked_archive().await?;

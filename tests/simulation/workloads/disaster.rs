@@ -62,6 +62,10 @@ struct Simulation {
     churns: Vec<Churn>,
     /// The faults of each separate WAL store. Empty if there is none.
     wal_faults: Vec<Faults>,
+    /// The pause between the requests of a churn client.
+    churn_pause: Duration,
+    /// The number of long-lived streams.
+    streams: u64,
 }
 
 impl Simulation {
@@ -93,20 +97,33 @@ impl Simulation {
             hidden: watch::Sender::default(),
             churns: Vec::new(),
             wal_faults: Vec::new(),
+            churn_pause: Duration::from_millis(120),
+            streams: 2,
         }
     }
 
     async fn run(mut self) -> Result<()> {
         self.start_cluster().await?;
         let client = self.client();
-        let shape =
-            Shape { streams: 2, writers: 1, producers: 1, readers: 1, pause: Duration::from_millis(200) };
+        let shape = Shape {
+            streams: self.streams,
+            writers: 1,
+            producers: 1,
+            readers: 1,
+            pause: Duration::from_millis(200),
+        };
         let load = Load::start_at(&client, MACHINES.map(client_url).collect(), shape).await?;
         for generation in 0..1 + usize::from(self.random.below(4) == 0) {
             self.make_store_flaky();
-            self.churns[generation].wait_for_deletes(3).await?;
-            self.upset_wal_stores().await?;
-            self.disturb().await?;
+            if self.wal_faults.is_empty() {
+                self.churns[generation].wait_for_deletes(3).await?;
+                self.disturb().await?;
+            } else {
+                self.upset_wal_stores().await?;
+                self.disturb().await?;
+                // Its open is likely to be in neither the archive nor a recent segment.
+                let _ = timeout(Duration::from_secs(1), self.churns[generation].next_append()).await;
+            }
             self.lose_and_restore().await?;
         }
         self.clear_faults();
@@ -167,7 +184,7 @@ impl Simulation {
         until(|| self.cluster.parts(self.hosts[0].node).metadata.status().voters.len() == 3).await;
         let (bases, prefix) =
             (self.hosts.map(|host| client_url(host.machine)), format!("/churn/{}", self.churns.len()));
-        self.churns.push(Churn::start(&self.client(), bases.into(), &prefix, Duration::from_millis(120)));
+        self.churns.push(Churn::start(&self.client(), bases.into(), &prefix, self.churn_pause));
         Ok(())
     }
 

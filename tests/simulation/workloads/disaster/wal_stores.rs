@@ -26,6 +26,7 @@ pub fn simulate(seed: u64, options: Options) -> Report {
             simulation.wal_faults.push(store.faults.clone());
         }
         simulation.cluster.wal_store_latency = simulation.millis_below(8);
+        (simulation.churn_pause, simulation.streams) = (Duration::from_millis(250), 1);
         match seed % 3 {
             0 => Box::pin(simulation.run_with_loss()).await,
             _ => Box::pin(simulation.run()).await,
@@ -42,12 +43,10 @@ impl Simulation {
         }
     }
 
-    /// Disturbs a store or a node, if there are WAL stores.
+    /// Disturbs a store or a node.
     pub(super) async fn upset_wal_stores(&mut self) -> Result<()> {
-        if self.wal_faults.is_empty() {
-            return Ok(());
-        }
-        for _ in 0..1 + self.random.below(2) {
+        sleep(self.millis_below(800)).await;
+        for _ in 0..1 + u64::from(self.random.below(4) == 0) {
             let (host, duration) = (self.hosts[self.random.below(3) as usize], self.millis_below(3_500));
             let store = [0, 1, 1, 2][self.random.below(4) as usize];
             let faults = self.all_faults().swap_remove(store);
@@ -86,7 +85,7 @@ impl Simulation {
                 }
             }
             self.make_store_flaky();
-            sleep(self.millis_below(1_000)).await;
+            sleep(self.millis_below(500)).await;
         }
         Ok(())
     }
@@ -94,7 +93,6 @@ impl Simulation {
     async fn run_with_loss(mut self) -> Result<()> {
         self.start_cluster().await?;
         self.make_store_flaky();
-        self.churns[0].wait_for_deletes(3).await?;
         self.upset_wal_stores().await?;
         sleep(self.millis_below(2_000)).await;
         if self.random.below(2) == 0 {
