@@ -16,7 +16,8 @@ fn scenario(test: impl AsyncFn(&mut Cluster, &Faults) -> Result<()>) {
     scenario_on(Wal::Objects, async |cluster| {
         let faults = cluster.add_wal_store(WAL_STORE, Wal::Objects).faults.clone();
         cluster.wal_store = Some(WAL_STORE);
-        cluster.base_store_latency = Duration::from_millis(100);
+        cluster.flags = vec!["--wal-interval", "0s"];
+        cluster.base_store_latency = Duration::from_millis(30);
         cluster.start_three(5).await?;
         sleep_ms(1_500).await;
         test(cluster, &faults).await
