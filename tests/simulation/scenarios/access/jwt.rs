@@ -148,17 +148,18 @@ fn a_long_poll_ends_with_its_offset_when_the_jwt_expires() {
         let valid = jwt(&cluster.claims(600), 1);
         let head = cluster.call(OWNER, &valid, "HEAD", "/s", "").await?.expect(200)?;
         let tail = head.header("stream-next-offset").context("no offset")?;
-        // With its clock behind, the owner keeps waiting, and the forwarding node has to respond.
-        for (node, offset, owner_clock_ms) in [(OWNER, "now", 0), (ENTRY, "now", 0), (ENTRY, tail, -20_000)] {
-            let offsets = Offsets { wall_ms: owner_clock_ms, ..Offsets::default() };
-            cluster.world.set_offsets(&machine(OWNER), offsets);
+        for (node, offset, owner_hangs) in [(OWNER, "now", false), (ENTRY, "now", false), (ENTRY, tail, true)] {
+            // The forwarding node then has to respond without a confirmed tail.
+            if owner_hangs {
+                cluster.pause(OWNER);
+            }
             let (token, start) = (jwt(&cluster.claims(3), 1), Instant::now());
             let target = format!("/s?live=long-poll&offset={offset}");
             let response = cluster.call(node, &token, "GET", &target, "").await?.expect(204)?;
             ensure!(start.elapsed().as_secs() < 3 + 5, "ended after {:?}", start.elapsed());
             ensure!(response.header("stream-next-offset") == Some(tail), "{}", response.describe());
             ensure!(response.header("stream-cursor").is_some(), "{}", response.describe());
-            ensure!(response.header("stream-up-to-date").is_some() == (owner_clock_ms == 0));
+            ensure!(response.header("stream-up-to-date").is_none() == owner_hangs);
             cluster.call(node, &token, "GET", &target, "").await?.expect(401)?;
         }
         Ok(())
