@@ -70,12 +70,12 @@ fn finds_a_delete_acknowledged_before_it_is_archived() {
 
 #[test]
 fn finds_a_first_open_that_restore_does_not_adopt() {
-    assert_found(WAL_STORES, "bug.skip_adoption", Wal::Objects, 1, "acknowledged and lost: an append");
+    assert_found(WAL_STORES, "bug.skip_adoption", Wal::Objects, 5, "acknowledged and lost: an append");
 }
 
 #[test]
 fn finds_recent_segments_that_restore_ignores() {
-    assert_found(WAL_STORES, "bug.skip_recent_segment", Wal::Objects, 1, "acknowledged and lost: the stream");
+    assert_found(WAL_STORES, "bug.skip_recent_segment", Wal::Objects, 5, "acknowledged and lost: the stream");
 }
 
 #[test]
