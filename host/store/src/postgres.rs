@@ -20,6 +20,7 @@ pub(crate) use error::{NETWORK_REMEDY, NOT_DURABLE};
 pub(crate) use settings::{check_no_secrets, is_url};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use headwater_env::Env;
 use object_store::path::Path;
@@ -31,6 +32,7 @@ use settings::Settings;
 use std::fmt;
 use std::sync::Arc;
 use table::{MAX_OBJECT_BYTES, PAGE_KEYS, Table};
+use tokio::task::JoinSet;
 
 /// Objects deleted in one transaction. The work grows with their size, and a timeout undoes all of it.
 const DELETE_BATCH: usize = 100;
@@ -56,6 +58,16 @@ impl Postgres {
     /// interrupted is visible before that.
     pub(crate) async fn flush(&self, path: &Path) -> Result<()> {
         self.table.flush(path).await.map_err(|error| self.error(error))
+    }
+
+    /// Reads in a task, which is aborted if the caller is dropped. Otherwise a suspended read-ahead would keep all
+    /// connections of its lane, possibly while its owner waits for one.
+    async fn read(&self, path: Path, start: i32, len: i32) -> Result<Option<(u64, Bytes)>> {
+        let (table, mut task) = (self.table.clone(), JoinSet::new());
+        task.spawn(async move { table.read(&path, start, len).await });
+        let joined = task.join_next().await.expect("the set has one task");
+        let found = joined.unwrap_or_else(|failure| Err(error::Error::Other(failure.to_string())));
+        found.map_err(|error| self.error(error))
     }
 
     fn error(&self, error: error::Error) -> Error {
@@ -134,7 +146,7 @@ impl ObjectStore for Postgres {
             Some(GetRange::Offset(start)) => (clamp(*start), MAX_OBJECT_BYTES),
             Some(GetRange::Suffix(len)) => (-clamp(*len), *len),
         };
-        let found = self.table.read(path, start, clamp(len)).await.map_err(|error| self.error(error))?;
+        let found = self.read(path.clone(), start, clamp(len)).await?;
         let Some((size, bytes)) = found else {
             return Err(Error::NotFound { path: path.to_string(), source: "no such row".into() });
         };
