@@ -148,7 +148,8 @@ fn a_long_poll_ends_with_its_offset_when_the_jwt_expires() {
         let valid = jwt(&cluster.claims(600), 1);
         let head = cluster.call(OWNER, &valid, "HEAD", "/s", "").await?.expect(200)?;
         let tail = head.header("stream-next-offset").context("no offset")?;
-        for (node, offset, owner_hangs) in [(OWNER, "now", false), (ENTRY, "now", false), (ENTRY, tail, true)] {
+        for (node, offset, owner_hangs) in [(OWNER, "now", false), (ENTRY, "now", false), (ENTRY, tail, true)]
+        {
             // The forwarding node then has to respond without a confirmed tail.
             if owner_hangs {
                 cluster.pause(OWNER);
