@@ -16,9 +16,9 @@ pub use memory::Reservation;
 
 use memory::ReadMemory;
 
-use crate::object::ReadError;
 use crate::object::format::{BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::object::reader::{body_range, get_blocks, read_checked, read_index, verify_blocks};
+use crate::object::{ReadError, Times};
 use crate::{Kind, Store};
 use bytes::Bytes;
 use chunk::{Chunk, Extent};
@@ -160,6 +160,13 @@ impl BlockCache {
         Scan::new(self.clone(), extents.collect()).into_stream()
     }
 
+    /// The times of `runs`, which must be in one object.
+    #[doc(hidden)]
+    pub async fn times(&self, runs: &[Run]) -> Result<Vec<Times>, ReadError> {
+        let Some(first) = runs.first() else { return Ok(Vec::new()) };
+        Ok(self.index(first.object).await?.times_of(runs))
+    }
+
     /// The memory for reads in progress.
     #[doc(hidden)]
     pub fn memory(&self) -> &ReadMemory {
@@ -216,9 +223,9 @@ impl BlockCache {
 
     async fn index(&self, key: ObjectKey) -> Result<Arc<Index>, ReadError> {
         let fetch = async {
-            // Reads need only the checksums.
+            // Reads need only the checksums and times.
             let index = Index { entries: Vec::new(), ..read_index(&self.inner.store, key).boxed().await? };
-            let len = index.blocks.len() as u64 * 4;
+            let len = (index.blocks.len() * 4 + index.times.len()) as u64;
             Ok((Value::Index(Arc::new(index)), len))
         };
         match self.load(Id::Index(key), Class::Small, fetch).await? {

@@ -4,6 +4,7 @@
 //! follow the oldest only by the tolerance: 10 % of the age limit or 15 s, whichever is more.
 
 use crate::write::checkpoint::RecordMeta;
+use headwater_metadata::version::V16;
 use headwater_metadata::{Run, State, StreamId};
 use std::time::Duration;
 
@@ -13,6 +14,11 @@ pub const COMMIT_SPAN: Duration = Duration::from_secs(11);
 const RESERVED_SECONDS: u64 = 15;
 /// Compaction allows for an age limit of this or more being set later.
 const ASSUMED_LIMIT_SECONDS: u64 = 86_400;
+
+/// Whether data objects also record the seconds in which appends were accepted.
+pub fn stores_times(state: &State) -> bool {
+    state.version() >= V16
+}
 
 /// The timestamp of recovered records, in Unix milliseconds.
 pub fn recovered_at(records: &[RecordMeta], now_ms: u64) -> u64 {

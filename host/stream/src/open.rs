@@ -7,7 +7,6 @@
 //! - After a `Close` or delete is proposed, no append is accepted until the outcome is known.
 //! - The lock is held briefly and never across an await.
 
-use crate::Now;
 use crate::age::COMMIT_SPAN;
 use crate::api::{Append, Info, Producer, StreamError};
 use crate::lifecycle::expiry;
@@ -16,9 +15,11 @@ use crate::write::append::APPEND_LIMIT;
 use crate::write::checkpoint::{RecordMeta, Writers};
 use crate::write::commit::MAX_RUNS;
 use crate::write::tail::{Admission, Admitted, Tail};
+use crate::{Now, seconds};
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_metadata::{Expiry, Position, Stream, StreamEpoch, StreamId};
+use headwater_store::object::Times;
 use headwater_store::tail::{Tail as TailBytes, TailBudget};
 use headwater_store::{Permit, Record, Ticket, Wal};
 use parking_lot::Mutex;
@@ -150,6 +151,8 @@ pub struct UncommittedRun {
     pub end: Position,
     /// Its bytes.
     pub bytes: Vec<Bytes>,
+    /// When they were accepted.
+    pub times: Times,
     /// If split by time, the monotonic time at which its span ends.
     pub due: Option<Duration>,
     /// The stream is closed for appends at its end.
@@ -266,32 +269,50 @@ impl OpenStream {
         let state = self.state.lock();
         let start = self.published.borrow().committed;
         let mut writers = state.base.clone();
-        let mut runs: Vec<(Position, Position, bool, Duration)> = Vec::new();
+        let mut runs: Vec<UncommittedRun> = Vec::new();
         for pending in state.pending.iter().take(state.durable) {
-            let from = runs.last().map_or(start, |run| run.1);
+            let from = runs.last().map_or(start, |run| run.end);
             if from.0 - start.0 >= limit || runs.len() >= MAX_RUNS {
                 break;
             }
-            match runs.last_mut() {
-                Some(run) if pending.end.0 - run.0.0 <= run_bytes && (!by_time || pending.at <= run.3) => {
-                    run.1 = pending.end;
-                    run.2 |= pending.eof;
-                }
-                _ => runs.push((from, pending.end, pending.eof, pending.at + COMMIT_SPAN)),
+            let fits = |run: &UncommittedRun| {
+                pending.end.0 - run.start.0 <= run_bytes && run.due.is_none_or(|due| pending.at <= due)
+            };
+            if !runs.last().is_some_and(fits) {
+                let (times, due) = (Times::new(from), by_time.then_some(pending.at + COMMIT_SPAN));
+                runs.push(UncommittedRun {
+                    start: from,
+                    end: from,
+                    bytes: Vec::new(),
+                    times,
+                    due,
+                    eof: false,
+                });
             }
+            let run = runs.last_mut()?;
+            if pending.end > from {
+                run.times.push(from, seconds(pending.meta.time_ms));
+            }
+            run.end = pending.end;
+            run.eof |= pending.eof;
             writers.apply(&pending.meta);
         }
         if runs.is_empty() {
             return None;
         }
-        let runs = runs
-            .into_iter()
-            .map(|(start, end, eof, due)| {
-                let bytes = self.bytes.read(start, end).expect("uncommitted bytes stay in memory");
-                UncommittedRun { start, end, bytes, eof, due: by_time.then_some(due) }
-            })
-            .collect();
+        for run in &mut runs {
+            run.bytes = self.bytes.read(run.start, run.end).expect("uncommitted bytes stay in memory");
+        }
         Some(Uncommitted { runs, writers: (writers != state.base).then_some(writers) })
+    }
+
+    /// The start of the first durable, uncommitted record that was accepted at or after `since_ms`, or else
+    /// the durable end. `None` if the stream is no longer open.
+    pub fn uncommitted_since(&self, since_ms: u64) -> Option<Position> {
+        let state = self.state.lock();
+        let Published { committed, phase, .. } = self.published();
+        let older = state.pending.iter().take(state.durable).take_while(|it| it.meta.time_ms < since_ms);
+        (!matches!(phase, Phase::Ended(_))).then(|| older.last().map_or(committed, |it| it.end))
     }
 
     /// Marks everything up to `end` as committed.

@@ -48,7 +48,7 @@ impl<'a> TailWriter<'a> {
         let (mut tails, mut writer) = (tails.buffered(CONCURRENCY), Writer::new(now));
         while let Some((WalTail { stream, runs, eof, .. }, mut checkpoint)) = tails.try_next().await? {
             let mut runs = runs.into_iter().peekable();
-            while let Some((start, records)) = runs.next() {
+            while let Some((start, records, times)) = runs.next() {
                 let is_last = runs.peek().is_none();
                 writer.add(
                     stream.id,
@@ -58,6 +58,7 @@ impl<'a> TailWriter<'a> {
                     checkpoint.take_if(|_| is_last),
                     eof && is_last,
                 );
+                writer.set_times(times);
                 if writer.len() >= OBJECT_BYTES {
                     self.upload(std::mem::replace(&mut writer, Writer::new(now))).await?;
                 }

@@ -26,6 +26,9 @@ pub struct Index {
     pub(crate) data: u64,
     /// CRC-32C of each block of runs and checkpoints.
     pub(crate) blocks: Vec<u32>,
+    /// The encoded times of the runs, which follow the other fields. Empty below cluster version 16.
+    #[serde(skip)]
+    pub(crate) times: Bytes,
 }
 
 /// One stream's part of a data object.
@@ -47,7 +50,8 @@ impl Index {
     /// Encodes the index and the trailer.
     pub(crate) fn encode(&self) -> Bytes {
         // Serializing to memory cannot fail.
-        let index = postcard::to_stdvec(self).unwrap_or_default();
+        let mut index = postcard::to_stdvec(self).unwrap_or_default();
+        index.extend_from_slice(&self.times);
         let mut out = BytesMut::from(&index[..]);
         out.put_u32_le(index.len() as u32);
         out.put_u32_le(crc32c(&index));
@@ -88,12 +92,12 @@ impl Index {
         if crc32c(index) != u32_at(trailer, 4) {
             return Err("index checksum mismatch".into());
         }
-        let index: Index =
-            postcard::from_bytes(index).map_err(|error| format!("cannot decode index: {error}"))?;
+        let (index, times): (Index, _) =
+            postcard::take_from_bytes(index).map_err(|error| format!("cannot decode index: {error}"))?;
         if index.blocks.len() as u64 != index.data.div_ceil(BLOCK_SIZE) {
             return Err("index is inconsistent".into());
         }
-        Ok(index)
+        Ok(Index { times: Bytes::copy_from_slice(times), ..index })
     }
 
     /// Verifies bytes that start at body offset `at`, a multiple of [`BLOCK_SIZE`]. Drops anything past the
@@ -186,7 +190,7 @@ mod tests {
         #[test]
         fn round_trip(entries in proptest::collection::vec(entry(), 0..20), parts in parts()) {
             let data = parts.iter().map(|part| part.len() as u64).sum();
-            let index = Index { entries, data, blocks: checksums(&parts) };
+            let index = Index { entries, data, blocks: checksums(&parts), times: "times".into() };
             prop_assert_eq!(Index::decode(&index.encode()), Ok(index.clone()));
             let all: Bytes = parts.concat().into();
             for at in (0..data).step_by(BLOCK_SIZE as usize) {
@@ -202,7 +206,7 @@ mod tests {
         fn altered_block_is_detected(parts in parts(), bit: proptest::sample::Index) {
             let mut all = parts.concat();
             prop_assume!(!all.is_empty());
-            let index = Index { entries: Vec::new(), data: all.len() as u64, blocks: checksums(&parts) };
+            let index = Index { data: all.len() as u64, blocks: checksums(&parts), ..Index::default() };
             let bit = bit.index(all.len() * 8);
             all[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(index.verify(0, all.into()).is_err());

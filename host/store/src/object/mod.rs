@@ -7,6 +7,7 @@ pub(crate) mod format;
 mod inspect;
 mod pieces;
 pub(crate) mod reader;
+mod times;
 mod writer;
 
 #[doc(hidden)]
@@ -19,6 +20,8 @@ pub use inspect::Inspection;
 #[doc(hidden)]
 pub use pieces::read_pieces;
 pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
+#[doc(hidden)]
+pub use times::{Times, read_times};
 pub use writer::{Keys, Object, PutError, Writer, put};
 
 #[cfg(test)]

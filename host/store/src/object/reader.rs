@@ -134,7 +134,12 @@ pub(crate) fn verify_blocks(
 
 /// Reads the index of an object.
 pub async fn read_index(store: &Store, key: ObjectKey) -> Result<Index, ReadError> {
-    let mut suffix = get_suffix(store, key, INDEX_READ_SIZE).await?;
+    read_index_from(store, key, INDEX_READ_SIZE).await
+}
+
+/// Reads an index in one request if it is within the last `len` bytes, and otherwise in two.
+pub(super) async fn read_index_from(store: &Store, key: ObjectKey, len: u64) -> Result<Index, ReadError> {
+    let mut suffix = get_suffix(store, key, len).await?;
     Index::check_version(&suffix).map_err(|error| unsupported(key, error))?;
     // An invalid trailer is reported by `decode`.
     let needed = Index::len_in(&suffix).map_or(0, |len| len + format::TRAILER as u64);

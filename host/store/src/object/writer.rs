@@ -1,6 +1,7 @@
 //! Builds a data object in memory and stores it under a key of its session.
 
 use super::format::{self, BODY_OFFSET, Entry, Index};
+use super::times::{self, Times};
 use crate::Store;
 use crate::checksum::{crc32c, crc32c_append};
 use crate::header::{self, Header, Kind};
@@ -51,6 +52,7 @@ struct Piece {
     checkpoint: Option<Bytes>,
     eof: bool,
     written: u32,
+    times: Times,
 }
 
 /// A data object that is ready to be stored.
@@ -99,7 +101,16 @@ impl Writer {
     ) {
         let bytes: Vec<Bytes> = bytes.into_iter().filter(|piece| !piece.is_empty()).collect();
         self.len += total(&bytes) + checkpoint.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof, written: self.written });
+        let (written, times) = (self.written, Times::new(start));
+        self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof, written, times });
+    }
+
+    /// Sets the times of the bytes that were added last. They must be empty below cluster version 16.
+    #[doc(hidden)]
+    pub fn set_times(&mut self, times: Times) {
+        if let Some(piece) = self.pieces.last_mut() {
+            piece.times = times;
+        }
     }
 
     /// Sets the timestamp of the bytes that are added from now on.
@@ -154,10 +165,13 @@ impl Writer {
             run: run.run,
             checkpoint: run.checkpoint,
         });
+        let timed =
+            self.pieces.iter().zip(&runs).filter_map(|(piece, it)| Some((it.run?.offset, &piece.times)));
         let index = Index {
             entries: entries.collect(),
             data: offset - BODY_OFFSET,
             blocks: format::checksums(&parts),
+            times: times::encode(timed),
         };
         parts.push(index.encode());
         let header = Header {

@@ -4,17 +4,16 @@
 //! Batches and data objects are both ordered by stream id, so a batch reads one range of each source object
 //! however many streams it has. One command swaps in the new object, and garbage collection deletes the old ones.
 
-use super::rewrite::BatchCapacity;
+use super::rewrite::{BatchCapacity, Contents};
 use super::tiers::{MIN_RUNS, merge_sets};
 use crate::Inner;
 use crate::age::MergeWindows;
 use crate::open::{OpenStream, Phase};
-use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count};
 use headwater_metadata::version::V15;
 use headwater_metadata::{Command, Piece, Position, Run, StreamId};
-use headwater_store::object::{Object, ReadError, Writer};
+use headwater_store::object::{Object, ReadError, Times, Writer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -97,15 +96,18 @@ impl Inner {
     }
 
     /// Builds the new objects. `read` has one result for each run of `merges`, in order.
-    fn concatenate(&self, merges: &[Merge], read: Vec<Result<Bytes, ReadError>>) -> Vec<Output> {
+    fn concatenate(&self, merges: &[Merge], read: Vec<Result<Contents, ReadError>>) -> Vec<Output> {
         let per_object = if self.log.view().version() >= V15 { usize::MAX } else { 1 };
         let mut read = read.into_iter();
         let outputs = merges.chunks(per_object).filter_map(|merges| {
             let (mut writer, mut replaced) = (Writer::new(0), Vec::new());
             for merge @ Merge { stream, runs } in merges {
-                let Some(bytes) = merge.join(read.by_ref().take(runs.len()).collect()) else { continue };
+                let Some((bytes, times)) = merge.join(read.by_ref().take(runs.len()).collect()) else {
+                    continue;
+                };
                 writer.set_written(runs.iter().map(|run| run.written).max().unwrap_or_default());
                 writer.add(stream.id, stream.epoch, runs[0].start, [bytes], None, false);
+                writer.set_times(times);
                 replaced.push(runs.len());
             }
             (!writer.is_empty()).then(|| Output { object: writer.finish(&self.keys), replaced })
@@ -138,10 +140,14 @@ impl Merge {
     }
 
     /// Joins the contents of the runs, or records a failed read for the next pass.
-    fn join(&self, read: Vec<Result<Bytes, ReadError>>) -> Option<Bytes> {
+    fn join(&self, read: Vec<Result<Contents, ReadError>>) -> Option<Contents> {
         let stream = &self.stream;
         match read.into_iter().collect::<Result<Vec<_>, _>>() {
-            Ok(parts) => Some(parts.concat().into()),
+            Ok(parts) => {
+                let mut times = Times::new(self.runs.first()?.start);
+                parts.iter().for_each(|part| times.extend(&part.1));
+                Some((Vec::from_iter(parts.into_iter().map(|part| part.0)).concat().into(), times))
+            }
             Err(error) => {
                 tracing::debug!(stream = %stream.id, %error, "failed to read runs for compaction");
                 let mark = if error.is_loss() { &stream.lost_until } else { &stream.failed_until };

@@ -106,8 +106,8 @@ impl Inner {
         let mut writer = Writer::new(0);
         let mut copied = Vec::new();
         for (it, read) in live.iter().zip(read) {
-            let bytes = match read {
-                Ok(bytes) => bytes,
+            let (bytes, times) = match read {
+                Ok(contents) => contents,
                 Err(error) => {
                     let unread = if error.is_loss() { &mut *lost } else { &mut *skipped };
                     unread.insert(it.piece.object());
@@ -119,6 +119,7 @@ impl Inner {
                 Piece::Run(run) => writer.add(it.stream, it.epoch, run.start, [bytes], None, false),
                 Piece::Checkpoint(_) => writer.add(it.stream, it.epoch, it.end, [], Some(bytes), false),
             }
+            writer.set_times(times);
         }
         if copied.is_empty() {
             return Ok(false);

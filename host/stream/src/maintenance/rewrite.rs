@@ -1,15 +1,19 @@
 //! The batch limits and I/O that compaction and relocation share.
 
 use crate::Inner;
+use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
 use bytes::Bytes;
-use headwater_metadata::{Command, Piece, StreamId};
+use headwater_metadata::{Command, Piece, Position, Run, StreamId};
 use headwater_store::MemoryBudget;
-use headwater_store::object::{self, Object, ReadError};
+use headwater_store::object::{self, Object, ReadError, Times};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
 pub const MAX_INPUTS: usize = 40_000;
+
+/// The bytes of a piece and their times, which are empty for a checkpoint and below cluster version 16.
+pub type Contents = (Bytes, Times);
 
 /// The remaining capacity of a batch. The last addition may exceed it.
 pub struct BatchCapacity {
@@ -42,11 +46,11 @@ impl BatchCapacity {
 
 impl Inner {
     /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
-    pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Bytes, ReadError>> {
+    pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Contents, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let results = object::read_pieces(&self.store, &pieces, self.store.memory().rewrites() / 4).await;
         let mut lost = Vec::new();
-        for ((id, piece), result) in ids.into_iter().zip(pieces).zip(&results) {
+        for ((id, piece), result) in ids.into_iter().zip(pieces.iter().copied()).zip(&results) {
             lost.extend(result.as_ref().err().filter(|it| it.is_loss()).map(|it| (id, piece, it.clone())));
         }
         if !lost.is_empty()
@@ -54,7 +58,20 @@ impl Inner {
         {
             tracing::warn!(%error, "cannot tell whether unreadable data is still needed");
         }
-        results
+        let times = self.read_times(&pieces).await;
+        results.into_iter().zip(times).map(|(bytes, times)| Ok((bytes?, times?))).collect()
+    }
+
+    async fn read_times(&self, pieces: &[Piece]) -> Vec<Result<Times, ReadError>> {
+        let stores_times = stores_times(&self.log.view());
+        let timed = |piece: &Piece| match piece {
+            Piece::Run(run) if stores_times => Some(*run),
+            _ => None,
+        };
+        let runs: Vec<Run> = pieces.iter().filter_map(timed).collect();
+        let mut read = object::read_times(&self.store, &runs).await.into_iter();
+        let next = |piece| timed(piece).and_then(|_| read.next()).unwrap_or(Ok(Times::new(Position(0))));
+        pieces.iter().map(next).collect()
     }
 
     /// Uploads an object and proposes the only command that may reference it. Between two commands, the

@@ -8,6 +8,7 @@ mod follow;
 pub(crate) mod freshness;
 mod lazy;
 mod objects;
+mod since;
 
 use crate::Inner;
 use crate::api::{Body, Info, Read, ReadFrom, StreamError};

@@ -54,12 +54,13 @@ async fn cost(cluster: &Cluster, p: &Process, work: impl Future) -> (u64, usize)
 }
 
 #[tokio::test(start_paused = true)]
-async fn compaction_reads_each_object_once_and_shares_its_output_from_version_15() {
-    for (cluster, objects) in [(Cluster::latest(), 1), (Cluster::new(), 40)] {
+async fn compaction_shares_its_reads_and_from_version_15_its_output() {
+    // From version 16, it also reads the times in each object's index.
+    for (cluster, gets, objects) in [(Cluster::latest(), 32, 1), (Cluster::new(), 16, 40)] {
         let (p, ids) = start(&cluster, 40).await;
         write(&p, &ids, 16).await;
         assert!(ids.iter().map(|id| runs(&cluster, *id)[0].offset).is_sorted());
-        assert_eq!(cost(&cluster, &p, pause(PASS)).await, (16, objects));
+        assert_eq!(cost(&cluster, &p, pause(PASS)).await, (gets, objects));
         assert_eq!((p.streams.counters().compactions, p.streams.counters().compacted_runs), (40, 40 * 16));
         assert_eq!(cluster.view().unlinked().count(), 16);
         assert_contents(&p, &ids, 16).await;
@@ -98,14 +99,14 @@ async fn damaged_and_deleted_streams_do_not_fail_their_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn relocation_reads_each_object_once() {
+async fn relocation_reads_each_object_and_its_index_once() {
     let cluster = Cluster::latest();
     let (p, ids) = start(&cluster, 40).await;
     let bulk = p.new_stream("/bulk", "").await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
     write(&p, &ids, 1).await;
     p.streams.delete(bulk).await.unwrap();
-    assert_eq!(cost(&cluster, &p, p.streams.relocate(&mut Default::default())).await, (1, 1));
+    assert_eq!(cost(&cluster, &p, p.streams.relocate(&mut Default::default())).await, (2, 1));
     assert_eq!(p.streams.counters().relocated, 40);
     assert_contents(&p, &ids, 1).await;
 }

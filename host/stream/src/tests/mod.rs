@@ -14,6 +14,7 @@ mod losses;
 mod ownership;
 mod real;
 mod recoveries;
+mod since;
 mod trims;
 
 /// Whether tests run at full scale, as in `tests/run long`.

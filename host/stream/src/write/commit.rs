@@ -5,6 +5,7 @@
 //! in flight. This module deletes only WAL objects below an applied trim point, never a data object whose
 //! commit has an unknown outcome.
 
+use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::log::note_reached;
 use crate::open::{Ended, OpenStream, UncommittedRun};
@@ -127,6 +128,7 @@ impl Inner {
         // The timestamp must not precede records that arrived after the round started.
         let now = self.env.clock.monotonic();
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
+        let stores_times = stores_times(&self.log.view());
         let (mut objects, mut covered, mut writer) = (Vec::new(), Covered::new(), Writer::new(0));
         for Part { stream, runs, mut checkpoint } in parts {
             let last = runs.len() - 1;
@@ -137,6 +139,9 @@ impl Inner {
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
                 writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
                 writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
+                if stores_times {
+                    writer.set_times(run.times);
+                }
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(0));
                     objects.push(full.finish(&self.keys));

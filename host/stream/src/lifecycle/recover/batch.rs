@@ -12,7 +12,7 @@ use crate::{Inner, age, seconds};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_metadata::{Ownership, Recovered, Session, Stream, StreamId, StreamRun, View};
-use headwater_store::object::{self, PutError, Writer};
+use headwater_store::object::{self, PutError, Times, Writer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -152,13 +152,14 @@ impl<'a> Batch<'a> {
             view.retention(stream.id).age.map_or(now_ms, |_| age::recovered_at(&tail.metas, now_ms));
         let mut runs = tail.take_runs(self.inner.settings.run_bytes);
         if runs.is_empty() && checkpoint.is_some() {
-            runs.push((tail.end(), Vec::new()));
+            runs.push((tail.end(), Vec::new(), Times::new(tail.end())));
         }
         let mut runs = runs.into_iter();
-        while let Some((start, bytes)) = runs.next() {
+        while let Some((start, bytes, times)) = runs.next() {
             let checkpoint = checkpoint.take_if(|_| runs.len() == 0);
             self.writer.set_written(seconds(written_ms));
             self.writer.add(stream.id, stream.epoch, start, bytes, checkpoint, false);
+            self.writer.set_times(times);
             if self.writer.len() >= object_bytes {
                 self.start_upload().await?;
             }

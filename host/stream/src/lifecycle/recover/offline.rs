@@ -6,6 +6,7 @@ use crate::Settings;
 use crate::write::checkpoint::RecordMeta;
 use bytes::Bytes;
 use headwater_metadata::{Position, Session, Stream, View};
+use headwater_store::object::Times;
 use headwater_store::recover::Replayed;
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ pub struct TailReplay<'a>(Replay<'a>);
 pub struct WalTail {
     /// The stream.
     pub stream: Arc<Stream>,
-    /// The start and the records of each run.
-    pub runs: Vec<(Position, Vec<Bytes>)>,
+    /// The start, the records and the times of each run.
+    pub runs: Vec<(Position, Vec<Bytes>, Times)>,
     /// The metadata of each record.
     pub metas: Vec<RecordMeta>,
     /// The last record closes the stream.

@@ -1,9 +1,12 @@
 //! Collects the uncommitted records of a WAL by stream and detects gaps. Pure.
 
 use super::RecoverError;
+use crate::age::stores_times;
+use crate::seconds;
 use crate::write::checkpoint::{DecodeError, RecordMeta};
 use bytes::Bytes;
 use headwater_metadata::{Ownership, Position, Session, Stream, StreamEpoch, StreamId, View};
+use headwater_store::object::Times;
 use headwater_store::recover::Replayed;
 use headwater_store::wal::{Extent, Record};
 use std::collections::BTreeMap;
@@ -15,7 +18,8 @@ pub(super) struct ReplayedStream {
     /// The position of `bytes`.
     start: Position,
     next: Position,
-    bytes: Vec<Bytes>,
+    /// Each with the second to store for it, if any.
+    bytes: Vec<(Bytes, Option<u32>)>,
     pub metas: Vec<RecordMeta>,
     was_eof: bool,
     pub eof: bool,
@@ -27,14 +31,19 @@ pub(super) struct ReplayedStream {
 impl ReplayedStream {
     /// Removes the buffered records, grouped into runs of about `run_bytes`. Runs are the unit of reading and
     /// trimming.
-    pub fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>)> {
-        let mut runs: Vec<(Position, Vec<Bytes>)> = Vec::new();
-        for bytes in std::mem::take(&mut self.bytes) {
+    pub fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>, Times)> {
+        let mut runs: Vec<(Position, Vec<Bytes>, Times)> = Vec::new();
+        for (bytes, second) in std::mem::take(&mut self.bytes) {
             let from = self.start;
             self.start.0 += bytes.len() as u64;
-            match runs.last_mut() {
-                Some((start, run)) if self.start.0 - start.0 <= run_bytes => run.push(bytes),
-                _ => runs.push((from, vec![bytes])),
+            if runs.last().is_none_or(|(start, ..)| self.start.0 - start.0 > run_bytes) {
+                runs.push((from, Vec::new(), Times::new(from)));
+            }
+            if let Some((_, run, times)) = runs.last_mut() {
+                if let Some(second) = second {
+                    times.push(from, second);
+                }
+                run.push(bytes);
             }
         }
         runs
@@ -104,6 +113,7 @@ impl<'a> Replay<'a> {
 
     /// Applies a record, unless it is already committed or follows a gap.
     fn take(&mut self, record: &Record) -> Result<(), RecoverError> {
+        let has_time = stores_times(self.view) && !record.bytes.is_empty();
         let Some(found) = self.found(record.stream, record.epoch) else {
             self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
             return Ok(());
@@ -119,7 +129,7 @@ impl<'a> Replay<'a> {
             }
             Ok(meta) if record.start == found.next => {
                 found.next = record.end();
-                found.bytes.push(record.bytes.clone());
+                found.bytes.push((record.bytes.clone(), has_time.then(|| seconds(meta.time_ms))));
                 found.eof |= record.eof;
                 found.metas.push(meta);
                 // The record is contiguous, so no lost object before it held data of this stream.

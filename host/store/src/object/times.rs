@@ -1,0 +1,185 @@
+//! The seconds in which the records of a run were accepted. See `docs/design/storage.md`.
+//!
+//! Times stay encoded in memory, where a slow stream of tiny records would otherwise take many times its size.
+
+use super::ReadError;
+use super::format::Index;
+use super::reader::read_index_from;
+use crate::Store;
+use crate::compact::AT_ONCE;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use headwater_metadata::{ObjectKey, Position, Run};
+use serde::de::Deserialize;
+use std::collections::BTreeMap;
+
+/// Enough for the index of an object with the maximum number of runs.
+const FULL_INDEX_BYTES: u64 = 256 << 10;
+
+/// The first record of a run, and each record that was accepted in a later second than all before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Times {
+    start: Position,
+    /// Each mark's distance in bytes and seconds from the previous one.
+    deltas: Vec<u8>,
+    last: (Position, u32),
+}
+
+impl Times {
+    /// Creates the times of a run that begins at `start`.
+    pub fn new(start: Position) -> Times {
+        Times { start, deltas: Vec::new(), last: (start, 0) }
+    }
+
+    /// Adds the next non-empty record. `second` is in Unix time.
+    pub fn push(&mut self, position: Position, second: u32) {
+        if self.deltas.is_empty() || second > self.last.1 {
+            append(&mut self.deltas, &(position.0 - self.last.0.0, second - self.last.1));
+            self.last = (position, second);
+        }
+    }
+
+    /// Adds the times of the next run.
+    pub fn extend(&mut self, next: &Times) {
+        next.marks().for_each(|(position, second)| self.push(position, second));
+    }
+
+    /// The position before which every record is older than `second`, or `None` if all are.
+    pub fn first_from(&self, second: u32) -> Option<Position> {
+        self.marks().find(|mark| mark.1 >= second).map(|mark| mark.0)
+    }
+
+    /// What the metadata alone says about a run.
+    pub fn coarse(run: &Run) -> Times {
+        let mut times = Times::new(run.start);
+        times.push(run.start, run.written);
+        times
+    }
+
+    fn decode(run: &Run, deltas: &[u8]) -> Times {
+        let mut times = Times::new(run.start);
+        // A record can have the time of a clock that was not compared yet.
+        marks(run.start, deltas).for_each(|(position, second)| times.push(position, second.min(run.written)));
+        times
+    }
+
+    fn marks(&self) -> impl Iterator<Item = (Position, u32)> {
+        marks(self.start, &self.deltas)
+    }
+}
+
+fn marks(start: Position, deltas: &[u8]) -> impl Iterator<Item = (Position, u32)> {
+    values::<(u64, u32)>(deltas).scan((start, 0u32), |mark, (bytes, seconds)| {
+        *mark = (Position(mark.0.0.checked_add(bytes)?), mark.1.checked_add(seconds)?);
+        Some(*mark)
+    })
+}
+
+fn append(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+    // Serializing to memory cannot fail.
+    *out = postcard::to_extend(value, std::mem::take(out)).unwrap_or_default();
+}
+
+fn values<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || {
+        let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+        bytes = rest;
+        Some(value)
+    })
+}
+
+/// Encodes the section of an index that has the times of the runs at these offsets.
+pub(super) fn encode<'a>(runs: impl Iterator<Item = (u64, &'a Times)>) -> Bytes {
+    let mut section = Vec::new();
+    for (offset, times) in runs.filter(|(_, times)| !times.deltas.is_empty()) {
+        append(&mut section, &(offset, &times.deltas[..]));
+    }
+    section.into()
+}
+
+impl Index {
+    /// The times of runs in this object. A run that was stored without them gets [`Times::coarse`].
+    pub(crate) fn times_of(&self, runs: &[Run]) -> Vec<Times> {
+        let stored: BTreeMap<u64, &[u8]> = values::<(u64, &[u8])>(&self.times).collect();
+        let times = |run: &Run| match stored.get(&run.offset) {
+            Some(deltas) => Times::decode(run, deltas),
+            None => Times::coarse(run),
+        };
+        runs.iter().map(times).collect()
+    }
+}
+
+/// Reads the times of `runs` with one request per object, and returns them in the same order. Runs of an
+/// object whose index is lost get [`Times::coarse`].
+pub async fn read_times(store: &Store, runs: &[Run]) -> Vec<Result<Times, ReadError>> {
+    let mut objects: BTreeMap<ObjectKey, (Vec<usize>, Vec<Run>)> = BTreeMap::new();
+    for (at, run) in runs.iter().enumerate() {
+        let (places, runs) = objects.entry(run.object).or_default();
+        places.push(at);
+        runs.push(*run);
+    }
+    let reads = stream::iter(objects).map(|(key, (places, runs))| async move {
+        let index = read_index_from(store, key, FULL_INDEX_BYTES).await;
+        (places, index.map(|index| index.times_of(&runs)))
+    });
+    let mut reads = reads.buffer_unordered(AT_ONCE);
+    let mut results: Vec<_> = runs.iter().map(|run| Ok(Times::coarse(run))).collect();
+    while let Some((places, read)) = reads.next().await {
+        match read {
+            Ok(times) => places.into_iter().zip(times).for_each(|(at, times)| results[at] = Ok(times)),
+            Err(error) if error.is_loss() => {}
+            Err(error) => places.into_iter().for_each(|at| results[at] = Err(error.clone())),
+        }
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::{Keys, Writer, put};
+    use headwater_env::Env;
+    use headwater_metadata::{Epoch, NodeId, Session, StreamEpoch, StreamId};
+    use proptest::prelude::*;
+
+    fn times(start: u64, seconds: &[u32]) -> Times {
+        let mut times = Times::new(Position(start));
+        (start..).zip(seconds).for_each(|(position, second)| times.push(Position(position), *second));
+        times
+    }
+
+    proptest! {
+        #[test]
+        fn merged_times_find_the_first_record_even_if_the_clock_goes_back(
+            seconds in proptest::collection::vec(1_000..1_020u32, 1..40),
+            split: proptest::sample::Index,
+            wanted in 999..1_021u32,
+        ) {
+            let split = split.index(seconds.len());
+            let mut merged = times(7, &seconds[..split]);
+            merged.extend(&times(7 + split as u64, &seconds[split..]));
+            let expected = seconds.iter().position(|second| *second >= wanted);
+            prop_assert_eq!(merged.first_from(wanted), expected.map(|at| Position(7 + at as u64)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stored_times_are_read_back_and_missing_ones_are_coarse() {
+        let store = Store::open("memory://", Env::real()).unwrap();
+        let keys = Keys::new(Session { node: NodeId(1), epoch: Epoch(1) }, 1);
+        let mut writer = Writer::new(50);
+        for (stream, seconds) in [(1, &[10, 10, 20][..]), (2, &[]), (3, &[30, 40, 99])] {
+            writer.add(StreamId(stream), StreamEpoch(1), Position(5), ["abc".into()], None, false);
+            writer.set_times(times(5, seconds));
+        }
+        let object = writer.finish(&keys);
+        put(&store, &object).await.unwrap();
+        let runs: Vec<Run> = object.runs.iter().filter_map(|it| it.run).collect();
+        let expected = [times(5, &[10, 10, 20]), times(5, &[50]), times(5, &[30, 40, 50])];
+        assert_eq!(read_times(&store, &runs).await, expected.map(Ok));
+        assert_eq!(store.counters().snapshot().gets, 1);
+
+        crate::collect::delete(&store, &[object.key]).await;
+        assert_eq!(read_times(&store, &runs[..1]).await, [Ok(times(5, &[50]))]);
+    }
+}
