@@ -105,20 +105,30 @@ pub fn build(workspace: &Workspace, toolchain: &Toolchain, policy: &str) -> Resu
 /// interface version under their canonical ABI names, and import nothing.
 pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
     const EXPORT: &[u8] = b"headwater:policy/about@0.3.0#describe";
-    let wit = match module.windows(EXPORT.len()).any(|window| window == EXPORT) {
+    const OPTIONAL: &[u8] = b"headwater:context/inputs@0.1.0#wants";
+    let has = |export: &[u8]| module.windows(export.len()).any(|window| window == export);
+    let wit = match has(EXPORT) {
         true => include_str!("../wit/0.3.0/policy.wit"),
         false => include_str!("../wit/policy.wit"),
     };
-    embed(wit, module.to_vec())
+    let mut module = module.to_vec();
+    if has(OPTIONAL) {
+        add_world(&mut module, include_str!("../wit/context/context.wit"), "extension")?;
+    }
+    embed(wit, module)
 }
 
 /// Wraps a core module as a component of the `policy` world in `wit`.
 pub(crate) fn embed(wit: &str, mut module: Vec<u8>) -> Result<Vec<u8>> {
+    add_world(&mut module, wit, "policy")?;
+    encode(&module)
+}
+
+fn add_world(module: &mut Vec<u8>, wit: &str, world: &str) -> Result<()> {
     let mut resolve = Resolve::default();
     let package = resolve.push_str("policy.wit", wit)?;
-    let world = resolve.select_world(&[package], Some("policy"))?;
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)?;
-    encode(&module)
+    let world = resolve.select_world(&[package], Some(world))?;
+    embed_component_metadata(module, &resolve, world, StringEncoding::UTF8, false)
 }
 
 /// Wraps a core module, which describes its world in a custom section, as a component.

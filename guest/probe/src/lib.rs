@@ -3,12 +3,14 @@
 //! Each line is `DIRECTIVE [ARGUMENT]`. The first line that matches a stream or request applies.
 
 use headwater_policy_sdk::v3::{
-    Candidate, Decision, Description, NodeId, Operation, Ownership, Policy, Request, RequestFields, Status,
-    Subject, Verdict, export_policy, least_ratio,
+    Candidate, Context, Decision, Description, Inputs, NodeId, Operation, Ownership, Policy, Request,
+    RequestFields, Status, Subject, Verdict, export_policy, least_ratio, segment_after,
 };
 
 /// Placement directives. The argument is a name prefix.
 const PLACE: [&str; 8] = ["panic", "spin", "refuse", "abstain", "invalid", "alternate", "highest", "lowest"];
+/// Directives that use optional inputs. The argument is a name prefix.
+const CONTEXT: [&str; 5] = ["context", "group", "group-as", "group-panic", "group-spin"];
 /// Routing directives whose argument is a path prefix.
 const ROUTE: [&str; 4] = ["route-panic", "route-spin", "forward", "echo"];
 /// Routing directives whose argument is a header name.
@@ -37,7 +39,8 @@ impl Policy for Probe {
             match verb {
                 "prepare-panic" => panic!("cannot prepare"),
                 "prepare-spin" => spin(),
-                "address" | "load-panic" => {}
+                "address" | "load-panic" | "inputs-panic" | "warn" => {}
+                _ if CONTEXT.contains(&verb) => {}
                 _ if PLACE.contains(&verb) || ROUTE.contains(&verb) || HEADER.contains(&verb) => {}
                 _ => return Err(format!("line {number}: unknown directive \"{verb}\"")),
             }
@@ -84,6 +87,41 @@ impl Policy for Probe {
             Some(node) => Verdict::node(node, reason),
             None => Verdict::no_preference(reason),
         }
+    }
+
+    fn inputs(&self) -> Inputs {
+        let has = |start| self.directives().any(|(verb, _)| verb.starts_with(start));
+        assert!(!has("inputs-panic"), "cannot select inputs");
+        Inputs::new(has("context"), has("group"))
+    }
+
+    fn group<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let mut directives = self.directives();
+        match directives.find(|(verb, prefix)| verb.starts_with("group") && name.starts_with(prefix))? {
+            ("group-panic", _) => panic!("cannot group {name}"),
+            ("group-spin", _) => spin(),
+            // The argument itself, which need not be whole segments.
+            ("group-as", prefix) => name.get(..prefix.len()),
+            (_, prefix) => segment_after(prefix, name),
+        }
+    }
+
+    fn place_with(&self, subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
+        let mut verdict = self.place(subject, candidates);
+        if self.directives().any(|(verb, prefix)| verb == "context" && subject.name.starts_with(prefix)) {
+            let writer = context.moving().and_then(|traffic| traffic.writer());
+            let group = context.group.as_ref().map(|group| (&group.prefix, group.streams, group.home));
+            let nodes: Vec<_> =
+                context.nodes.iter().map(|it| (it.id, it.groups, it.load.is_some())).collect();
+            verdict.reason =
+                format!("{:?}, writer {writer:?}, group {group:?}, nodes {nodes:?}", context.cause);
+        }
+        verdict
+    }
+
+    fn warnings(&self, candidates: &[Candidate]) -> Vec<String> {
+        let warnings = self.directives().filter(|(verb, _)| *verb == "warn");
+        warnings.map(|(_, text)| format!("{text}\non {} nodes", candidates.len())).collect()
     }
 
     fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {

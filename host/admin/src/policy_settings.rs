@@ -1,13 +1,14 @@
 //! Resolves and validates the settings of an activation, a shadow policy or a simulation.
 
+use crate::metadata::latest_view;
 use crate::policy_status::policy_name;
 use crate::resources::policies::run_validation;
 use crate::{AdminState, Problem};
 use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
-use headwater_metadata::version::V15;
-use headwater_metadata::{Digest, View};
+use headwater_metadata::version::{V15, V16};
+use headwater_metadata::{Digest, Placement, View};
 use headwater_node_api::policies::{FailureMode, PolicySettings};
-use headwater_policy::CheckError;
+use headwater_policy::{CheckError, Planner};
 use http::StatusCode;
 
 /// Combines the requested settings with their defaults. The caller sets `can_refuse`.
@@ -42,9 +43,13 @@ pub fn requested(
 
 /// Fails while the cluster may contain nodes that do not support `feature`.
 pub fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
-    if view.version() < V15 {
+    require_version(view, V15, feature)
+}
+
+fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
+    if view.version() < version {
         return Err(Problem::conflict(format!(
-            "{feature} requires cluster version {V15}, but the cluster is at {}: upgrade all nodes and run \
+            "{feature} requires cluster version {version}, but the cluster is at {}: upgrade all nodes and run \
              `headwater upgrade finalize`",
             view.version()
         )));
@@ -59,12 +64,19 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
     }
     let config = config.clone();
     let result = run_validation(state, move |policies, nodes, has_time| {
-        policies.check_config(policy, &config, nodes, has_time)
+        let checked = policies.check_config(policy, &config, nodes, has_time);
+        checked.map(|()| Planner(policies).inputs(policy, &config))
     });
-    result.await?.map_err(|error| match error {
+    let inputs = result.await?.map_err(|error| match error {
         CheckError::Host(_) => Problem::unavailable(error.to_string()),
         _ => Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
-    })
+    })?;
+    if inputs.any() {
+        let feature =
+            if inputs.groups { "a policy that keeps streams together" } else { "a policy that uses traffic" };
+        require_version(&*latest_view(state).await, V16, feature)?;
+    }
+    Ok(())
 }
 
 /// The settings of the active policy.

@@ -18,6 +18,20 @@ pub struct Explanation {
     pub now: Option<PlacementDecision>,
     /// Why the active policy forbids the current owner, if it does.
     pub violation: Option<String>,
+    /// The group that the active policy keeps it with, if any.
+    #[serde(default)]
+    pub group: Option<StreamGroup>,
+}
+
+/// Streams that a policy keeps on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StreamGroup {
+    /// The start of their names.
+    pub prefix: String,
+    /// How many are placed or open.
+    pub streams: u64,
+    /// The node that has most of those.
+    pub home: Option<u64>,
 }
 
 /// A recorded placement, transfer or refusal.

@@ -3,7 +3,7 @@
 use crate::Controller;
 use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
-use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
+use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
 use headwater_policy::Planner;
 use parking_lot::Mutex;
@@ -83,6 +83,14 @@ impl Placement for FailureRecorder<'_> {
         };
         self.failures.lock().insert(request.subject.id, message);
         verdict
+    }
+
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
+        self.planner.inputs(policy, config)
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        self.planner.group(request)
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

@@ -24,7 +24,7 @@ impl Command {
         match self {
             RecoverSession { streams, .. } => streams.iter().any(|stream| stream.damaged),
             Evict { .. } | Disown { .. } | Leave | Report { .. } | KeepLog { .. } => false,
-            Place { .. } | Open { .. } | Close { .. } => false,
+            Place { .. } | PlaceFirst { .. } | Open { .. } | Close { .. } => false,
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,

@@ -6,7 +6,8 @@
 use crate::access::{AccessCommand, MAX_TOKENS, TokenId};
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
-use crate::decision::{Config, Decision, Settings, Trigger};
+use crate::decision::{Cause, Config, Decision, DecisionExtension, Settings, Trigger};
+use crate::extension::is_default;
 use crate::model::*;
 use crate::pin::PinCommand;
 use crate::records::Needs;
@@ -330,6 +331,9 @@ pub enum Command {
         basis: u64,
         /// The decision.
         decision: Decision,
+        /// Fields added at version 16.
+        #[serde(default, skip_serializing_if = "is_default")]
+        added: DecisionExtension,
     },
     /// `Open` by a node that the policy permits.
     OpenChecked {
@@ -354,6 +358,9 @@ pub enum Command {
         trigger: Trigger,
         /// Why this target was chosen.
         reason: Arc<str>,
+        /// Fields added at version 16.
+        #[serde(default, skip_serializing_if = "is_default")]
+        added: DecisionExtension,
     },
     /// Sets the named client addresses of the proposer's session.
     Advertise {
@@ -371,6 +378,25 @@ pub enum Command {
     Access(AccessCommand),
     /// Records that the proposer's WAL is in a separate store. A session does so once, before it opens a stream.
     UseWalStore(WalStore),
+    /// `Place` for a stream's first use by a client.
+    PlaceFirst {
+        /// The stream.
+        stream: StreamId,
+        /// The kind of request.
+        cause: Cause,
+    },
+}
+
+impl Command {
+    /// The stream and the cause, if this command leaves a placement to the policy.
+    #[doc(hidden)]
+    pub fn as_place(&self) -> Option<(StreamId, Cause)> {
+        match *self {
+            Command::Place { stream } => Some((stream, Cause::Unknown)),
+            Command::PlaceFirst { stream, cause } => Some((stream, cause)),
+            _ => None,
+        }
+    }
 }
 
 /// The parameters of a new stream.

@@ -2,7 +2,7 @@
 //!
 //! The result must be a pure function of the arguments. Only placement state depends on it.
 
-use crate::decision::{PlaceRequest, Verdict};
+use crate::decision::{Cause, Config, GroupRequest, Inputs, PlaceRequest, Verdict};
 use crate::model::{Digest, NodeId, Stream, StreamId};
 use crate::records::Reported;
 use crate::state::State;
@@ -84,6 +84,18 @@ pub trait Placement: Send + Sync {
         self.place(request.policy, request.subject, request.candidates).into()
     }
 
+    /// The optional inputs that a configuration uses. A wrapper must forward this method.
+    #[doc(hidden)]
+    fn inputs(&self, _policy: Digest, _config: &Config) -> Inputs {
+        Inputs::default()
+    }
+
+    /// Names a stream's group. The error stands for the verdict on the stream. A wrapper must forward this method.
+    #[doc(hidden)]
+    fn group(&self, _request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        Ok(None)
+    }
+
     /// Called while `PutPolicy` is applied, with a component that `place` may need from now on. Any later
     /// notification could be too late during log replay, because a `Place` in the same batch may need it.
     fn arrived(&self, _policy: Digest, _component: &Bytes) {}
@@ -104,6 +116,20 @@ pub trait Placement: Send + Sync {
         _candidates: &[Candidate],
         _chosen: Chosen,
     ) {
+    }
+
+    /// Like `placed`, with the cause of a first use.
+    #[doc(hidden)]
+    fn placed_for(
+        &self,
+        state: &State,
+        stream: &Arc<Stream>,
+        proposer: NodeId,
+        candidates: &[Candidate],
+        chosen: Chosen,
+        _cause: Cause,
+    ) {
+        self.placed(state, stream, proposer, candidates, chosen);
     }
 
     /// Fingerprint of the engine that `place` runs on.

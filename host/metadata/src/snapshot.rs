@@ -9,7 +9,7 @@ use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::{self, Encoding};
-use crate::decision::{Deployment, Event};
+use crate::decision::{Deployment, Event, Member};
 use crate::digest::Digests;
 use crate::extension::{extension, is_default};
 use crate::model::*;
@@ -77,6 +77,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             deployment: state.deployment.clone(),
             approvals: state.approvals.map().clone().into_iter().collect(),
             history: state.history.events.map().clone().into_iter().collect(),
+            groups: state.groups.members.map().clone().into_iter().collect(),
             removed: state.removed.map().clone().into_iter().collect(),
             addresses: state.addresses.map().clone().into_iter().collect(),
             pins: state.pins.map().clone().into_iter().collect(),
@@ -160,6 +161,9 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.approvals = image.added.approvals.into_iter().collect();
     for (stream, events) in image.added.history {
         state.history.insert(stream, events);
+    }
+    for (stream, member) in image.added.groups {
+        state.groups.insert(stream, member);
     }
     for node in image.nodes {
         state.put_node(node);
@@ -257,6 +261,7 @@ extension! {
         17 => revocations: u64,
         18 => url_keys: Vec<(u64, UrlKey)>,
         19 => wal_stores: Vec<(Session, WalStore)>,
+        20 => groups: Vec<(StreamId, Member)>,
     }
 }
 

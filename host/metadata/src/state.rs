@@ -8,7 +8,7 @@ use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::command::StreamRun;
-use crate::decision::{Deployment, History};
+use crate::decision::{Deployment, Groups, History};
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
 use crate::model::*;
@@ -38,6 +38,7 @@ pub struct State {
     /// The node that may open each stream under the current constraints.
     pub(crate) approvals: Table<StreamId, NodeId>,
     pub(crate) history: History,
+    pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
     pub(crate) ambiguous: Table<StreamId, ()>,
     pub(crate) nodes: Table<NodeId, Node>,
@@ -147,6 +148,7 @@ impl State {
             deployment: Deployment::default(),
             approvals: Table::new(),
             history: History::new(),
+            groups: Groups::new(),
             streams: StreamTable::default(),
             ambiguous: Table::new(),
             nodes: Table::new(),
@@ -185,6 +187,7 @@ impl State {
         sums.add(self.streams.sums());
         sums.add(self.approvals.sums());
         sums.add(self.history.events.sums());
+        sums.add(self.groups.members.sums());
         sums.add(self.ambiguous.sums());
         sums.add(self.nodes.sums());
         sums.add(self.live.sums());
@@ -282,6 +285,7 @@ impl State {
                 self.derived.count(id, new_owner);
             }
         }
+        self.groups.update(id, new_owner, new_transfer);
         self.derived.transferring(id, transfer, new_transfer);
         self.derived.expiring(id, life, new_life);
         if new_deleted && !deleted {
@@ -333,6 +337,7 @@ impl State {
         self.ambiguous.remove(&id);
         self.approvals.remove(&id);
         self.history.remove(id);
+        self.groups.remove(id);
         self.derived.transferring(id, stream.transfer, None);
         self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);

@@ -1,6 +1,7 @@
 //! The cluster version, which selects the encoding, the available commands and the apply rules.
 
 use crate::command::Command;
+use crate::extension::is_default;
 use crate::model::{NodeInfo, StreamId};
 use crate::state::State;
 
@@ -92,6 +93,8 @@ impl Command {
             SetAutoRebalance(_) | Access(_) => V15,
             Advertise { .. } | Merge { .. } => V15,
             ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
+            PlaceDecided { added, .. } | TransferChecked { added, .. } if !is_default(added) => V16,
+            PlaceFirst { .. } => V16,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,

@@ -57,6 +57,17 @@ macro_rules! bindings {
 bindings!(v2, "wit");
 bindings!(v3, "wit/0.3.0");
 
+/// The optional interface beside 0.3.0.
+pub(crate) mod extension {
+    #[allow(missing_docs, clippy::all)]
+    mod generated {
+        wasmtime::component::bindgen!({ path: "wit/context", world: "extension" });
+    }
+
+    pub(crate) use generated::exports::headwater::context::inputs;
+    pub(crate) use generated::{Extension, ExtensionIndices};
+}
+
 pub(crate) fn subject_v2(from: &Subject) -> v2::placement::Subject {
     v2::placement::Subject {
         id: from.id.0,

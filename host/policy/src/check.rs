@@ -209,7 +209,7 @@ fn load(code: &Code, limits: Limits) -> Result<Linked, CheckError> {
     let linked = Linked::new(&component).map_err(exports)?;
     // Export types are checked during instantiation.
     let mut store = Guest::store(&engine, limits.memory, limits.place_fuel);
-    match linked.instantiate(&mut store) {
+    match linked.instantiate(&mut store).and_then(|_| linked.extension(&mut store)) {
         Ok(_) => Ok(linked),
         Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}"))),
         Err(error) if error.is::<wasmtime::Trap>() => {

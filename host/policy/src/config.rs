@@ -2,18 +2,19 @@
 
 use crate::bindings::v3::{self, configuration::RequestFields as Fields};
 use crate::check::CheckError;
+use crate::context;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
 use crate::program::{Instance, Linked};
 use crate::routing::check_headers;
 use headwater_metadata::Digest;
-use headwater_metadata::decision::{Config, MAX_CONFIG};
+use headwater_metadata::decision::{Config, Inputs, MAX_CONFIG};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const PREPARE_FUEL: u64 = 500_000_000;
+pub(crate) const PREPARE_FUEL: u64 = 500_000_000;
 const LOAD_FUEL: u64 = 500_000;
 /// Lets a simple policy parse its text in `load`.
 const LOAD_FUEL_PER_BYTE: u64 = 2000;
@@ -37,6 +38,7 @@ pub(crate) struct Prepared {
     pub needs_request: bool,
     pub fields: RequestFields,
     pub headers: Vec<String>,
+    pub inputs: Inputs,
 }
 
 impl Prepared {
@@ -113,7 +115,11 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let [path, host, client] =
         [Fields::PATH, Fields::HOST, Fields::CLIENT].map(|field| prepared.fields.contains(field));
     let fields = RequestFields { path, host, client };
-    Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers }))
+    let inputs = linked.extension(&mut store).and_then(|extension| {
+        extension.map_or(Ok(Inputs::default()), |it| context::wanted(&mut store, &it, config.text()))
+    });
+    let inputs = check_call(&store, inputs)?;
+    Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs }))
 }
 
 fn check_size(what: &str, size: usize, limit: usize) -> Result<(), ConfigError> {

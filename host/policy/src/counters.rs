@@ -16,7 +16,7 @@ pub enum Cause {
     NoAnswer,
     /// Placement chose a node that is not a candidate.
     NotACandidate,
-    /// Routing chose an unknown node or the routing node itself.
+    /// Routing chose an unknown node or the routing node itself, or a group is not a prefix of its stream.
     Nonsense,
     /// The component does not compile or lacks a required export.
     Broken,

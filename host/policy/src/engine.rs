@@ -213,12 +213,16 @@ pub(crate) struct Guest {
     pub(crate) host_failed: bool,
     /// Where the guest writes a message before it traps.
     pub(crate) panic_buffer: Option<WasmList<u8>>,
+    /// The instance, for looking up optional exports when they are needed.
+    pub(crate) instance: Option<wasmtime::component::Instance>,
 }
 
 impl Guest {
     pub(crate) fn store(engine: &Engine, memory: usize, fuel: u64) -> Store<Guest> {
-        let mut store =
-            Store::new(engine, Guest { memory, taken: 0, host_failed: false, panic_buffer: None });
+        let mut store = Store::new(
+            engine,
+            Guest { memory, taken: 0, host_failed: false, panic_buffer: None, instance: None },
+        );
         store.limiter(|guest| guest);
         store.set_fuel(fuel).expect("the engine meters fuel");
         store

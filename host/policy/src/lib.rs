@@ -10,6 +10,7 @@
 //! - `fault.rs`, `failures.rs`: panic messages and the log of failed calls
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
+//! - `context.rs`: the optional interface for traffic, groups and warnings
 //! - `shadow.rs`: evaluates a candidate policy without effect
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
 //! - `counters.rs`, `history.rs`: metrics and recent placements
@@ -20,6 +21,7 @@ mod check;
 mod code;
 mod compat;
 mod config;
+mod context;
 mod counters;
 mod engine;
 mod failures;

@@ -4,10 +4,11 @@
 //! differs between nodes.
 
 use crate::bindings::{self, v2, v3};
+use crate::context;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
 use crate::program::{Instance, Program};
-use headwater_metadata::decision::{MAX_REASON, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::decision::{Context, MAX_REASON, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{Candidate, NodeId, Subject};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +27,14 @@ pub(crate) struct PlaceInput<'a> {
     pub candidates: &'a [Candidate],
     pub previous: Option<NodeId>,
     pub trigger: Trigger,
+    /// Ignored unless the configuration uses optional inputs.
+    pub context: Option<&'a Context>,
 }
 
 impl<'a> From<&PlaceRequest<'a>> for PlaceInput<'a> {
     fn from(request: &PlaceRequest<'a>) -> Self {
-        let PlaceRequest { subject, candidates, previous, trigger, .. } = *request;
-        PlaceInput { subject, candidates, previous, trigger }
+        let PlaceRequest { subject, candidates, previous, trigger, context, .. } = *request;
+        PlaceInput { subject, candidates, previous, trigger, context }
     }
 }
 
@@ -65,10 +68,13 @@ impl PlaceResult {
 /// Calls the policy on a fresh instance.
 pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) -> Result<PlaceResult, Fault> {
     use v3::placement::Choice;
-    let fuel = limits.place_fuel(input.candidates.len());
+    let context = input.context.filter(|_| program.inputs().any());
+    let fuel = limits.place_fuel(input.candidates.len() + context.map_or(0, context::size));
     let mut store = Guest::store(program.engine(), limits.memory, fuel);
     let instance = program.instantiate(&mut store)?;
-    let result = call(&mut store, &instance, input);
+    let result = context
+        .map_or(Ok(()), |it| context::set(program, &mut store, it))
+        .and_then(|()| call(&mut store, &instance, input));
     let v3::placement::Verdict { choice, reason } = check_call(&store, result)?;
     Ok(PlaceResult {
         node: if let Choice::Node(node) = choice { Some(NodeId(node)) } else { None },
@@ -76,6 +82,26 @@ pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) ->
         reason: reason[..reason.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ").into(),
         fuel: fuel - store.get_fuel().unwrap_or(0),
     })
+}
+
+/// Like [`place`], but a stream first joins its group if the policy permits that, as in apply.
+pub(crate) fn place_in_group(
+    program: &Program,
+    limits: Limits,
+    input: PlaceInput<'_>,
+) -> Result<PlaceResult, Fault> {
+    let group =
+        input.context.and_then(|context| context.group.as_ref()).filter(|_| input.trigger.follows_group());
+    if let Some(group) = group
+        && let Some(home) = input.candidates.iter().find(|candidate| Some(candidate.id) == group.home)
+    {
+        let candidates = std::slice::from_ref(home);
+        let check = place(program, limits, PlaceInput { candidates, trigger: Trigger::Check, ..input })?;
+        if !check.refused {
+            return Ok(PlaceResult { node: Some(home.id), reason: group.reason().into(), ..check });
+        }
+    }
+    place(program, limits, input)
 }
 
 fn call(

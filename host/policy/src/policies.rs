@@ -3,6 +3,8 @@
 mod activation;
 #[cfg(test)]
 mod configured_test;
+#[cfg(test)]
+mod context_test;
 mod place;
 
 pub(crate) use activation::Activation;

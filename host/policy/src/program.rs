@@ -1,10 +1,11 @@
 //! Links, configures and instantiates components of either interface version.
 
+use crate::bindings::extension::{Extension, ExtensionIndices};
 use crate::bindings::{v2, v3};
 use crate::config::{self, ConfigError, Prepared, RequestFields};
 use crate::engine::Guest;
 use crate::fault::{Fault, check_call};
-use headwater_metadata::decision::Config;
+use headwater_metadata::decision::{Config, Inputs};
 use std::sync::Arc;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker, WasmList};
 use wasmtime::{Engine, Store};
@@ -21,7 +22,11 @@ pub(crate) enum Instance {
 
 enum Exports {
     V2(v2::PolicyIndices),
-    V3 { indices: Box<v3::PolicyIndices>, panic_buffer: ComponentExportIndex },
+    V3 {
+        indices: Box<v3::PolicyIndices>,
+        panic_buffer: ComponentExportIndex,
+        extension: Option<ExtensionIndices>,
+    },
 }
 
 /// A component that is linked in one engine. Cheap to clone.
@@ -45,7 +50,10 @@ impl Linked {
                     .get_export_index(None, DIAGNOSTICS)
                     .and_then(|interface| component.get_export_index(Some(&interface), "panic-buffer"))
                     .ok_or_else(|| wasmtime::Error::msg("no export `panic-buffer`"))?;
-                Exports::V3 { indices, panic_buffer }
+                let is_extended =
+                    kind.exports(component.engine()).any(|(name, _)| name.starts_with("headwater:context/"));
+                let extension = is_extended.then(|| ExtensionIndices::new(&pre)).transpose()?;
+                Exports::V3 { indices, panic_buffer, extension }
             }
             indices => Exports::V2(indices?),
         };
@@ -70,15 +78,27 @@ impl Linked {
         let instance = self.pre.instantiate(&mut *store)?;
         match &*self.exports {
             Exports::V2(indices) => Ok(Instance::V2(indices.load(store, &instance)?)),
-            Exports::V3 { indices, panic_buffer } => {
+            Exports::V3 { indices, panic_buffer, .. } => {
                 store.set_hostcall_fuel(MAX_RESULT_BYTES);
                 let policy = indices.load(&mut *store, &instance)?;
                 // The generated binding would copy the list instead of keeping its location.
                 let function = instance.get_typed_func::<(), (WasmList<u8>,)>(&mut *store, panic_buffer)?;
                 let (buffer,) = function.call(&mut *store, ())?;
                 store.data_mut().panic_buffer = Some(buffer);
+                store.data_mut().instance = Some(instance);
                 Ok(Instance::V3(policy))
             }
+        }
+    }
+
+    /// The optional interface of the instance in `store`, if the component exports it.
+    pub(crate) fn extension(&self, store: &mut Store<Guest>) -> wasmtime::Result<Option<Extension>> {
+        let instance = store.data().instance;
+        match (&*self.exports, instance) {
+            (Exports::V3 { extension: Some(indices), .. }, Some(instance)) => {
+                indices.load(store, &instance).map(Some)
+            }
+            _ => Ok(None),
         }
     }
 
@@ -112,6 +132,10 @@ impl Program {
     /// Whether routing calls receive the request.
     pub(crate) fn needs_request(&self) -> bool {
         self.prepared.needs_request
+    }
+
+    pub(crate) fn inputs(&self) -> Inputs {
+        self.prepared.inputs
     }
 
     pub(crate) fn fields(&self) -> RequestFields {

@@ -3,6 +3,7 @@
 //! Decisions are recorded in bounded queues; overflow is skipped and counted. `judge` calls the candidate
 //! later, off the request path. Its results are only compared and reported.
 
+use crate::context;
 use crate::counters::{Cause, Counters};
 use crate::engine::Limits;
 use crate::placement::{self, PlaceInput};
@@ -13,7 +14,8 @@ use crate::routing::{
 };
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{add, count};
-use headwater_metadata::decision::Config;
+use headwater_metadata::decision::{self, Config, Context, Inputs};
+use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, NodeId, State, Stream, View, least_ratio};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -106,6 +108,7 @@ struct Placed {
     state: View,
     stream: Arc<Stream>,
     node: NodeId,
+    cause: decision::Cause,
 }
 
 struct Routed {
@@ -153,13 +156,20 @@ impl Shadow {
     }
 
     /// Queues a placement if this node proposed it, so that each is evaluated on one node.
-    pub(crate) fn placed(&self, state: &State, proposer: NodeId, stream: &Arc<Stream>, node: NodeId) {
+    pub(crate) fn placed(
+        &self,
+        state: &State,
+        proposer: NodeId,
+        stream: &Arc<Stream>,
+        node: NodeId,
+        cause: decision::Cause,
+    ) {
         if proposer != self.here {
             return;
         }
         // Check first, so that a full queue costs no clone.
         let noted = !self.placed.is_full()
-            && self.placed.push(Placed { state: state.view(), stream: stream.clone(), node }).is_ok();
+            && self.placed.push(Placed { state: state.view(), stream: stream.clone(), node, cause }).is_ok();
         add(&self.skipped, u64::from(!noted));
     }
 
@@ -206,15 +216,28 @@ impl Shadow {
     }
 
     fn place(&self, placed: &Placed) -> Result<Option<(&'static str, Example)>, ()> {
-        let Placed { state, stream, node } = placed;
+        let Placed { state, stream, node, cause } = placed;
         let needs = state.policy(self.policy).map(|policy| policy.needs).unwrap_or_default();
         let (subject, candidates) = (state.subject(needs, self.here, stream), state.candidates(needs));
         let (previous, trigger) = (stream.ownership.last_node(), state.trigger_for(stream));
-        let input = PlaceInput { subject: &subject, candidates: &candidates, previous, trigger };
+        let inputs = if state.version() >= V16 { self.placement.inputs() } else { Inputs::default() };
+        let group = inputs.groups.then(|| context::group(&self.placement, Limits::STANDARD, &subject.name));
+        let result = group.unwrap_or(Ok(None)).and_then(|group| {
+            let context =
+                inputs.any().then(|| Context { cause: *cause, ..state.context_for(needs, inputs, group) });
+            let input = PlaceInput {
+                subject: &subject,
+                candidates: &candidates,
+                previous,
+                trigger,
+                context: context.as_ref(),
+            };
+            placement::place_in_group(&self.placement, Limits::STANDARD, input)
+        });
         let is_v3 = self.placement.linked().is_configurable();
         // In 0.3.0, "no preference" is a regular verdict, so its effect is compared.
         let default = least_ratio::choose(&candidates).filter(|_| is_v3);
-        let (kind, candidate) = match placement::place(&self.placement, Limits::STANDARD, input) {
+        let (kind, candidate) = match result {
             Ok(result) if result.refused => ("refuse", format!("refuse: {}", result.reason)),
             Ok(result) => match (result.node.or(default), result.validate(&candidates)) {
                 (Some(named), _) if named == *node => return Ok(None),

@@ -2,13 +2,14 @@
 //! `scenario/` and `simulate/`.
 
 use crate::check::{CheckError, Description, load_for_trial};
+use crate::context;
 use crate::counters::{Cause, Counters};
 use crate::engine::Limits;
 use crate::fault::Fault;
 use crate::placement::{self, PlaceInput, PlaceResult};
 use crate::program::{Linked, Program};
 use crate::routing::Pool;
-use headwater_metadata::decision::{Config, OnFailure, Trigger};
+use headwater_metadata::decision::{Config, Context, Inputs, OnFailure, Trigger};
 use headwater_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -236,11 +237,46 @@ impl Trial {
         previous: Option<NodeId>,
         trigger: Trigger,
     ) -> Result<Decided, ResourceError> {
+        self.decide_with(subject, candidates, previous, trigger, &Context::default())
+    }
+
+    /// The optional inputs that the configuration uses.
+    #[doc(hidden)]
+    pub fn inputs(&self) -> Inputs {
+        self.placement.inputs()
+    }
+
+    /// A stream's group. The error is the message of a failure.
+    #[doc(hidden)]
+    pub fn group(&self, name: &str) -> Result<Option<Arc<str>>, Arc<str>> {
+        context::group(&self.placement, Limits::STANDARD, name).map_err(|Fault { message, .. }| {
+            self.first_failure.get_or_init(|| format!("first failure: {name}: {message}"));
+            message
+        })
+    }
+
+    /// The policy's warnings about its configuration on these nodes.
+    #[doc(hidden)]
+    pub fn warnings(&self, candidates: &[Candidate]) -> Vec<String> {
+        context::warnings(&self.placement, candidates)
+            .unwrap_or_else(|fault| vec![format!("the policy failed while listing its warnings: {fault}")])
+    }
+
+    /// Like [`Trial::decide`], with optional inputs. A stream joins its group as it does in a cluster.
+    #[doc(hidden)]
+    pub fn decide_with(
+        &self,
+        subject: &Subject,
+        candidates: &[Candidate],
+        previous: Option<NodeId>,
+        trigger: Trigger,
+        context: &Context,
+    ) -> Result<Decided, ResourceError> {
         if candidates.is_empty() {
             return Ok(Decided::default());
         }
-        let input = PlaceInput { subject, candidates, previous, trigger };
-        let result = placement::place(&self.placement, Limits::STANDARD, input);
+        let input = PlaceInput { subject, candidates, previous, trigger, context: Some(context) };
+        let result = placement::place_in_group(&self.placement, Limits::STANDARD, input);
         let (cause, refused, reason) = match result
             .and_then(|result| result.validate(candidates).map(|()| result))
         {

@@ -2,16 +2,18 @@
 //! of route. Results must be identical across instances, and for placement across two engines.
 
 use crate::check::CheckError;
+use crate::context;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
 use crate::placement::{self, PlaceInput};
 use crate::program::{Instance, Program};
 use crate::routing::{self, Action, Memory, Operation, Ownership, RequestData, RouteRequest};
-use headwater_metadata::decision::Trigger;
+use headwater_metadata::decision::{self, Context, Group, Inputs, NodeContext, Rates, Traffic, Trigger};
 use headwater_metadata::{Candidate, Load, Needs, NodeId, Reported, StreamId, Subject};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use wasmtime::Store;
 
 /// The triggers that allow any number of candidates.
@@ -50,7 +52,15 @@ pub(crate) fn run(
             let (subject, candidates) = case(size, variant, needs);
             let trigger = if size == 1 && variant == 3 { Trigger::Check } else { trigger };
             let previous = (trigger != Trigger::FirstUse).then_some(NodeId(1 + variant));
-            let input = PlaceInput { subject: &subject, candidates: &candidates, previous, trigger };
+            let group = group(strict, standard, &subject.name)?;
+            let context = context_of(strict.inputs(), group, &candidates, trigger, variant);
+            let input = PlaceInput {
+                subject: &subject,
+                candidates: &candidates,
+                previous,
+                trigger,
+                context: Some(&context),
+            };
             let call = format!("placing a stream on one of {size} nodes");
             let place = |program, limits| {
                 placement::place(program, limits, input).map_err(|fault| check_error(&call, &fault))
@@ -67,6 +77,58 @@ pub(crate) fn run(
     }
     used.route_fuel = routes(strict, time)?;
     Ok(used)
+}
+
+fn group(strict: &Program, standard: &Program, name: &str) -> Result<Option<Arc<str>>, CheckError> {
+    let call = format!("naming the group of {name}");
+    let group = |program, limits| {
+        context::group(program, limits, name).map_err(|fault| match fault.cause {
+            Cause::Nonsense => CheckError::Battery(format!("{call}: {fault}")),
+            _ => check_error(&call, &fault),
+        })
+    };
+    let result = group(strict, Limits::STRICT)?;
+    if result != group(standard, Limits::STANDARD)? {
+        return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
+    }
+    Ok(result)
+}
+
+/// Generates the optional inputs. Rates are zero, varied or huge, and one node is not a candidate.
+fn context_of(
+    inputs: Inputs,
+    group: Option<Arc<str>>,
+    candidates: &[Candidate],
+    trigger: Trigger,
+    variant: u64,
+) -> Context {
+    let rates = |it: &Candidate| {
+        let appends = it.assigned as f64 / 7.0;
+        Rates { appends, bytes: appends * 100.0, readers: (it.assigned % 5) as f64 }
+    };
+    let nodes = candidates.iter().map(|it| NodeContext {
+        id: it.id,
+        labels: it.labels.clone(),
+        groups: it.assigned / 5,
+        load: inputs.traffic.then(|| rates(it)),
+    });
+    let other = NodeId(candidates.last().map_or(1, |it| it.id.0 + 1));
+    let nodes = nodes.chain([NodeContext { id: other, ..NodeContext::default() }]).collect();
+    let is_planned = matches!(trigger, Trigger::Drain | Trigger::Shutdown | Trigger::Rebalance);
+    let traffic = (inputs.traffic && is_planned).then(|| {
+        let via = candidates.iter().step_by(2).map(|it| (it.id, rates(it)));
+        let via: Vec<_> = via.chain(candidates.first().map(|it| (other, rates(it)))).collect();
+        Traffic { total: via.iter().fold(Rates::default(), |sum, (_, rates)| sum + *rates), via }
+    });
+    let home = [None, candidates.first().map(|it| it.id), Some(other)][variant as usize % 3];
+    let streams = home.map_or(0, |_| 5);
+    let group = group.map(|prefix| Group { prefix, streams, home, traffic: traffic.clone() });
+    let cause = match trigger {
+        Trigger::FirstUse if variant == 0 => decision::Cause::Read,
+        Trigger::FirstUse => decision::Cause::Write,
+        _ => decision::Cause::Unknown,
+    };
+    Context { cause, traffic, group, nodes }
 }
 
 fn check_deadline(time: &dyn Fn() -> bool) -> Result<(), CheckError> {

@@ -325,6 +325,7 @@ fn components_match_their_native_builds() {
             _ => ("0.2.0", "about placement routing"),
         };
         let ours = interfaces.split(' ').map(|it| format!("headwater:policy/{it}@{version}"));
+        let ours = ours.chain((version == "0.3.0").then(|| "headwater:context/inputs@0.1.0".to_owned()));
         assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from_iter(ours), "{name}");
         decides_as_native(&name, &component);
     }

@@ -52,6 +52,7 @@ pub use write::{checkpoint, tail};
 
 use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
+use headwater_metadata::decision::Cause;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::cache::BlockCache;
 use headwater_store::object::{CheckpointReader, Keys};
@@ -226,7 +227,17 @@ impl Streams {
     /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
     /// if the stream was already on another node. The only candidate also opens a new stream.
     pub fn place(&self, stream: StreamId) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
-        Box::pin(self.inner.place(stream))
+        self.place_for(stream, Cause::Unknown)
+    }
+
+    /// Like [`Streams::place`], and tells the policy what caused a first use.
+    #[doc(hidden)]
+    pub fn place_for(
+        &self,
+        stream: StreamId,
+        cause: Cause,
+    ) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
+        Box::pin(self.inner.place(stream, cause))
     }
 
     /// Opens the stream locally, or fails with `Moved` naming its owner.

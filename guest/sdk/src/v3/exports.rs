@@ -1,11 +1,12 @@
-//! Implements the exports of `wit/0.3.0/policy.wit` for a [`Policy`].
+//! Implements the exports of `wit/0.3.0/policy.wit` and `wit/context/context.wit` for a [`Policy`].
 
 #[allow(missing_docs, unsafe_code, clippy::all)]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "wit/0.3.0",
+        path: ["wit/0.3.0", "wit/context"],
         // Generated macros are named after the world, and `policy` is taken by 0.2.0.
-        inline: "package headwater:sdk; world policy-v3 { include headwater:policy/policy@0.3.0; }",
+        inline: "package headwater:sdk;
+            world policy-v3 { include headwater:policy/policy@0.3.0; include headwater:context/extension@0.1.0; }",
         world: "headwater:sdk/policy-v3",
         generate_all,
         skip: ["panic-buffer"],
@@ -16,11 +17,19 @@ pub mod bindings {
 }
 
 use super::{
-    Candidate, Choice, Decision, Label, Load, Operation, Ownership, Policy, Request, Status, Subject, Trigger,
+    Candidate, Cause, Choice, Context, Decision, Group, Inputs, Label, Load, NodeContext, Operation,
+    Ownership, Policy, Rates, Request, Status, Subject, Traffic, Trigger,
 };
+use bindings::exports::headwater::context::inputs;
 use bindings::exports::headwater::policy::{about, configuration, placement, routing};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
+use std::mem::ManuallyDrop;
 use std::net::IpAddr;
+
+thread_local! {
+    /// The context of the next placement.
+    static CONTEXT: Cell<Option<Context>> = const { Cell::new(None) };
+}
 
 /// Storage for the loaded policy. `export_policy!` defines it, because statics cannot be generic.
 pub trait Instance {
@@ -71,13 +80,44 @@ impl<T: Instance> configuration::Guest for T {
 impl<T: Instance> placement::Guest for T {
     fn place(subject: placement::Subject, candidates: Vec<placement::Candidate>) -> placement::Verdict {
         let candidates: Vec<Candidate> = candidates.into_iter().map(Into::into).collect();
-        let verdict = with_policy::<T, _>(|policy| policy.place(&subject.into(), &candidates));
+        // The instance ends with this call, so freeing the context would only cost fuel.
+        let context = ManuallyDrop::new(CONTEXT.take().unwrap_or_default());
+        let verdict = with_policy::<T, _>(|policy| policy.place_with(&subject.into(), &candidates, &context));
         let choice = match verdict.choice {
             Choice::Node(node) => placement::Choice::Node(node),
             Choice::NoPreference => placement::Choice::NoPreference,
             Choice::Refuse => placement::Choice::Refuse,
         };
         placement::Verdict { choice, reason: verdict.reason }
+    }
+}
+
+impl<T: Instance> inputs::Guest for T {
+    fn wants(text: String) -> inputs::Wanted {
+        use inputs::Wanted;
+        let used = T::Policy::configure(&text).map_or(Inputs::NONE, |policy| policy.inputs());
+        let flag = |set, flag| if set { flag } else { Wanted::empty() };
+        flag(used.traffic, Wanted::TRAFFIC) | flag(used.groups, Wanted::GROUPS)
+    }
+
+    fn group_of(name: String) -> Option<String> {
+        with_policy::<T, _>(|policy| policy.group(&name).map(str::to_owned))
+    }
+
+    fn set_context(context: inputs::Context) {
+        CONTEXT.set(Some(context.into()));
+    }
+
+    fn warnings(candidates: Vec<inputs::Candidate>) -> Vec<String> {
+        let candidate = |inputs::Candidate { id, slots, labels }| Candidate {
+            id,
+            slots,
+            assigned: 0,
+            labels: labels.into_iter().map(Into::into).collect(),
+            load: None,
+        };
+        let candidates: Vec<_> = candidates.into_iter().map(candidate).collect();
+        with_policy::<T, _>(|policy| policy.warnings(&candidates))
     }
 }
 
@@ -137,6 +177,48 @@ impl From<placement::Trigger> for Trigger {
             placement::Trigger::Rebalance => Self::Rebalance,
             placement::Trigger::Check => Self::Check,
         }
+    }
+}
+
+impl From<inputs::Label> for Label {
+    fn from(from: inputs::Label) -> Self {
+        Self { key: from.key, value: from.value }
+    }
+}
+
+impl From<inputs::Rates> for Rates {
+    fn from(from: inputs::Rates) -> Self {
+        Self { appends: from.appends, bytes: from.bytes, readers: from.readers }
+    }
+}
+
+impl From<inputs::Traffic> for Traffic {
+    fn from(from: inputs::Traffic) -> Self {
+        let via = from.via.into_iter().map(|arrival| (arrival.node, arrival.rates.into())).collect();
+        Self { total: from.total.into(), via }
+    }
+}
+
+impl From<inputs::Context> for Context {
+    fn from(from: inputs::Context) -> Self {
+        let cause = match from.cause {
+            inputs::Cause::Unknown => Cause::Unknown,
+            inputs::Cause::Read => Cause::Read,
+            inputs::Cause::Write => Cause::Write,
+        };
+        let group = from.group.map(|inputs::Group { prefix, streams, home, traffic }| Group {
+            prefix,
+            streams,
+            home,
+            traffic: traffic.map(Into::into),
+        });
+        let nodes = from.nodes.into_iter().map(|node| NodeContext {
+            id: node.id,
+            labels: node.labels.into_iter().map(Into::into).collect(),
+            groups: node.groups,
+            load: node.load.map(Into::into),
+        });
+        Self { cause, traffic: from.traffic.map(Into::into), group, nodes: nodes.collect() }
     }
 }
 

@@ -28,6 +28,7 @@
 //! export_policy!(InZone);
 //! ```
 
+mod context;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod exports;
@@ -39,6 +40,7 @@ mod types;
 #[doc(inline)]
 pub use crate::__export_v3 as export_policy;
 pub use crate::{Candidate, Label, Load, NodeId, Operation, Ownership, by_ratio, draw, least_ratio};
+pub use context::*;
 pub use types::*;
 
 /// A configured policy. Every result must depend only on the configuration and the arguments.
@@ -49,8 +51,45 @@ pub trait Policy: Sized + 'static {
     /// Parses the operator's configuration, which is empty if none was given. The operator sees the error.
     fn configure(text: &str) -> Result<Self, String>;
 
-    /// Chooses a stream's owner. Candidates are sorted by id.
-    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict;
+    /// Chooses a stream's owner. Candidates are sorted by id. The default has no preference.
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        let _ = (subject, candidates);
+        Verdict::no_preference("")
+    }
+
+    /// Selects what [`place_with`](Self::place_with) receives under this configuration. The default is nothing.
+    fn inputs(&self) -> Inputs {
+        Inputs::NONE
+    }
+
+    /// Returns a stream's group: one or more whole segments at the start of its name. See [`segment_after`].
+    /// Ignored without [`Inputs::groups`].
+    ///
+    /// The host places a stream with the rest of its group if the policy permits that node, and moves a group as one.
+    fn group<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let _ = name;
+        None
+    }
+
+    /// Chooses the owner of a stream or its group. Implement it instead of [`place`](Self::place) to use
+    /// [`inputs`](Self::inputs).
+    ///
+    /// The default calls `place`. If that has no preference for a group, it takes [`Context::fewest_groups`].
+    fn place_with(&self, subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
+        let verdict = self.place(subject, candidates);
+        let is_open = verdict.choice == Choice::NoPreference && context.group.is_some();
+        match is_open.then(|| context.fewest_groups(candidates)).flatten() {
+            Some(node) => Verdict::node(node, "fewest groups per slot"),
+            None => verdict,
+        }
+    }
+
+    /// Describes what the configuration cannot do on these nodes. The operator sees the result when activating it.
+    /// The candidates have no stream counts or load.
+    fn warnings(&self, candidates: &[Candidate]) -> Vec<String> {
+        let _ = candidates;
+        Vec::new()
+    }
 
     /// Routes a request, which is empty without [`Description::with_request`]. The default redirects to the
     /// owner, and serves locally if there is none.

@@ -7,10 +7,10 @@ use crate::extract::{LocalNode, Query};
 use crate::metadata::latest_view;
 use crate::openapi::{BadRequest, NotFound};
 use crate::policy_status::policy_name;
-use headwater_metadata::decision::{Decision, Event, Trigger};
+use headwater_metadata::decision::{Decision, Event, Group, Trigger};
 use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::explain::{
-    Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger,
+    Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger, StreamGroup,
 };
 use headwater_node_api::transfers::StreamQuery;
 
@@ -31,15 +31,18 @@ pub async fn get(
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;
     let (subject, here) = (stream.clone(), state.node);
-    let evaluation =
-        state.controller.evaluate(&view, move |view, placement| evaluate(view, placement, &subject, here));
-    let (now, violation) = evaluation.await.ok().unzip();
+    let evaluation = state.controller.evaluate(&view, move |view, placement| {
+        (evaluate(view, placement, &subject, here), group(view, placement, &subject))
+    });
+    let (evaluation, group) = evaluation.await.ok().unzip();
+    let (now, violation) = evaluation.unzip();
     Ok(Json(Explanation {
         stream: streams::describe(&view, stream),
         chosen: deciding_event(&view, stream).map(|event| describe_event(&view, event)),
         history: view.history(stream.id).iter().map(|event| describe_event(&view, event)).collect(),
         now,
         violation: violation.flatten(),
+        group: group.flatten(),
     }))
 }
 
@@ -61,6 +64,11 @@ fn evaluate(
     let decision = view.decide(placement, owner.unwrap_or(here), stream, &candidates, trigger);
     let violation = owner.and_then(|owner| view.permits(placement, stream, owner).err());
     (describe(view, &decision, trigger, active.policy, active.index), violation.map(|it| it.to_string()))
+}
+
+fn group(view: &View, placement: &dyn Placement, stream: &Stream) -> Option<StreamGroup> {
+    let Group { prefix, streams, home, .. } = view.group(view.group_of(placement, stream).ok()??);
+    Some(StreamGroup { prefix: prefix.to_string(), streams, home: home.map(|node| node.0) })
 }
 
 /// The last event that took effect, unless the stream has changed hands without one.

@@ -14,12 +14,16 @@ pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Res
         print_json(&body);
         return Ok(());
     }
-    let Explanation { stream, chosen, history, now, violation } = decode(&body)?;
+    let Explanation { stream, chosen, history, now, violation, group } = decode(&body)?;
     out!("stream    {}", sanitize(&stream.name));
     match (stream.owner, stream.last_owner) {
         (Some(node), _) => out!("owner     node {node} ({})", cell(stream.ownership)),
         (None, Some(node)) => out!("owner     none (last on node {node})"),
         (None, None) => out!("owner     none"),
+    }
+    if let Some(group) = group {
+        let home = group.home.map(|node| format!(", home on node {node}")).unwrap_or_default();
+        out!("group     {} ({} placed or open{home})", sanitize(&group.prefix), group.streams);
     }
     if let Some(transfer) = stream.transfer {
         out!("transfer  pending, to node {}", transfer.target);

@@ -14,12 +14,14 @@ const SOURCES: &[(&str, &str)] = embed!(
     "src/exports.rs",
     "src/lib.rs",
     "src/types.rs",
+    "src/v3/context.rs",
     "src/v3/exports.rs",
     "src/v3/mod.rs",
     "src/v3/panic.rs",
     "src/v3/types.rs",
     "wit/policy.wit",
-    "wit/0.3.0/policy.wit"
+    "wit/0.3.0/policy.wit",
+    "wit/context/context.wit"
 );
 const MANIFEST: &str = include_str!("template/sdk.toml.in");
 

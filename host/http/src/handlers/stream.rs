@@ -13,6 +13,7 @@ use crate::spelling;
 use crate::target::Target;
 use crate::upload::Upload;
 use futures_util::future::Either;
+use headwater_metadata::decision::Cause;
 use headwater_metadata::{Digest, NodeId, Position};
 use headwater_node_protocol::headers::{self, Fork};
 use headwater_node_protocol::json::{self, EmptyArray};
@@ -134,8 +135,8 @@ impl Handler<'_> {
     }
 
     /// Has the stream placed; see [`Streams::place`].
-    pub async fn place(&self, target: &Target) -> Result<Option<(NodeId, Digest)>, Failure> {
-        let placed = self.shared.with_quorum(self.deadline, self.streams.place(target.id)).await?;
+    pub async fn place(&self, target: &Target, cause: Cause) -> Result<Option<(NodeId, Digest)>, Failure> {
+        let placed = self.shared.with_quorum(self.deadline, self.streams.place_for(target.id, cause)).await?;
         placed.map_err(|e| self.failed(e, Some(target)))
     }
 

@@ -7,6 +7,7 @@ use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
 use headwater_env::{boxed, count};
 use headwater_metadata::View;
+use headwater_metadata::decision::Cause;
 use headwater_policy::Operation;
 use http::Response;
 use std::time::Duration;
@@ -31,9 +32,14 @@ impl Router<'_> {
         count(&self.shared.counters.served);
         let (head, deadline) = (self.head, self.upload.deadline());
         let serve = Handler { shared: self.shared, streams: &streams, head, deadline };
+        let cause = match self.request.operation {
+            Operation::Create | Operation::Append => Cause::Write,
+            Operation::Read | Operation::Tail => Cause::Read,
+            Operation::Inspect | Operation::Delete => Cause::Unknown,
+        };
         // Placed before the body is read, so that it is not sent twice.
         if let Some(target) = known.filter(|_| needs_placement)
-            && let Some((node, by)) = boxed(|| serve.place(target)).await?
+            && let Some((node, by)) = boxed(|| serve.place(target, cause)).await?
         {
             self.placed_by = Some(by);
             if node != self.shared.node {

@@ -27,7 +27,7 @@ mod upgrade;
 mod wal_store;
 
 use crate::command::*;
-use crate::decision::{Config, Settings, Trigger};
+use crate::decision::{Cause, Config, DecisionExtension, Settings, Trigger};
 use crate::digest::digest_of;
 use crate::model::*;
 use crate::placement::Placement;
@@ -105,7 +105,7 @@ impl State {
                 }
                 // A rollback can also switch from the built-in rule to a policy.
                 Command::RollBackPolicy { .. } => decides = true,
-                Command::Place { .. } => asks |= decides,
+                Command::Place { .. } | Command::PlaceFirst { .. } => asks |= decides,
                 Command::Evict { session, .. } => evicted.push(*session),
                 _ => {}
             }
@@ -134,6 +134,7 @@ impl State {
             }
             answers.push(match command {
                 Command::Place { .. }
+                | Command::PlaceFirst { .. }
                 | Command::PlaceDecided { .. }
                 | Command::Transfer { .. }
                 | Command::TransferChecked { .. } => CachedOutcome::Placement(outcome),
@@ -215,18 +216,21 @@ impl Apply<'_> {
             Disown { session } => self.disown(*session),
             CreateStream(create) => self.create_stream(create),
             DeleteStream { stream, epoch } => self.delete_stream(*stream, *epoch),
-            Place { stream } => self.place(*stream, None),
-            PlaceDecided { stream, basis, decision } => self.place(*stream, Some((*basis, decision))),
+            Place { stream } => self.place(*stream, Cause::Unknown, None),
+            PlaceFirst { stream, cause } => self.place(*stream, *cause, None),
+            PlaceDecided { stream, basis, decision, added } => {
+                self.place(*stream, Cause::Unknown, Some((*basis, decision, added)))
+            }
             Open { stream, epoch } => self.open(*stream, *epoch, None),
             OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),
             Close { stream, epoch, end, touched_ms } => self.close(*stream, *epoch, *end, *touched_ms),
             Commit { runs, trim } => self.commit(runs, *trim),
             Transfer { stream, epoch, target } => {
-                self.transfer(*stream, *epoch, *target, Trigger::Manual, "")
+                self.transfer(*stream, *epoch, *target, Trigger::Manual, "", &DecisionExtension::default())
             }
-            TransferChecked { stream, epoch, target, basis, trigger, reason } => {
+            TransferChecked { stream, epoch, target, basis, trigger, reason, added } => {
                 self.check_basis(*basis)?;
-                let done = self.transfer(*stream, *epoch, *target, *trigger, reason)?;
+                let done = self.transfer(*stream, *epoch, *target, *trigger, reason, added)?;
                 if matches!(done, Done::Applied(_)) {
                     self.approve(*stream, *target);
                 }

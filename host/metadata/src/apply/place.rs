@@ -1,18 +1,23 @@
-//! `Place` and `PlaceDecided`.
+//! `Place`, `PlaceFirst` and `PlaceDecided`.
 //!
 //! Fencing state must never depend on a policy's result. Every result therefore leaves the stream `Placed` or
 //! `Refused`, which fencing does not distinguish.
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
-use crate::decision::{Decision, Event, Trigger};
+use crate::decision::{Cause, Decision, DecisionExtension, Event, Trigger};
 use crate::model::*;
-use crate::placement::Chosen;
+use crate::placement::{Candidate, Chosen};
 use crate::version::V15;
 
 impl Apply<'_> {
     /// Assigns an owner, or returns the existing one. `carried` is the proposer's decision and its basis.
-    pub(super) fn place(&mut self, id: StreamId, carried: Option<(u64, &Decision)>) -> CommandResult {
+    pub(super) fn place(
+        &mut self,
+        id: StreamId,
+        cause: Cause,
+        carried: Option<(u64, &Decision, &DecisionExtension)>,
+    ) -> CommandResult {
         let stream = self.existing(id)?;
         if let Ownership::Opened(session) = stream.ownership {
             return match self.state.retired(session) {
@@ -25,17 +30,27 @@ impl Apply<'_> {
             return Ok(Done::Redundant(Answer::Owner(node)));
         }
         let candidates = self.state.choices();
-        let decision = match carried {
-            Some((basis, decision)) => {
+        let mut is_checked = true;
+        let (decision, group) = match carried {
+            Some((basis, decision, added)) => {
                 self.check_basis(basis)?;
                 let valid = match decision.node {
                     Some(node) => incumbent == Some(node) || candidates.iter().any(|it| it.id == node),
                     None => candidates.is_empty() || self.state.is_enforced(),
                 };
-                valid.then(|| decision.clone()).ok_or(Rejection::StaleDecision)?
+                let mut decision = valid.then(|| decision.clone()).ok_or(Rejection::StaleDecision)?;
+                // A rejection would make fencing state depend on groups. Without an approval, the policy checks
+                // the home before it opens the stream.
+                if let Some(node) = decision.node.filter(|node| incumbent != Some(*node))
+                    && let Some((home, prefix)) =
+                        self.unseen_home(node, added, &candidates).zip(added.group.as_ref())
+                {
+                    (decision, is_checked) = (self.state.joining(home, prefix), false);
+                }
+                (decision, added.group.clone())
             }
             None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
-            None => self.state.decide_placement(self.placement, self.by.node, stream, &candidates),
+            None => self.state.decide_placement(self.placement, self.by.node, stream, &candidates, cause),
         };
         let (from, trigger) = (stream.ownership.last_node(), self.state.trigger_for(stream));
         let Decision { node, by, failed, .. } = decision;
@@ -43,29 +58,49 @@ impl Apply<'_> {
             None if candidates.is_empty() => return Err(Rejection::NoCandidate),
             None => (Ownership::Refused(from), Answer::PlacementRefused(decision.reason.clone())),
             Some(node) if incumbent == Some(node) => {
-                self.approve(id, node);
+                if is_checked {
+                    self.approve(id, node);
+                }
+                self.state.join_group(id, group);
                 return Ok(Done::Applied(Answer::Placed { node, by }));
             }
             Some(node) => {
-                self.placement.placed(
+                self.placement.placed_for(
                     self.state,
                     stream,
                     self.by.node,
                     &candidates,
                     Chosen { node, by, failed },
+                    cause,
                 );
                 self.state.loads.modify(&node, |reported| reported.placed_since += 1);
-                self.approve(id, node);
+                if is_checked {
+                    self.approve(id, node);
+                }
                 (Ownership::Placed(node), Answer::Placed { node, by })
             }
         };
         self.state.change_stream(id, |stream| stream.ownership = ownership);
+        self.state.join_group(id, group);
         // Suspension would let a few bad names lift the constraints of all other streams.
         if !self.state.is_enforced() {
             self.state.active.record_placement(failed);
         }
         self.record(id, from, trigger, decision);
         Ok(Done::Applied(answer))
+    }
+
+    /// A candidate that got the group while the proposer chose `node`, which has none of its streams.
+    fn unseen_home(
+        &self,
+        node: NodeId,
+        added: &DecisionExtension,
+        candidates: &[Candidate],
+    ) -> Option<NodeId> {
+        let nodes: Vec<NodeId> =
+            self.state.groups.nodes(added.group.as_ref()?).map(|(node, _)| node).collect();
+        let unseen = |home: &NodeId| !added.seen.contains(home) && candidates.iter().any(|it| it.id == *home);
+        nodes.iter().copied().find(unseen).filter(|_| !nodes.contains(&node))
     }
 
     /// Fails if the policy or a label has changed since the proposer decided.

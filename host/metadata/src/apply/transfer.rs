@@ -7,7 +7,7 @@
 use super::open_close::release_ownership;
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
-use crate::decision::{Decision, Trigger, clean_reason};
+use crate::decision::{Decision, DecisionExtension, Trigger, clean_reason};
 use crate::model::*;
 use crate::state::State;
 
@@ -19,6 +19,7 @@ impl Apply<'_> {
         target: NodeId,
         trigger: Trigger,
         reason: &str,
+        added: &DecisionExtension,
     ) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         let node = self.state.node(target).filter(|node| node.live.is_some());
@@ -44,8 +45,9 @@ impl Apply<'_> {
                 self.state.change_stream(id, |stream| stream.ownership = Ownership::Placed(target));
             }
         }
+        self.state.join_group(id, added.group.clone());
         let manual = matches!(trigger, Trigger::Manual | Trigger::Forced);
-        let by = if manual { Digest::BUILTIN } else { self.state.active.policy };
+        let by = if manual || added.native { Digest::BUILTIN } else { self.state.active.policy };
         self.record(
             id,
             from,

@@ -1,13 +1,16 @@
 //! Calls the active policy and interprets its verdict. Shared by apply, proposers and planners.
 
-use super::{Decision, OnFailure, PlaceRequest, Trigger, Verdict, clean_reason};
+use super::{
+    Cause, Context, Decision, DecisionExtension, Member, OnFailure, PlaceRequest, Trigger, Verdict,
+    clean_reason,
+};
 use crate::command::Command;
 use crate::least_ratio;
 use crate::model::*;
 use crate::placement::{Candidate, Chosen, Placement, Subject};
 use crate::records::{Needs, Policy};
 use crate::state::State;
-use crate::version::V15;
+use crate::version::{V15, V16};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -53,7 +56,7 @@ impl State {
 
 #[doc(hidden)]
 impl State {
-    /// Chooses among `candidates` or refuses.
+    /// Chooses among `candidates` or refuses, with the context that the replicated state gives.
     pub fn decide(
         &self,
         placement: &dyn Placement,
@@ -62,19 +65,61 @@ impl State {
         candidates: &[Candidate],
         trigger: Trigger,
     ) -> Decision {
-        let decision =
-            |node, by, failed, reason: &str| Decision { node, by, failed, reason: clean_reason(reason) };
-        let native =
-            |failed, reason: &str| decision(least_ratio::choose(candidates), Digest::BUILTIN, failed, reason);
+        match self.context(placement, stream) {
+            Ok(context) => self.decide_with(placement, proposer, stream, candidates, trigger, &context),
+            Err(verdict) => self.interpret(placement, verdict, candidates),
+        }
+    }
+
+    /// Like [`State::decide`], with the caller's context. A stream joins its group on a candidate that the policy
+    /// permits, except in a rebalance, where the policy chooses for the whole group.
+    pub fn decide_with(
+        &self,
+        placement: &dyn Placement,
+        proposer: NodeId,
+        stream: &Stream,
+        candidates: &[Candidate],
+        trigger: Trigger,
+        context: &Context,
+    ) -> Decision {
+        if let Some(group) = context.group.as_ref().filter(|_| trigger.follows_group()) {
+            // If the home is no longer permitted, some of the group may have left it already.
+            let others = self.groups.nodes(&group.prefix).map(|(node, _)| node);
+            let homes = group.home.into_iter().chain(others.filter(|node| Some(*node) != group.home));
+            for home in homes.filter(|home| candidates.iter().any(|it| it.id == *home)) {
+                match self.check(placement, stream, home, context) {
+                    Decision { node: None, .. } => {}
+                    decision if decision.failed => return decision,
+                    _ => return self.joining(home, &group.prefix),
+                }
+            }
+        }
+        self.call(placement, proposer, stream, candidates, trigger, context)
+    }
+
+    /// The decision to place a stream with its group.
+    pub(crate) fn joining(&self, home: NodeId, prefix: &str) -> Decision {
+        decision(Some(home), self.active.policy, false, &super::context::reason(prefix))
+    }
+
+    fn call(
+        &self,
+        placement: &dyn Placement,
+        proposer: NodeId,
+        stream: &Stream,
+        candidates: &[Candidate],
+        trigger: Trigger,
+        context: &Context,
+    ) -> Decision {
         if candidates.is_empty() {
-            return native(false, "no node accepts streams");
+            return native(candidates, false, "no node accepts streams");
         }
         let Some(&Policy { digest: policy, needs, .. }) = self.asked_policy() else {
-            return native(false, "");
+            return native(candidates, false, "");
         };
         if self.active.is_suspended() {
             placement.suspended(policy);
-            return native(true, "the policy is suspended after repeated failures");
+            return native(candidates, true, "the policy is suspended after repeated failures");
         }
         let (settings, subject) = (self.policy_settings(), &mut self.subject(needs, proposer, stream));
         if settings.can_refuse {
@@ -82,18 +127,19 @@ impl State {
             subject.name = crate::canonical_name(&stream.name).into();
         }
         let (config, previous) = (&settings.config, stream.ownership.last_node());
-        let failure = match placement.decide(&PlaceRequest {
-            policy,
-            config,
-            subject,
-            candidates,
-            previous,
-            trigger,
-        }) {
+        let context = self.inputs(placement).any().then_some(context);
+        let request = PlaceRequest { policy, config, subject, candidates, previous, trigger, context };
+        self.interpret(placement, placement.decide(&request), candidates)
+    }
+
+    /// Validates a verdict of the active policy and applies its fallback.
+    fn interpret(&self, placement: &dyn Placement, verdict: Verdict, candidates: &[Candidate]) -> Decision {
+        let policy = self.active.policy;
+        let failure = match verdict {
             Verdict::Node(node, reason) if candidates.iter().any(|it| it.id == node) => {
                 return decision(Some(node), policy, false, &reason);
             }
-            Verdict::NoPreference(reason) => return native(false, &reason),
+            Verdict::NoPreference(reason) => return native(candidates, false, &reason),
             Verdict::Refuse(reason) if self.is_enforced() => {
                 return decision(
                     None,
@@ -110,8 +156,8 @@ impl State {
             Verdict::Fault(message) if message.is_empty() => "the policy failed".to_owned(),
             Verdict::Fault(message) => format!("the policy failed: {message}"),
         };
-        match settings.on_failure {
-            OnFailure::Fallback => native(true, &failure),
+        match self.policy_settings().on_failure {
+            OnFailure::Fallback => native(candidates, true, &failure),
             OnFailure::Refuse => decision(None, policy, true, &failure),
         }
     }
@@ -121,11 +167,19 @@ impl State {
         if !self.is_enforced() {
             return Ok(());
         }
-        let decision = self.check(placement, stream, node);
+        let decision = match self.context(placement, stream) {
+            Ok(context) => self.check(placement, stream, node, &context),
+            Err(verdict) => self.interpret(placement, verdict, self.only(stream, node).as_slice()),
+        };
         decision.node.map(drop).ok_or(decision.reason)
     }
 
-    fn check(&self, placement: &dyn Placement, stream: &Stream, node: NodeId) -> Decision {
+    fn check(&self, placement: &dyn Placement, stream: &Stream, node: NodeId, context: &Context) -> Decision {
+        self.call(placement, node, stream, self.only(stream, node).as_slice(), Trigger::Check, context)
+    }
+
+    /// A node as the only candidate of a check.
+    fn only(&self, stream: &Stream, node: NodeId) -> Option<Candidate> {
         let needs = self.asked_policy().map_or_else(Needs::default, |policy| policy.needs);
         let mut candidate = self.node(node).map(|node| self.candidate(node, needs));
         if let Some(candidate) = &mut candidate {
@@ -136,7 +190,7 @@ impl State {
                 candidate.assigned = candidate.assigned.saturating_sub(1);
             }
         }
-        self.decide(placement, node, stream, candidate.as_slice(), Trigger::Check)
+        candidate
     }
 
     /// Whether a placement or pending transfer was checked against the current constraints, or needs no check.
@@ -174,17 +228,37 @@ impl State {
         }
     }
 
-    /// The decision of a `Place` command.
+    /// The decision of a `Place` command, and the stream's group.
     pub(crate) fn decide_placement(
         &self,
         placement: &dyn Placement,
         proposer: NodeId,
         stream: &Stream,
         candidates: &[Candidate],
-    ) -> Decision {
-        let kept = self.incumbent(stream).map(|node| self.check(placement, stream, node));
-        kept.filter(|decision| decision.node.is_some())
-            .unwrap_or_else(|| self.decide(placement, proposer, stream, candidates, self.trigger_for(stream)))
+        cause: Cause,
+    ) -> (Decision, Option<Arc<str>>) {
+        let (incumbent, trigger) = (self.incumbent(stream), self.trigger_for(stream));
+        let mut context = match self.context(placement, stream) {
+            Ok(context) => context,
+            Err(verdict) => {
+                let only = incumbent.and_then(|node| self.only(stream, node));
+                let candidates = if only.is_some() { only.as_slice() } else { candidates };
+                return (self.interpret(placement, verdict, candidates), None);
+            }
+        };
+        if trigger == Trigger::FirstUse {
+            context.cause = cause;
+        }
+        let kept = incumbent.map(|node| self.check(placement, stream, node, &context));
+        let decision = kept.filter(|decision| decision.node.is_some()).unwrap_or_else(|| {
+            // This stream alone leaves a node that is no longer permitted, so it must look for its group.
+            let trigger = match trigger {
+                Trigger::Rebalance if context.group.is_some() => Trigger::Revival,
+                other => other,
+            };
+            self.decide_with(placement, proposer, stream, candidates, trigger, &context)
+        });
+        (decision, context.group.map(|group| group.prefix))
     }
 
     /// Whether replicas could disagree about the policy's result, so that only the proposer runs it.
@@ -195,18 +269,35 @@ impl State {
     /// Runs the policy for each `Place` that needs it, and replaces the command with `PlaceDecided`.
     pub fn attach_decisions(&self, placement: &dyn Placement, proposer: NodeId, commands: &mut [Command]) {
         let mut candidates = self.choices();
+        // Each decision must see the groups of the earlier ones.
+        let mut state = self.clone();
         for command in commands {
-            let Command::Place { stream: id } = *command else { continue };
+            let Some((id, cause)) = command.as_place() else { continue };
             let Some(stream) = self.stream(id).filter(|stream| !stream.deleted) else { continue };
             let incumbent = self.incumbent(stream);
             let placed = incumbent.is_some_and(|node| self.is_approved(id, node));
             if placed || matches!(stream.ownership, Ownership::Opened(_)) {
                 continue;
             }
-            let decision = self.decide_placement(placement, proposer, stream, &candidates);
+            let (decision, group) = state.decide_placement(placement, proposer, stream, &candidates, cause);
             let gains = decision.node.filter(|node| Some(*node) != incumbent);
             candidates.iter_mut().filter(|it| Some(it.id) == gains).for_each(Candidate::take);
-            *command = Command::PlaceDecided { stream: id, basis: self.constraints_index(), decision };
+            let seen = group.iter().flat_map(|it| state.groups.nodes(it)).map(|(node, _)| node).collect();
+            if let Some((prefix, node)) = group.clone().zip(decision.node) {
+                state.groups.insert(id, Member { prefix, node });
+            }
+            let added = DecisionExtension { group, seen, native: false };
+            *command = Command::PlaceDecided { stream: id, basis: self.constraints_index(), decision, added };
+        }
+    }
+
+    /// The command that requests an owner. It has the cause only if a policy could see it.
+    pub fn place_command(&self, stream: StreamId, cause: Cause) -> Command {
+        let is_visible = self.policy_settings().can_refuse || self.active.shadow.is_some();
+        let is_first = || self.stream(stream).is_some_and(|it| self.trigger_for(it) == Trigger::FirstUse);
+        match self.version >= V16 && cause != Cause::Unknown && is_visible && is_first() {
+            true => Command::PlaceFirst { stream, cause },
+            false => Command::Place { stream },
         }
     }
 
@@ -223,7 +314,33 @@ impl State {
             return Command::Transfer { stream, epoch, target };
         }
         let (basis, reason) = (self.constraints_index(), clean_reason(reason.as_ref()));
-        Command::TransferChecked { stream, epoch, target, basis, trigger, reason }
+        Command::TransferChecked {
+            stream,
+            epoch,
+            target,
+            basis,
+            trigger,
+            reason,
+            added: DecisionExtension::default(),
+        }
+    }
+
+    /// Like [`State::transfer_command`]. From cluster version 16 it also records who decided, and the stream's group.
+    pub fn decided_transfer(
+        &self,
+        stream: &Stream,
+        target: NodeId,
+        trigger: Trigger,
+        decision: &Decision,
+        group: Option<Arc<str>>,
+    ) -> Command {
+        let mut command = self.transfer_command(stream, target, trigger, &decision.reason);
+        if let Command::TransferChecked { added, .. } = &mut command
+            && self.version >= V16
+        {
+            (added.group, added.native) = (group, decision.by == Digest::BUILTIN);
+        }
+        command
     }
 
     /// The command with which a node opens a stream that this state lets it open.
@@ -233,6 +350,14 @@ impl State {
             false => Command::Open { stream, epoch },
         }
     }
+}
+
+fn decision(node: Option<NodeId>, by: Digest, failed: bool, reason: &str) -> Decision {
+    Decision { node, by, failed, reason: clean_reason(reason) }
+}
+
+fn native(candidates: &[Candidate], failed: bool, reason: &str) -> Decision {
+    decision(least_ratio::choose(candidates), Digest::BUILTIN, failed, reason)
 }
 
 impl Ownership {

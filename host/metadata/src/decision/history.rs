@@ -1,6 +1,6 @@
 //! A bounded record of recent decisions, so that any node can explain a stream's owner.
 
-use super::{Decision, Trigger};
+use super::{Decision, Groups, Trigger};
 use crate::digest::{EntryHash, Sums, Table, hash};
 use crate::model::{Digest, NodeId, StreamId};
 use crate::state::State;
@@ -106,9 +106,10 @@ impl State {
         events.filter(move |(_, event)| event.index > index)
     }
 
-    /// Discards approvals and history that may not be the policy's own.
+    /// Discards approvals, groups and history that may not be the policy's own.
     pub(crate) fn clear_decisions(&mut self) {
         self.approvals = Table::new();
+        self.groups = Groups::new();
         self.history = History::new();
     }
 }

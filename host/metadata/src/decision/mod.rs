@@ -1,15 +1,21 @@
 //! Placement decisions with configuration, refusals and reasons. See `docs/design/placement.md`.
 
+mod context;
 mod evaluate;
+mod groups;
 mod history;
 mod preview;
 mod settings;
 
+pub use context::{Cause, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, group_prefix};
+pub use groups::MAX_SEARCHED;
+pub(crate) use groups::{Groups, Member};
 pub(crate) use history::History;
 pub use history::{Event, MAX_EVENTS, MAX_HISTORIES};
 pub(crate) use settings::Deployment;
 pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Settings};
 
+use crate::extension::extension;
 use crate::model::{Digest, NodeId};
 use crate::placement::{Candidate, Choice, Subject};
 use serde::{Deserialize, Serialize};
@@ -41,6 +47,13 @@ pub enum Trigger {
     Forced,
 }
 
+impl Trigger {
+    /// Whether a stream goes to its group's home before the policy is asked to choose.
+    pub fn follows_group(self) -> bool {
+        !matches!(self, Trigger::Rebalance | Trigger::Check)
+    }
+}
+
 /// The input of one policy call.
 #[derive(Clone, Copy, Debug)]
 pub struct PlaceRequest<'a> {
@@ -56,6 +69,8 @@ pub struct PlaceRequest<'a> {
     pub previous: Option<NodeId>,
     /// Why the policy is called.
     pub trigger: Trigger,
+    /// The optional inputs. `None` if the policy uses none.
+    pub context: Option<&'a Context>,
 }
 
 /// The result of one policy call, with its reason.
@@ -92,6 +107,19 @@ pub struct Decision {
     pub failed: bool,
     /// One line of text. May be empty unless this is a refusal or a failure.
     pub reason: Arc<str>,
+}
+
+extension! {
+    /// What a proposer adds to its decision from cluster version 16.
+    #[derive(Eq)]
+    pub struct DecisionExtension {
+        /// The stream's group.
+        1 => pub group: Option<Arc<str>>,
+        /// For a placement: the nodes on which the proposer saw the group.
+        2 => pub seen: Vec<NodeId>,
+        /// For a transfer: whether the native rule chose the target.
+        3 => pub native: bool,
+    }
 }
 
 /// Truncates a reason and makes it a single line.

@@ -161,6 +161,8 @@ impl State {
         }
         self.active = Active { policy, index, failing: 0, ..self.active.clone() };
         (self.deployment.settings, self.deployment.diverged) = (settings, false);
+        // Another configuration may name other groups.
+        self.groups = super::Groups::new();
         self.change_constraints(index);
     }
 

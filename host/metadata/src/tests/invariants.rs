@@ -11,6 +11,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.streams.recomputed());
     sums.add(state.approvals.recomputed());
     sums.add(state.history.events.recomputed());
+    sums.add(state.groups.members.recomputed());
     sums.add(state.ambiguous.recomputed());
     sums.add(state.nodes.recomputed());
     sums.add(state.live.recomputed());
@@ -30,6 +31,13 @@ pub(crate) fn check(state: &State) {
     sums.add(state.tokens.recomputed());
     sums.add(state.url_keys.recomputed());
     assert_eq!(state.digests(), sums.digests(), "incremental digests match recomputed ones");
+    for (id, member) in state.groups.members.map() {
+        assert_eq!(
+            state.stream(*id).and_then(|it| it.destination()),
+            Some(member.node),
+            "groups follow owners"
+        );
+    }
 
     let again = snapshot::decode(&snapshot::encode(state)).expect("the snapshot decodes");
     assert_eq!(again.digests(), state.digests());

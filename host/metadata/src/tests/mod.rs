@@ -9,6 +9,7 @@ mod attacks;
 mod backups;
 mod constraints;
 mod encoding;
+mod groups;
 mod invariants;
 mod merges;
 mod names;
@@ -28,16 +29,19 @@ mod trims;
 mod upgrades;
 mod wal_stores;
 
-use crate::decision::{PlaceRequest, Verdict};
+use crate::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
 use crate::*;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+
+type GroupOf = fn(&str) -> Option<Arc<str>>;
 
 /// A placement that returns a configured choice and records its calls.
 #[derive(Default)]
 pub(crate) struct Fake {
     pub(crate) choice: Option<Choice>,
     pub(crate) verdict: Option<fn(&PlaceRequest<'_>) -> Verdict>,
+    pub(crate) group: Option<GroupOf>,
     pub(crate) calls: Mutex<Vec<(Digest, Subject, Vec<Candidate>)>>,
     pub(crate) invalid: Mutex<Vec<NodeId>>,
 }
@@ -58,6 +62,14 @@ impl Placement for Fake {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let choice = self.place(request.policy, request.subject, request.candidates);
         self.verdict.map_or(choice.into(), |verdict| verdict(request))
+    }
+
+    fn inputs(&self, _: Digest, _: &Config) -> Inputs {
+        Inputs { traffic: false, groups: self.group.is_some() }
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        Ok(self.group.and_then(|group| group(request.name)))
     }
 
     fn not_a_candidate(&self, _: Digest, named: NodeId) {

@@ -29,6 +29,7 @@ fn decide(placement: &dyn Placement, config: &str, name: &str) -> Verdict {
         candidates: &[1, 2].map(candidate),
         previous: Some(NodeId(3)),
         trigger: Trigger::Drain,
+        context: None,
     })
 }
 

@@ -10,11 +10,13 @@ use crate::counters::Cause;
 use crate::engine::Limits;
 use crate::fault::Fault;
 use crate::program::Program;
-use crate::{placement, scenario};
+use crate::{context, placement, scenario};
 use bytes::Bytes;
 use headwater_env::{Backoff, count};
-use headwater_metadata::decision::{Config, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, Subject};
+use headwater_metadata::decision::{self, Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::{
+    Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, StreamId, Subject,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,17 +27,50 @@ impl Compiled {
 }
 
 impl Policies {
-    /// One attempt for apply. Compiles and configures the policy if necessary.
-    fn try_decide(&self, entry: &PolicyEntry, request: &PlaceRequest<'_>) -> Result<Verdict, Fault> {
+    /// Runs `call` for apply, which waits for the component, its compilation and host resources.
+    fn run_for_apply<T>(
+        &self,
+        policy: Digest,
+        config: &Config,
+        call: impl Fn(&PolicyEntry, &Program) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let Some(entry) = self.await_arrival(policy) else {
+            self.stop(policy, "the component to be replicated".to_owned());
+        };
         // The other nodes have a result, so this one must compute it however long that takes.
         let compile = |component: &[u8]| match compile(component, Budget::URGENT) {
             Err(CompileError::TooCostly(_) | CompileError::Host(_)) => compile_in_process(component),
             done => done,
         };
-        let compiled = self.compiled(entry, compile).map_err(Fault::host)?.as_ref().map_err(|_| broken())?;
-        let program = compiled.program(request.config)?;
+        let attempt = || {
+            let compiled =
+                self.compiled(&entry, compile).map_err(Fault::host)?.as_ref().map_err(|_| broken())?;
+            call(&entry, &compiled.program(config)?)
+        };
+        let result = self.retry_host_errors(|| match attempt() {
+            Err(fault) if fault.cause == Cause::Host => Err(fault.to_string()),
+            result => Ok(result),
+        });
+        result.unwrap_or_else(|missing| self.stop(policy, missing))
+    }
+
+    /// Counts a failure in apply.
+    fn failed(&self, policy: Digest, Fault { cause, message }: Fault) -> Verdict {
+        if let Some(entry) = self.find(policy) {
+            entry.fault(cause);
+        }
+        self.fell_back(policy, cause);
+        Verdict::Fault(message)
+    }
+
+    fn timed_place(
+        &self,
+        entry: &PolicyEntry,
+        program: &Program,
+        request: &PlaceRequest<'_>,
+    ) -> Result<Verdict, Fault> {
         let start = self.options.clock.monotonic();
-        let result = self.call_place(&program, request);
+        let result = self.call_place(program, request);
         let took = self.options.clock.monotonic().saturating_sub(start);
         self.counters.placement_latency.observe(took);
         let verdict = result?;
@@ -54,6 +89,29 @@ impl Policies {
             self.record_in(&self.place_failures, request.policy, &fault, describe);
         }
         Ok(result?.verdict())
+    }
+
+    /// Names a stream's group and logs a failure.
+    fn call_group(&self, program: &Program, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Fault> {
+        let GroupRequest { policy, config, name } = *request;
+        context::group(program, Limits::STANDARD, name).inspect_err(|fault| {
+            // Any placement of the stream repeats the call.
+            let proposer = NodeId(1);
+            let subject = &Subject {
+                id: StreamId(1),
+                name: name.into(),
+                content_type: "text/plain".into(),
+                proposer,
+                proposer_labels: [].into(),
+            };
+            let candidates =
+                &[Candidate { id: proposer, slots: 1, assigned: 0, labels: [].into(), load: None }];
+            let trigger = Trigger::FirstUse;
+            let request =
+                PlaceRequest { policy, config, subject, candidates, previous: None, trigger, context: None };
+            let describe = || (format!("group of {name}"), scenario::export_placement(&request));
+            self.record_in(&self.place_failures, policy, fault, describe);
+        })
     }
 
     /// Waits for a policy's component, up to the configured timeout.
@@ -129,7 +187,15 @@ fn first_use(
     candidates: &[Candidate],
 ) -> Choice {
     let (config, trigger) = (&Config::default(), Trigger::FirstUse);
-    match placement.decide(&PlaceRequest { policy, config, subject, candidates, previous: None, trigger }) {
+    match placement.decide(&PlaceRequest {
+        policy,
+        config,
+        subject,
+        candidates,
+        previous: None,
+        trigger,
+        context: None,
+    }) {
         Verdict::Node(node, _) => Choice::Node(node),
         Verdict::NoPreference(_) => Choice::None,
         Verdict::Refuse(_) | Verdict::Fault(_) => Choice::Fault,
@@ -144,26 +210,27 @@ impl Placement for Policies {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let policy = request.policy;
         count(&self.counters.placements);
-        let Some(entry) = self.await_arrival(policy) else {
-            self.stop(policy, "the component to be replicated".to_owned());
-        };
-        let result = self.retry_host_errors(|| match self.try_decide(&entry, request) {
-            Err(fault) if fault.cause == Cause::Host => Err(fault.to_string()),
-            result => Ok(result),
-        });
-        match result.unwrap_or_else(|missing| self.stop(policy, missing)) {
+        match self
+            .run_for_apply(policy, request.config, |entry, program| self.timed_place(entry, program, request))
+        {
             Ok(verdict) => {
                 if matches!(verdict, Verdict::NoPreference(_)) && request.trigger != Trigger::Check {
                     self.counters.placement_fell_back(Cause::NoAnswer);
                 }
                 verdict
             }
-            Err(Fault { cause, message }) => {
-                entry.fault(cause);
-                self.fell_back(policy, cause);
-                Verdict::Fault(message)
-            }
+            Err(fault) => self.failed(policy, fault),
         }
+    }
+
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
+        // The placement that follows reports the failure.
+        self.run_for_apply(policy, config, |_, program| Ok(program.inputs())).unwrap_or_default()
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        self.run_for_apply(request.policy, request.config, |_, program| self.call_group(program, request))
+            .map_err(|fault| self.failed(request.policy, fault))
     }
 
     fn arrived(&self, policy: Digest, component: &Bytes) {
@@ -195,9 +262,21 @@ impl Placement for Policies {
         candidates: &[Candidate],
         chosen: Chosen,
     ) {
+        self.placed_for(state, stream, proposer, candidates, chosen, decision::Cause::Unknown);
+    }
+
+    fn placed_for(
+        &self,
+        state: &State,
+        stream: &Arc<Stream>,
+        proposer: NodeId,
+        candidates: &[Candidate],
+        chosen: Chosen,
+        cause: decision::Cause,
+    ) {
         self.history.record(stream, proposer, candidates, chosen);
         if let Some(shadow) = self.shadow.load().as_ref() {
-            shadow.placed(state, proposer, stream, chosen.node);
+            shadow.placed(state, proposer, stream, chosen.node, cause);
         }
     }
 
@@ -218,6 +297,26 @@ impl Planner<'_> {
         let is_compiled = |digest| self.0.find(digest).is_some_and(|entry| entry.compiled.get().is_some());
         state.asked_policy().is_none_or(|policy| is_compiled(policy.digest))
     }
+
+    /// Runs `call` if the policy is compiled. The error stands for its verdict.
+    fn run<T>(
+        &self,
+        policy: Digest,
+        config: &Config,
+        call: impl FnOnce(&Program) -> Result<T, Fault>,
+    ) -> Result<T, Verdict> {
+        let program = match self.0.find(policy).as_deref().map(PolicyEntry::ready) {
+            Some(Ok(compiled)) => compiled.program(config),
+            Some(Err(NotReady::Broken(..))) => Err(broken()),
+            _ => return Err(Verdict::Refuse("the policy is not compiled on this node yet".into())),
+        };
+        program.and_then(|program| call(&program)).map_err(|fault| match fault.cause {
+            Cause::Host => {
+                Verdict::Refuse(format!("cannot run the policy: failed to allocate {fault}").into())
+            }
+            _ => Verdict::Fault(fault.message),
+        })
+    }
 }
 
 impl Placement for Planner<'_> {
@@ -226,18 +325,17 @@ impl Placement for Planner<'_> {
     }
 
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let program = match self.0.find(request.policy).as_deref().map(PolicyEntry::ready) {
-            Some(Ok(compiled)) => compiled.program(request.config),
-            Some(Err(NotReady::Broken(..))) => Err(broken()),
-            _ => return Verdict::Refuse("the policy is not compiled on this node yet".into()),
-        };
-        match program.and_then(|program| self.0.call_place(&program, request)) {
-            Ok(verdict) => verdict,
-            Err(fault) if fault.cause == Cause::Host => {
-                Verdict::Refuse(format!("cannot run the policy: failed to allocate {fault}").into())
-            }
-            Err(fault) => Verdict::Fault(fault.message),
-        }
+        let (Ok(verdict) | Err(verdict)) =
+            self.run(request.policy, request.config, |program| self.0.call_place(program, request));
+        verdict
+    }
+
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
+        self.run(policy, config, |program| Ok(program.inputs())).unwrap_or_default()
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        self.run(request.policy, request.config, |program| self.0.call_group(program, request))
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

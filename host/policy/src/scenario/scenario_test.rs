@@ -239,6 +239,7 @@ fn exported_calls_parse_to_the_same_input() {
             candidates: &[candidate],
             previous: Some(NodeId(3)),
             trigger: Trigger::Drain,
+            context: None,
         });
         assert!(!exported.contains(|c: char| c.is_control() && c != '\n'));
         let suite = Suite::parse(&exported).unwrap();

@@ -118,7 +118,7 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
 /// Runs the policy here if apply must not. With one entry in flight, each decision sees this node's earlier ones.
 async fn attach_decisions(core: &Core, session: Session, mut commands: Vec<Command>) -> Vec<Command> {
     let view = core.published.view();
-    if !view.proposer_decides() || !commands.iter().any(|it| matches!(it, Command::Place { .. })) {
+    if !view.proposer_decides() || !commands.iter().any(|it| it.as_place().is_some()) {
         return commands;
     }
     tracing::debug!("running the policy on the proposer");
@@ -145,7 +145,7 @@ fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedComm
     let (mut packed, mut placements) = (Packed::default(), 0);
     let mut next = Some(first);
     while let Some(waiting) = next.take().or_else(|| queue.try_recv().ok()) {
-        placements += usize::from(matches!(waiting.command, Command::Place { .. }));
+        placements += usize::from(waiting.command.as_place().is_some());
         let many = packed.commands.len() == MAX_COMMANDS || placements > MAX_PLACEMENTS;
         let capacity = core.settings.entry_limit.min(MAX_PACKED_BYTES);
         let full = many || (!packed.commands.is_empty() && bytes + waiting.size > capacity);

@@ -4,7 +4,7 @@
 //! different candidate than the other nodes.
 
 use bytes::Bytes;
-use headwater_metadata::decision::{PlaceRequest, Verdict};
+use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
 use headwater_metadata::{
     Batch, Candidate, Choice, Command, Digest, Entry, NodeId, Placement, Subject, least_ratio,
 };
@@ -18,7 +18,7 @@ pub(super) async fn diverge(
 ) -> (Arc<Entry>, Arc<dyn Placement>) {
     let Entry::Batch(batch) = &*entry else { return (entry, placement) };
     let has = |kind: fn(&Command) -> bool| batch.commands.iter().any(kind);
-    if has(|command| matches!(command, Command::Place { .. })) {
+    if has(|command| command.as_place().is_some()) {
         headwater_env::fail_point!(&format!("raft.apply.placement.{node}"), {
             return (entry, Arc::new(Contrary(placement)));
         });
@@ -62,6 +62,14 @@ impl Placement for Contrary {
             Verdict::Node(node, _) => other_candidate(Some(node), request.candidates).into(),
             _ => other_candidate(None, request.candidates).into(),
         }
+    }
+
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
+        self.0.inputs(policy, config)
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        self.0.group(request)
     }
 
     fn arrived(&self, policy: Digest, component: &Bytes) {

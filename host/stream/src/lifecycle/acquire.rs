@@ -13,6 +13,7 @@ use crate::{Inner, log};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join};
 use headwater_env::{BoxFuture, count, fail_point};
+use headwater_metadata::decision::Cause;
 use headwater_metadata::version::V16;
 use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId, View};
 use headwater_raft::{NotArchived, ProposeError};
@@ -186,7 +187,7 @@ impl Inner {
                         .await?;
                 }
                 Step::Place => {
-                    self.propose_place(id).await?;
+                    self.propose_place(id, Cause::Unknown).await?;
                 }
                 Step::Open(epoch) => {
                     if *self.stopping.borrow() {
@@ -196,7 +197,7 @@ impl Inner {
                         slot = Some(self.reserve_slot(deadline).await?);
                     }
                     // Commands that are queued together share a log entry. The next view shows the placement.
-                    let place = OptionFuture::from(places.then(|| self.propose_place(id)));
+                    let place = OptionFuture::from(places.then(|| self.propose_place(id, Cause::Unknown)));
                     let proposals = join(place, self.propose_open(id, view.open_command(id, epoch)));
                     let rejected = tokio::select! {
                         biased;

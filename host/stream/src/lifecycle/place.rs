@@ -4,7 +4,8 @@ use crate::Inner;
 use crate::api::StreamError;
 use crate::lifecycle::step::is_only_choice;
 use headwater_env::count;
-use headwater_metadata::{Answer, Command, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
+use headwater_metadata::decision::Cause;
+use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
 use std::sync::Arc;
 
 /// Maximum nodes listed in a placement error.
@@ -19,9 +20,10 @@ impl Inner {
     pub(crate) async fn place(
         self: &Arc<Self>,
         id: StreamId,
+        cause: Cause,
     ) -> Result<Option<(NodeId, Digest)>, StreamError> {
         if !self.opens_with_placement(&self.log.view(), id) {
-            return self.propose_place(id).await;
+            return self.propose_place(id, cause).await;
         }
         self.open_once(id, self.deadline()).await?;
         let view = self.log.view();
@@ -34,13 +36,18 @@ impl Inner {
     }
 
     /// Like [`Inner::place`], but never opens the stream.
-    pub(crate) async fn propose_place(&self, id: StreamId) -> Result<Option<(NodeId, Digest)>, StreamError> {
+    pub(crate) async fn propose_place(
+        &self,
+        id: StreamId,
+        cause: Cause,
+    ) -> Result<Option<(NodeId, Digest)>, StreamError> {
         // Placement would name the retired session's node, which may be down again.
         if self.waits_for_recovery(id) {
             return Ok(None);
         }
         self.check_not_refused(id)?;
-        match self.propose(Command::Place { stream: id }).await? {
+        let command = self.log.view().place_command(id, cause);
+        match self.propose(command).await? {
             Outcome::Applied(Answer::Placed { node, by }) => {
                 count(&self.counters.places);
                 Ok(Some((node, by)))

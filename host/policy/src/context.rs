@@ -1,0 +1,109 @@
+//! Calls the optional interface `headwater:context/inputs`.
+
+use crate::bindings::extension::{Extension, inputs as wit};
+use crate::config::PREPARE_FUEL;
+use crate::counters::Cause;
+use crate::engine::{Guest, Limits};
+use crate::fault::{Fault, check_call};
+use crate::program::Program;
+use headwater_metadata::Candidate;
+use headwater_metadata::decision::{self, Context, Inputs, MAX_REASON, Rates, Traffic, group_prefix};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use wasmtime::Store;
+
+const MAX_WARNINGS: usize = 20;
+
+/// The inputs that an accepted configuration uses.
+pub(crate) fn wanted(
+    store: &mut Store<Guest>,
+    extension: &Extension,
+    text: &str,
+) -> wasmtime::Result<Inputs> {
+    let wanted = extension.headwater_context_inputs().call_wants(store, text)?;
+    Ok(Inputs {
+        traffic: wanted.contains(wit::Wanted::TRAFFIC),
+        groups: wanted.contains(wit::Wanted::GROUPS),
+    })
+}
+
+/// Names a stream's group on a fresh instance. `None` if the configuration uses no groups.
+pub(crate) fn group(program: &Program, limits: Limits, name: &str) -> Result<Option<Arc<str>>, Fault> {
+    if !program.inputs().groups {
+        return Ok(None);
+    }
+    let mut store = Guest::store(program.engine(), limits.memory, limits.place_fuel);
+    program.instantiate(&mut store)?;
+    let result = program.linked().extension(&mut store).and_then(|extension| match extension {
+        Some(extension) => extension.headwater_context_inputs().call_group_of(&mut store, name),
+        None => Ok(None),
+    });
+    let group = check_call(&store, result)?.map(|group| group_prefix(name, &group));
+    group.transpose().map_err(|message| Fault { cause: Cause::Nonsense, message })
+}
+
+/// The policy's warnings about its configuration on these nodes, each on one line.
+pub(crate) fn warnings(program: &Program, candidates: &[Candidate]) -> Result<Vec<String>, Fault> {
+    let candidate =
+        |it: &Candidate| wit::Candidate { id: it.id.0, slots: it.slots, labels: labels(&it.labels) };
+    let candidates: Vec<_> = candidates.iter().map(candidate).collect();
+    let mut store = Guest::store(program.engine(), Limits::STANDARD.memory, PREPARE_FUEL);
+    program.instantiate(&mut store)?;
+    let result = program.linked().extension(&mut store).and_then(|extension| match extension {
+        Some(extension) => extension.headwater_context_inputs().call_warnings(&mut store, &candidates),
+        None => Ok(Vec::new()),
+    });
+    let line = |text: &String| text[..text.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ");
+    Ok(check_call(&store, result)?.iter().take(MAX_WARNINGS).map(line).collect())
+}
+
+/// Hands the context to the instance in `store`.
+pub(crate) fn set(program: &Program, store: &mut Store<Guest>, context: &Context) -> wasmtime::Result<()> {
+    match program.linked().extension(store)? {
+        Some(extension) => extension.headwater_context_inputs().call_set_context(store, &convert(context)),
+        None => Ok(()),
+    }
+}
+
+/// The number of list items in a context. Each adds as much fuel as a candidate.
+pub(crate) fn size(context: &Context) -> usize {
+    let group = context.group.as_ref().and_then(|group| group.traffic.as_ref());
+    context.nodes.len() + context.traffic.iter().chain(group).map(|traffic| traffic.via.len()).sum::<usize>()
+}
+
+fn convert(from: &Context) -> wit::Context {
+    let nodes = from.nodes.iter().map(|node| wit::Node {
+        id: node.id.0,
+        labels: labels(&node.labels),
+        groups: node.groups,
+        load: node.load.map(rates),
+    });
+    wit::Context {
+        cause: match from.cause {
+            decision::Cause::Unknown => wit::Cause::Unknown,
+            decision::Cause::Read => wit::Cause::Read,
+            decision::Cause::Write => wit::Cause::Write,
+        },
+        traffic: from.traffic.as_ref().map(traffic),
+        group: from.group.as_ref().map(|group| wit::Group {
+            prefix: group.prefix.to_string(),
+            streams: group.streams,
+            home: group.home.map(|node| node.0),
+            traffic: group.traffic.as_ref().map(traffic),
+        }),
+        nodes: nodes.collect(),
+    }
+}
+
+fn traffic(from: &Traffic) -> wit::Traffic {
+    let via = from.via.iter().map(|(node, sent)| wit::Arrival { node: node.0, rates: rates(*sent) });
+    wit::Traffic { total: rates(from.total), via: via.collect() }
+}
+
+fn rates(Rates { appends, bytes, readers }: Rates) -> wit::Rates {
+    wit::Rates { appends, bytes, readers }
+}
+
+fn labels(from: &BTreeMap<String, String>) -> Vec<wit::Label> {
+    from.iter().map(|(key, value)| wit::Label { key: key.clone(), value: value.clone() }).collect()
+}
