@@ -65,7 +65,8 @@ fn readers_outlast_a_transfer_and_end_after_a_close() {
         cluster.start_three(5).await?;
         open_text_stream(cluster).await?;
         let mut readers = Vec::new();
-        for _ in 0..READERS {
+        // Enough for one task to poll their connections.
+        for _ in 0..40 {
             readers.push(cluster.tail_events(1, "/a?offset=now&live=sse").await?);
         }
         for (owner, record) in [(1, "one"), (2, "two"), (2, "three")] {

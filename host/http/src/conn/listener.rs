@@ -8,6 +8,7 @@ use crate::conn::framing::Guarded;
 use crate::conn::read_limit::ReadLimit;
 use crate::counters::Gauge;
 use crate::error::Problem;
+use crate::fanout::deliverable;
 use crate::frontend::Frontend;
 use crate::overload::{ClientConnection, Limit};
 use headwater_env::{BoxFuture, Connection, Env, Listener, count};
@@ -69,7 +70,10 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
         count(&shared.counters.accepted);
         let has_memory = shared.has_memory_for_connection();
         match places.clone().try_acquire_owned().ok().filter(|_| has_memory) {
-            Some(place) => open.spawn(serve(connection, builder.clone(), frontend.clone(), remote, place)),
+            Some(place) => {
+                let serving = serve(connection, builder.clone(), frontend.clone(), remote, place);
+                open.spawn(deliverable(Box::pin(serving)))
+            }
             None => {
                 count(&shared.counters.turned_away);
                 let limit = if has_memory { Limit::Connections } else { Limit::Memory };

@@ -3,6 +3,7 @@
 //! A feed never waits for a reader. It skips what is too large to keep, and readers read that for themselves, like
 //! anything else before its window.
 
+use super::delivery::deliver;
 use super::query::{Extent, ReadError};
 use super::source::Source;
 use bytes::Bytes;
@@ -205,12 +206,13 @@ pub async fn run(source: &Source, window: &watch::Sender<Window>) {
         };
         // Copied, so that a few bytes do not keep a receive buffer or a large record alive.
         let bytes = pieces.map(|pieces| Bytes::from(pieces.concat()));
-        window.send_modify(|window| {
+        let update = |window: &mut Window| {
             window.push(extent, bytes, shared.env.clock.monotonic());
             if !memory.resize(window.memory()) {
                 window.clear();
             }
-        });
+        };
+        deliver(|| window.send_modify(update));
         if extent.eof {
             return std::future::pending().await;
         }

@@ -2,16 +2,19 @@
 //!
 //! - `reader`: one reader, and the audience with which it shares reads
 //! - `feed`: the shared read that waits for appends, and the recent data that it keeps
+//! - `delivery`: runs the connections that a feed wakes
 //! - `source`: finds the owner for each read, and retries while the stream moves
 //! - `query`: one read on the owner
 //! - `upstream`: sends that read to another node
 
+mod delivery;
 mod feed;
 mod query;
 mod reader;
 mod source;
 pub mod upstream;
 
+pub use delivery::deliverable;
 pub use feed::MAX_PIECE;
 pub use query::ReadError;
 pub use reader::{Audiences, Next, Reader};
