@@ -11,7 +11,9 @@ use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 
 /// Whether to encrypt, and what to verify.
 pub(super) struct Tls {
@@ -105,10 +107,14 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
-        if let Some(roots) = &self.roots
-            && !self.trusted.iter().any(|it| it.as_ref() == leaf.as_ref())
-        {
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all)?;
+        if let Some(roots) = &self.roots {
+            let is_trusted = self.trusted.iter().any(|it| it.as_ref() == leaf.as_ref());
+            let chain = if is_trusted { &[][..] } else { chain };
+            match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all) {
+                // webpki checks the validity period first, and a trusted certificate needs nothing else.
+                Err(Error::InvalidCertificate(error)) if is_trusted && !concerns_validity(&error) => {}
+                result => result?,
+            }
         }
         if self.checks_name {
             verify_server_name(&parsed, name)?;
@@ -137,4 +143,9 @@ impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+fn concerns_validity(error: &CertificateError) -> bool {
+    use CertificateError::*;
+    matches!(error, Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } | BadEncoding)
 }
