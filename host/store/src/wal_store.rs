@@ -3,6 +3,7 @@
 //! A WAL store keeps its own random id where a main store keeps the cluster id. Every check of that id, such as
 //! before a loss is confirmed, therefore also tells two WAL stores of one cluster apart.
 
+use crate::postgres::CREATE_DATABASE_REMEDY;
 use crate::store::parse_cluster;
 use crate::{Store, StoreError, layout};
 use headwater_env::BoxFuture;
@@ -95,7 +96,11 @@ impl Store {
     /// The same store, with the existing WAL store at `url` as its own. Writes nothing.
     pub async fn with_wal_store(&self, url: &str) -> Result<Store, StoreError> {
         let store = self.open_existing(url)?;
-        match store.cluster_id().await? {
+        let failed = |error| StoreError::Failed {
+            what: format!("open the WAL store {url}"),
+            reason: cause_for_existing(error),
+        };
+        match store.cluster_id().await.map_err(failed)? {
             Some(id) if store.is_wal_store().await? => Ok(self.owning(url, id, store)),
             _ => Err(invalid(url, "it is not a WAL store")),
         }
@@ -141,7 +146,7 @@ impl Store {
 
     async fn open_recorded(&self, location: &WalStore) -> Result<Store, String> {
         let store = self.open_existing(&location.url).map_err(|error| error.to_string())?;
-        match store.cluster_id().await.map_err(|error| error.to_string())? {
+        match store.cluster_id().await.map_err(cause_for_existing)? {
             Some(id) if id == location.id => Ok(store),
             Some(_) => Err("another store has taken its address".to_owned()),
             None => Err("it is empty".to_owned()),
@@ -155,6 +160,14 @@ impl Store {
             self.env().disk.open_folder(&directory).map_err(|error| invalid(url, error.to_string()))?;
         }
         self.open_wal_store(url)
+    }
+}
+
+/// Why a WAL store that must already exist cannot be read. A new database would not have its WALs.
+fn cause_for_existing(error: StoreError) -> String {
+    match error {
+        StoreError::Failed { reason, .. } => reason.replace(&format!("; {CREATE_DATABASE_REMEDY}"), ""),
+        error => error.to_string(),
     }
 }
 

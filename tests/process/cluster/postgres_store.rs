@@ -7,7 +7,7 @@ use headwater_env::Env;
 use headwater_harness::postgres::{PASSWORD, PgBouncer, Postgres, url_at};
 use headwater_harness::tls::{Authority, Identity};
 use headwater_harness::{eventually, ports, run};
-use headwater_metadata::NodeId;
+use headwater_metadata::{NodeId, WalStore};
 use headwater_store::{Store, StoreError};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode};
@@ -146,6 +146,12 @@ fn access_errors_name_the_cause_and_the_remedy() {
 
         let store = open(&url)?;
         store.claim_cluster(7).await?;
+        // A new database would not bring back the WALs of a recorded store.
+        let lost = WalStore { id: 1, url: url.replace("/headwater?", "/absent?") };
+        let error = store.wal_store(Some(&lost)).await.err().context("the WAL store was opened")?.to_string();
+        ensure!(error.contains("does not exist") && !error.contains("create the database"), "{error}");
+        ensure!(error.matches("the store failed to").count() == 1, "{error}");
+
         server.sql("DROP TABLE t").await?;
         expect_failure(&store, &["the table was dropped"]).await?;
         ensure!(store.cluster_id().await.is_err(), "a missing table is not a missing object");
@@ -207,9 +213,20 @@ fn each_sslmode_verifies_what_it_promises() {
         let (mut params, key) =
             (rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?, rcgen::KeyPair::generate()?);
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let identity = Identity { cert: params.self_signed(&key)?.pem(), key: key.serialize_pem() };
-        server.enable_tls(&identity).await?;
-        Ok(with(format!("sslrootcert={}", write("self-signed", &identity.cert)?))?.probe().await?)
+        for (from, until, error) in
+            [(2000, 2999, None), (2000, 2001, Some("expired")), (2998, 2999, Some("not valid yet"))]
+        {
+            params.not_before = rcgen::date_time_ymd(from, 1, 1);
+            params.not_after = rcgen::date_time_ymd(until, 1, 1);
+            let identity = Identity { cert: params.self_signed(&key)?.pem(), key: key.serialize_pem() };
+            server.enable_tls(&identity).await?;
+            let store = with(format!("sslrootcert={}", write("self-signed", &identity.cert)?))?;
+            match error {
+                None => store.probe().await?,
+                Some(error) => expect_failure(&store, &[error]).await?,
+            }
+        }
+        Ok(())
     });
 }
 

@@ -9,6 +9,7 @@ pub(super) const STORE: &str = "PostgreSQL";
 pub(crate) const NETWORK_REMEDY: &str =
     "check that PostgreSQL and its synchronous standbys are running, and the host and port in the store URL";
 
+pub(crate) const CREATE_DATABASE_REMEDY: &str = "create the database, or correct its name in the store URL";
 const PRIMARY_REMEDY: &str = "connect to the primary, with default_transaction_read_only off";
 
 /// The server translates its messages, so they are matched by SQLSTATE. PgBouncer has one code for everything.
@@ -17,7 +18,7 @@ const REMEDIES: Remedies = &[
         &["28P01", "authentication failed", "password missing"],
         "check the user in the store URL, and set its password in PGPASSWORD or in the file that PGPASSFILE names",
     ),
-    (&["3D000", "no such database"], "create the database, or correct its name in the store URL"),
+    (&["3D000", "no such database"], CREATE_DATABASE_REMEDY),
     (&["28000"], "check the user and sslmode in the store URL, and the server's pg_hba.conf"),
     (&["3F000"], "create the schema and grant the user USAGE and CREATE on it, or set table=SCHEMA.NAME"),
     (&["42501"], "the user needs CONNECT on the database and CREATE on the schema, and should own the table"),
