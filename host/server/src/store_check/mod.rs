@@ -17,6 +17,7 @@ pub mod watch;
 pub use peers::respond;
 
 use crate::{Components, NodeError};
+use headwater_env::Env;
 use headwater_metadata::NodeId;
 use headwater_raft::StartError;
 use headwater_store::StoreError;
@@ -32,30 +33,57 @@ pub async fn verify(parts: &Components) -> Result<(), NodeError> {
     headwater_env::fail_point!("bug.skip_store_check", {
         return Ok(());
     });
+    let waiting = "cannot register yet: verifying that --store is the cluster's store";
+    until_decided(&parts.env, waiting, || round(parts)).await
+}
+
+async fn round(parts: &Components) -> Round {
+    if let Err(error) = parts.metadata.barrier().await {
+        return Round::Undecided(error.to_string());
+    }
+    match peers::compare(parts).await {
+        Verdict::InUse => Round::Passed,
+        Verdict::Agreed => match contents::find_missing(parts).await {
+            Ok(None) => Round::Passed,
+            Ok(Some(object)) => Round::Outdated(outdated(&format!("it lacks {object}")).into()),
+            Err(error) => Round::Undecided(error.to_string()),
+        },
+        Verdict::Different(nodes) => Round::Different(different(&nodes)),
+        Verdict::Undecided(cause) => Round::Undecided(cause),
+    }
+}
+
+/// The result of checking a store once.
+enum Round {
+    Passed,
+    Outdated(NodeError),
+    Different(StartError),
+    /// With the cause.
+    Undecided(String),
+}
+
+/// Repeats a check, and logs `waiting` with each new cause.
+async fn until_decided<F: Future<Output = Round>>(
+    env: &Env,
+    waiting: &str,
+    check: impl Fn() -> F,
+) -> Result<(), NodeError> {
     let (mut differed, mut logged) = (false, None);
     loop {
-        let verdict = match parts.metadata.barrier().await {
-            Ok(()) => peers::compare(parts).await,
-            Err(error) => Verdict::Undecided(error.to_string()),
-        };
+        let round = check().await;
         // Exiting needs two rounds in a row, each with its own marker.
-        let is_confirmed = std::mem::replace(&mut differed, matches!(verdict, Verdict::Different(_)));
-        let cause = match verdict {
-            Verdict::InUse => return Ok(()),
-            Verdict::Agreed => match contents::find_missing(parts).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(object)) => return Err(outdated(&format!("it lacks {object}")).into()),
-                Err(error) => Some(error.to_string()),
-            },
-            Verdict::Different(nodes) if is_confirmed => return Err(different(&nodes).into()),
-            Verdict::Different(_) => None,
-            Verdict::Undecided(cause) => Some(cause),
-        };
-        if let Some(cause) = cause.filter(|cause| logged.as_ref() != Some(cause)) {
-            tracing::warn!(cause, "cannot register yet: verifying that --store is the cluster's store");
-            logged = Some(cause);
+        let is_confirmed = std::mem::replace(&mut differed, matches!(round, Round::Different(_)));
+        match round {
+            Round::Passed => return Ok(()),
+            Round::Outdated(error) => return Err(error),
+            Round::Different(error) if is_confirmed => return Err(error.into()),
+            Round::Undecided(cause) if logged.as_ref() != Some(&cause) => {
+                tracing::warn!(cause, "{waiting}");
+                logged = Some(cause);
+            }
+            Round::Different(_) | Round::Undecided(_) => {}
         }
-        parts.env.clock.sleep(RETRY_INTERVAL).await;
+        env.clock.sleep(RETRY_INTERVAL).await;
     }
 }
 

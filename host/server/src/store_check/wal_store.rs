@@ -1,7 +1,7 @@
 //! Checks that `--wal-store` is the store that other sessions have recorded, in a state no older than the metadata.
 
 use super::verdict::{self, Verdict};
-use super::{RETRY_INTERVAL, peers, position};
+use super::{Round, peers, position, until_decided};
 use crate::{Components, NodeError};
 use futures_util::future::try_join_all;
 use headwater_metadata::version::V16;
@@ -43,27 +43,8 @@ pub async fn verify(parts: &Components, recorded: Option<Session>) -> Result<(),
     let Some((own, store)) = parts.store.own_wal_store() else { return Ok(()) };
     check_version(&parts.metadata.view())?;
     let check = Check { parts, own, store, recorded };
-    let (mut differed, mut logged) = (false, None);
-    loop {
-        let verdict = check.compare().await;
-        // Exiting needs two rounds in a row, each with its own marker.
-        let is_confirmed = std::mem::replace(&mut differed, matches!(verdict, Verdict::Different(_)));
-        let cause = match verdict {
-            Verdict::InUse | Verdict::Agreed => match check.find_missing(verdict == Verdict::InUse).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(wal)) => return Err(check.outdated(wal).into()),
-                Err(cause) => Some(cause),
-            },
-            Verdict::Different(nodes) if is_confirmed => return Err(check.different(&nodes).into()),
-            Verdict::Different(_) => None,
-            Verdict::Undecided(cause) => Some(cause),
-        };
-        if let Some(cause) = cause.filter(|cause| logged.as_ref() != Some(cause)) {
-            tracing::warn!(cause, "cannot serve yet: verifying that --wal-store is the cluster's WAL store");
-            logged = Some(cause);
-        }
-        parts.env.clock.sleep(RETRY_INTERVAL).await;
-    }
+    let waiting = "cannot serve yet: verifying that --wal-store is the cluster's WAL store";
+    until_decided(&parts.env, waiting, || check.round()).await
 }
 
 struct Check<'a> {
@@ -74,6 +55,20 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
+    async fn round(&self) -> Round {
+        let is_in_use = match self.compare().await {
+            Verdict::InUse => true,
+            Verdict::Agreed => false,
+            Verdict::Different(nodes) => return Round::Different(self.different(&nodes)),
+            Verdict::Undecided(cause) => return Round::Undecided(cause),
+        };
+        match self.find_missing(is_in_use).await {
+            Ok(None) => Round::Passed,
+            Ok(Some(wal)) => Round::Outdated(self.outdated(wal).into()),
+            Err(cause) => Round::Undecided(cause),
+        }
+    }
+
     /// Whether this node would look for a WAL at `location` in its own store.
     fn is_local(&self, location: &WalStore) -> bool {
         location.id == self.own.id || location.url == self.own.url
