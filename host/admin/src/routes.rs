@@ -3,9 +3,9 @@
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
-    activation, balance, cluster, events, explain, health, metrics, nodes, pins, placements, policies,
-    policy_failures, preview, problems, rebalance, removal, retention, role, shadow, shipped, simulation,
-    streams, subscriptions, tail, tokens, traffic, transfers, upgrade,
+    activation, balance, cluster, defaults, events, explain, health, metrics, nodes, pins, placements,
+    policies, policy_failures, preview, problems, rebalance, removal, retention, role, shadow, shipped,
+    simulation, streams, subscriptions, tail, tokens, traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -34,6 +34,7 @@ pub fn table() -> RouteTable {
             routes!(removal::readmit),
             routes!(streams::list),
             routes!(tail::read),
+            routes!(defaults::list, defaults::set, defaults::remove),
             routes!(subscriptions::list),
             routes!(transfers::start, transfers::cancel),
             routes!(rebalance::progress, rebalance::start),

@@ -10,6 +10,7 @@
 pub mod access;
 pub mod balance;
 pub mod cluster;
+pub mod defaults;
 pub mod diagnosis;
 pub mod events;
 mod exit;

@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 /// Maximum number of stored tokens.
 pub const MAX_TOKENS: usize = 10_000;
+/// The permission bits that version 15 knows. Its builds would ignore any other, even a restriction.
+pub(crate) const V15_PERMISSIONS: u32 = 0b11_1111;
 
 /// Identifies a token. It is not secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

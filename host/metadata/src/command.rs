@@ -7,6 +7,7 @@ use crate::access::{AccessCommand, MAX_TOKENS, TokenId};
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::decision::{Cause, Config, Decision, DecisionExtension, Settings, Trigger};
+use crate::defaults::Defaults;
 use crate::extension::is_default;
 use crate::model::*;
 use crate::pin::PinCommand;
@@ -384,6 +385,13 @@ pub enum Command {
         stream: StreamId,
         /// The kind of request.
         cause: Cause,
+    },
+    /// Sets the defaults of the streams that are created from now on.
+    SetDefaults {
+        /// A canonical path prefix.
+        prefix: String,
+        /// `None` removes the prefix.
+        defaults: Option<Defaults>,
     },
 }
 

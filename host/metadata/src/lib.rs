@@ -12,6 +12,7 @@
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription/`: subscription types, commands, indexes and path matching
 //! - `access.rs`: access tokens and the keys of signed URLs
+//! - `defaults.rs`: the TTL and retention of new streams, by prefix
 
 #[doc(hidden)]
 pub mod access;
@@ -27,6 +28,7 @@ pub mod command;
 mod compat;
 #[doc(hidden)]
 pub mod decision;
+mod defaults;
 mod digest;
 mod entry_hash;
 mod extension;
@@ -61,6 +63,8 @@ pub use auto_rebalance::AutoRebalance;
 pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
 pub use command::*;
 pub use compat::{Answered, NotSubscribed};
+#[doc(hidden)]
+pub use defaults::Defaults;
 pub use digest::{Digests, sha256};
 pub use model::*;
 pub use pin::{Pin, PinCommand};

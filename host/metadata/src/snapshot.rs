@@ -10,6 +10,7 @@ use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::{self, Encoding};
 use crate::decision::{Deployment, Event, Member};
+use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::Digests;
 use crate::extension::{extension, is_default};
 use crate::model::*;
@@ -85,6 +86,8 @@ pub fn encode(state: &State) -> Vec<u8> {
             auto_rebalance: state.auto_rebalance,
             first_v15_stream: state.first_v15_stream,
             tokens: state.tokens.map().clone().into_iter().collect(),
+            defaults: state.defaults.map().clone().into_iter().collect(),
+            default_ttls: state.default_ttls.map().keys().copied().collect(),
             revocations: state.revocations,
             url_keys: state.url_keys.map().clone().into_iter().collect(),
             wal_stores: state.wal_stores.map().clone().into_iter().collect(),
@@ -178,6 +181,8 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.dead = image.dead.into_iter().collect();
     state.loads = image.loads.into_iter().collect();
     state.retentions = image.retentions.into_iter().collect();
+    state.defaults = image.added.defaults.into_iter().collect();
+    state.default_ttls = image.added.default_ttls.into_iter().map(|id| (id, DefaultTtl)).collect();
     state.next_subscription = image.next_subscription;
     state.interests_index = image.interests_index;
     for subscription in image.subscriptions {
@@ -262,6 +267,8 @@ extension! {
         18 => url_keys: Vec<(u64, UrlKey)>,
         19 => wal_stores: Vec<(Session, WalStore)>,
         20 => groups: Vec<(StreamId, Member)>,
+        23 => defaults: Vec<(String, Defaults)>,
+        24 => default_ttls: Vec<StreamId>,
     }
 }
 

@@ -9,6 +9,7 @@ use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::command::StreamRun;
 use crate::decision::{Deployment, Groups, History};
+use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
 use crate::model::*;
@@ -55,6 +56,8 @@ pub struct State {
     pub(crate) loads: Table<NodeId, Reported>,
     /// The limits of the streams that have any.
     pub(crate) retentions: Table<StreamId, Retention>,
+    pub(crate) defaults: Table<String, Defaults>,
+    pub(crate) default_ttls: Table<StreamId, DefaultTtl>,
     pub(crate) next_subscription: SubscriptionId,
     /// The log index at which a subscription was last created or linked to a stream.
     pub(crate) interests_index: u64,
@@ -163,6 +166,8 @@ impl State {
             dead: Table::new(),
             loads: Table::new(),
             retentions: Table::new(),
+            defaults: Table::new(),
+            default_ttls: Table::new(),
             next_subscription: SubscriptionId(1),
             interests_index: 0,
             subscriptions: Table::new(),
@@ -201,6 +206,8 @@ impl State {
         sums.add(self.dead.sums());
         sums.add(self.loads.sums());
         sums.add(self.retentions.sums());
+        sums.add(self.defaults.sums());
+        sums.add(self.default_ttls.sums());
         sums.add(self.subscriptions.sums());
         sums.add(self.signing_keys.sums());
         sums.add(self.pins.sums());
@@ -341,6 +348,7 @@ impl State {
         self.derived.transferring(id, stream.transfer, None);
         self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);
+        self.default_ttls.remove(&id);
         if let Some(fork) = stream.fork {
             self.derived.forks.remove(&(fork.source, id));
         }

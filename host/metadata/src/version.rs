@@ -1,5 +1,6 @@
 //! The cluster version, which selects the encoding, the available commands and the apply rules.
 
+use crate::access::{AccessCommand, V15_PERMISSIONS};
 use crate::command::Command;
 use crate::extension::is_default;
 use crate::model::{NodeInfo, StreamId};
@@ -90,6 +91,7 @@ impl Command {
             | Subscribe(_)
             | ResetPlacement
             | Leave => V14,
+            Access(AccessCommand::CreateToken(_, token)) if token.permissions & !V15_PERMISSIONS != 0 => V16,
             SetAutoRebalance(_) | Access(_) => V15,
             Advertise { .. } | Merge { .. } => V15,
             ActivateConfigured { .. } | ShadowConfigured { .. } => V15,
@@ -98,6 +100,7 @@ impl Command {
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,
+            SetDefaults { .. } => V16,
         }
     }
 }

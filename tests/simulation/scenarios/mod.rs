@@ -12,6 +12,7 @@ mod backup;
 mod balance;
 mod clocks;
 mod compression;
+mod defaults;
 mod diagnosis;
 mod distance;
 mod expiry;

@@ -3,6 +3,7 @@
 pub mod activation;
 pub mod balance;
 pub mod cluster;
+pub mod defaults;
 pub mod events;
 pub mod explain;
 #[cfg(feature = "faults")]

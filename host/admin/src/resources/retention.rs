@@ -74,7 +74,7 @@ pub async fn trim(
 }
 
 /// Rounds up, so that nothing is trimmed early.
-fn parse_seconds(age: &str) -> Result<u64, Problem> {
+pub fn parse_seconds(age: &str) -> Result<u64, Problem> {
     duration(age)
         .map(|age| age.as_secs().saturating_add(u64::from(age.subsec_nanos() > 0)))
         .map_err(Problem::bad)

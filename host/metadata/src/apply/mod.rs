@@ -11,6 +11,7 @@ mod archive;
 mod auto_rebalance;
 mod backup;
 mod commit;
+mod defaults;
 mod nodes;
 mod open_close;
 mod pins;
@@ -243,6 +244,7 @@ impl Apply<'_> {
             Merge { runs } => self.merge(runs),
             Relocate { moved } => self.relocate(moved),
             Trim { stream, start } => self.trim(*stream, *start),
+            SetDefaults { prefix, defaults } => self.set_defaults(prefix, *defaults),
             SetRetention { stream, retention } => self.set_retention(*stream, *retention),
             Forget { objects } => self.forget(objects),
             AcceptLoss { stream, epoch, now_ms } => self.accept_loss(*stream, *epoch, *now_ms),

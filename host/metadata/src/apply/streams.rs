@@ -2,8 +2,10 @@
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, CreateStream, ForkOf, Rejection, StreamRun};
+use crate::defaults::DefaultTtl;
 use crate::model::*;
 use crate::runs::Runs;
+use crate::state::State;
 
 /// Longest name of a stream, in bytes.
 pub const MAX_NAME: usize = 8 << 10;
@@ -26,7 +28,7 @@ impl Apply<'_> {
             )));
         }
         if let Some(stream) = self.state.stream_by_name(&create.name) {
-            return match same_configuration(stream, create) {
+            return match same_configuration(self.state, stream, create) {
                 true => Ok(Done::Redundant(Answer::Stream(stream.id))),
                 false => Err(Rejection::NameTaken(stream.id)),
             };
@@ -45,12 +47,14 @@ impl Apply<'_> {
         if let Some(fork) = create.fork {
             self.state.change_stream(fork.source, |source| source.forks += 1);
         }
+        let (expiry, retention) =
+            self.state.defaults_for(&create.name).complete(create.expiry, create.retention);
         let id = self.state.add_stream(Stream {
             id: StreamId(0),
             name: self.state.name_key(&create.name).into(),
             content_type: create.content_type.clone(),
             created_ms: create.now_ms,
-            expiry: create.expiry,
+            expiry,
             touched_ms: create.now_ms,
             ownership: Ownership::Unplaced,
             epoch: StreamEpoch(0),
@@ -67,7 +71,10 @@ impl Apply<'_> {
             forks: 0,
             deleted: false,
         });
-        self.state.put_retention(id, create.retention);
+        self.state.put_retention(id, retention);
+        if expiry != create.expiry {
+            self.state.default_ttls.insert(id, DefaultTtl);
+        }
         let run = create.body;
         self.state.add_run(&StreamRun {
             stream: id,
@@ -140,10 +147,10 @@ impl Apply<'_> {
 }
 
 /// Whether a create matches the existing stream. A deleted stream that is kept for its forks never matches.
-fn same_configuration(stream: &Stream, create: &CreateStream) -> bool {
+fn same_configuration(state: &State, stream: &Stream, create: &CreateStream) -> bool {
     !stream.deleted
         && stream.content_type == create.content_type
-        && stream.expiry == create.expiry
+        && state.matches_expiry(stream, create.expiry)
         && stream.eof == create.eof
         && stream.fork == create.fork.map(|fork| Fork { source: fork.source, at: fork.at })
 }

@@ -60,3 +60,16 @@ fn first_url_key_wins_and_two_are_kept() {
     assert_eq!([1, 2, 3].map(|number| state.url_key(number)), [None, Some(&key(77)), Some(&key(77))]);
     assert!(!format!("{:?}", key(77)).contains("77"));
 }
+
+#[test]
+fn permissions_that_version_15_would_ignore_need_version_16() {
+    let (mut cluster, one) = (upgraded(), session(1, 100));
+    let with = |permissions| {
+        let token = Token { permissions, ..Token::clone(&token(0, None)) };
+        Command::Access(AccessCommand::CreateToken(TokenId(7), token.into()))
+    };
+    for permissions in [1 | 64, 128] {
+        assert_eq!(rejected(cluster.propose(one, with(permissions))), Rejection::NeedsVersion(version::V16));
+    }
+    applied(cluster.propose(one, with(63)));
+}

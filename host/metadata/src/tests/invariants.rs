@@ -25,6 +25,8 @@ pub(crate) fn check(state: &State) {
     sums.add(state.dead.recomputed());
     sums.add(state.loads.recomputed());
     sums.add(state.retentions.recomputed());
+    sums.add(state.defaults.recomputed());
+    sums.add(state.default_ttls.recomputed());
     sums.add(state.subscriptions.recomputed());
     sums.add(state.signing_keys.recomputed());
     sums.add(state.pins.recomputed());

@@ -8,6 +8,7 @@ mod addresses;
 mod attacks;
 mod backups;
 mod constraints;
+mod defaults;
 mod encoding;
 mod groups;
 mod invariants;

@@ -72,7 +72,9 @@ impl Inner {
         deadline: Duration,
     ) -> Result<Registered, StreamError> {
         let begin = fork.map_or(Position(0), |fork| fork.at);
-        let timed = expiry::needs_cluster_time(create.expiry, create.retention);
+        // The state machine applies the defaults, because this view may be behind.
+        let expected = self.log.view().defaults_for(&create.name).complete(create.expiry, create.retention);
+        let timed = expiry::needs_cluster_time(expected.0, expected.1);
         let now_ms = if timed { self.wait_cluster_ms(deadline).await? } else { self.wall_ms() };
         let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
         let _guard = self.guard_objects(object.as_ref().map(|object| object.key));
@@ -148,7 +150,7 @@ impl Inner {
         if !same_type(&info.content_type, content_type) {
             return differs("Content-Type");
         }
-        if info.expiry != expiry {
+        if !view.matches_expiry(current, expiry) {
             return differs("Stream-TTL or Stream-Expires-At");
         }
         if info.eof != create.eof {
@@ -163,12 +165,13 @@ impl Inner {
 
     fn new_info(&self, id: StreamId, create: &Create, begin: Position) -> Info {
         let now = self.wall_ms();
+        let expiry = self.log.view().stream(id).map_or(create.expiry, |stream| stream.expiry);
         Info {
             id,
             name: create.name.clone(),
             content_type: create.content_type.clone(),
-            expiry: create.expiry,
-            expires_ms: expiry::expires_ms(create.expiry, now),
+            expiry,
+            expires_ms: expiry::expires_ms(expiry, now),
             start: self.start_of(id),
             tail: Position(begin.0 + create.body.len() as u64),
             eof: create.eof,

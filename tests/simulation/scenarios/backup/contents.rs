@@ -40,6 +40,22 @@ fn a_backup_has_committed_and_uncommitted_data_and_producers() {
 }
 
 #[test]
+fn a_backup_has_the_defaults_of_prefixes() {
+    on_wal(Wal::Files, async |source, mut copy| {
+        let set = source.admin(1, Method::POST, "/admin/defaults", r#"{"prefix":"/","ttl":"1h"}"#).await;
+        assert_eq!(set.status, 200);
+        send(&source, Method::PUT, "/old", &[], "").await;
+        back_up(&source, &copy).await.unwrap();
+        restore(&mut copy).await;
+        for (stream, status) in [("/old", 200), ("/new", 201)] {
+            let response = send(&copy, Method::PUT, stream, &[], "").await;
+            assert_eq!(response.status, status);
+            assert_eq!(response.headers["stream-ttl"], "3600");
+        }
+    });
+}
+
+#[test]
 fn a_backup_reads_the_wal_of_an_unrecovered_session() {
     for point in ["store.seal.before_put", "recover.sealed"] {
         let test = async |mut source: Cluster, mut copy: Cluster| {

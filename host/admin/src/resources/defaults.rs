@@ -1,0 +1,96 @@
+//! The TTL and retention limits of new streams, by prefix.
+
+use super::retention::parse_seconds;
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::{LocalNode, Query};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{BadRequest, Conflict, NotFound};
+use headwater_metadata::{self as model, Command, Outcome, Retention, View};
+use headwater_node_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
+use headwater_node_api::values::show_duration;
+use headwater_node_auth::Prefix;
+use std::time::Duration;
+
+/// List the defaults of new streams
+#[utoipa::path(
+    get,
+    path = "/admin/defaults",
+    operation_id = "defaults",
+    responses((status = 200, body = DefaultsList, description = "The defaults of every prefix.")),
+)]
+pub async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
+    describe_all(&*latest_view(&state).await)
+}
+
+/// Set the defaults of a prefix
+///
+/// A new stream gets those of its longest prefix. Existing streams do not change. Requires cluster version 16.
+#[utoipa::path(
+    post,
+    path = "/admin/defaults",
+    operation_id = "setDefaults",
+    request_body = DefaultsRequest,
+    responses((status = 200, body = Defaults, description = "The new defaults."), Conflict),
+)]
+pub async fn set(
+    LocalNode(state): LocalNode,
+    Json(request): Json<DefaultsRequest>,
+) -> Result<Json<Defaults>, Problem> {
+    let prefix = canonical(&request.prefix)?;
+    let ttl = request.ttl.as_deref().map(parse_seconds).transpose()?;
+    let age = request.retain_age.as_deref().map(parse_seconds).transpose()?;
+    if [ttl, age, request.retain_bytes].contains(&Some(0)) {
+        return Err(Problem::bad("a default of 0 would delete all new data: omit it to set no limit"));
+    }
+    let defaults = model::Defaults { ttl, retention: Retention { age, bytes: request.retain_bytes } };
+    propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: Some(defaults) }).await?;
+    tracing::info!(%prefix, ?defaults, "set the defaults of a prefix");
+    Ok(Json(describe(&prefix, defaults)))
+}
+
+/// Remove the defaults of a prefix
+///
+/// Existing streams keep their settings. Requires cluster version 16.
+#[utoipa::path(
+    delete,
+    path = "/admin/defaults",
+    operation_id = "removeDefaults",
+    params(PrefixQuery),
+    responses(
+        (status = 200, body = DefaultsList, description = "The remaining defaults."),
+        BadRequest, NotFound, Conflict,
+    ),
+)]
+pub async fn remove(
+    LocalNode(state): LocalNode,
+    Query(query): Query<PrefixQuery>,
+) -> Result<Json<DefaultsList>, Problem> {
+    let prefix = canonical(&query.prefix)?;
+    let outcome = propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: None }).await?;
+    if matches!(outcome, Outcome::Redundant(_)) {
+        return Err(Problem::absent(format!(
+            "prefix {prefix} has no defaults: see `headwater defaults list`"
+        )));
+    }
+    tracing::info!(%prefix, "removed the defaults of a prefix");
+    Ok(describe_all(&state.metadata.view()))
+}
+
+fn canonical(prefix: &str) -> Result<String, Problem> {
+    prefix.parse::<Prefix>().map(|prefix| prefix.as_str().to_owned()).map_err(Problem::bad)
+}
+
+fn describe_all(view: &View) -> Json<DefaultsList> {
+    Json(DefaultsList { defaults: view.defaults().map(|(prefix, it)| describe(prefix, it)).collect() })
+}
+
+fn describe(prefix: &str, model::Defaults { ttl, retention }: model::Defaults) -> Defaults {
+    let show = |seconds| show_duration(Duration::from_secs(seconds));
+    Defaults {
+        prefix: prefix.to_owned(),
+        ttl: ttl.map(show),
+        retain_age: retention.age.map(show),
+        retain_bytes: retention.bytes,
+    }
+}

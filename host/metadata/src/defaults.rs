@@ -1,0 +1,66 @@
+//! The TTL and retention limits that new streams get by prefix.
+
+use crate::digest::{EntryHash, Sums, hash};
+use crate::model::{Expiry, Retention, Stream, StreamId};
+use crate::state::State;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of prefixes with defaults.
+pub(crate) const MAX_DEFAULTS: usize = 10_000;
+
+/// The settings of a new stream whose request has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Defaults {
+    /// The TTL in seconds.
+    pub ttl: Option<u64>,
+    /// The retention limits.
+    pub retention: Retention,
+}
+
+impl Defaults {
+    /// Fills in what a request omits. Its retention limits replace both default limits.
+    pub fn complete(self, expiry: Expiry, retention: Retention) -> (Expiry, Retention) {
+        (
+            self.ttl.filter(|_| expiry == Expiry::Never).map_or(expiry, Expiry::Ttl),
+            if retention == Retention::default() { self.retention } else { retention },
+        )
+    }
+}
+
+impl EntryHash<String> for Defaults {
+    fn hash_entry(&self, prefix: &String) -> Sums {
+        Sums::fencing(hash("defaults", &(prefix, self)))
+    }
+}
+
+/// Marks a stream whose TTL came from a default.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DefaultTtl;
+
+impl EntryHash<StreamId> for DefaultTtl {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("default ttl", stream))
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    /// All defaults, by canonical prefix.
+    pub fn defaults(&self) -> impl Iterator<Item = (&str, Defaults)> {
+        self.defaults.map().iter().map(|(prefix, defaults)| (prefix.as_str(), *defaults))
+    }
+
+    /// The defaults of the longest prefix that covers a name. `/a` covers `/a` and `/a/b`, but not `/ab`.
+    pub fn defaults_for(&self, name: &str) -> Defaults {
+        let name = self.name_key(name);
+        let parents = name.rmatch_indices('/').flat_map(|(at, _)| [&name[..=at], &name[..at]]);
+        let mut prefixes = std::iter::once(&*name).chain(parents);
+        prefixes.find_map(|prefix| self.defaults.map().get(prefix).copied()).unwrap_or_default()
+    }
+
+    /// Whether a repeated create with this expiry matches the stream, however the defaults have changed since.
+    pub fn matches_expiry(&self, stream: &Stream, requested: Expiry) -> bool {
+        stream.expiry == requested
+            || (requested == Expiry::Never && self.default_ttls.get(&stream.id).is_some())
+    }
+}
