@@ -42,6 +42,9 @@ fn a_stream_from_create_to_delete() {
         assert_eq!(take(&mut tail, usize::MAX).await?, [3]);
         assert_eq!(take(&mut stream.read(START), usize::MAX).await?, [1, 2, 3]);
         assert_eq!(take(&mut stream.read(&offset), usize::MAX).await?, [3]);
+        assert_eq!(stream.trim(NOW).await.err().and_then(|it| it.status()), Some(400));
+        assert_eq!(stream.trim(&offset).await?, offset);
+        assert_eq!(take(&mut stream.read(START), usize::MAX).await?, [3]);
         let metadata = stream.head().await?;
         assert_eq!((metadata.closed, metadata.next_offset, metadata.expiry), (true, end, Expiry::Ttl(3600)));
         stream.delete().await?;

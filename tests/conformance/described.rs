@@ -156,9 +156,10 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let first = coverage.request(node, 201, "PUT", trimmed, &[BYTES], "old").await?;
     let first = first.header("stream-next-offset").context("no offset")?;
     let tail = coverage.request(node, 204, "POST", trimmed, &[BYTES], "older").await?;
-    let before = json!({ "before": tail.header("stream-next-offset") });
-    let mut admin = AdminCoverage::new(node).await?;
-    admin.call(node, 200, "POST", &format!("/admin/streams{trimmed}/trim"), before).await?;
+    let trim = format!("/__ds/trim?before={}", tail.header("stream-next-offset").context("no offset")?);
+    for (status, stream) in [(204, trimmed), (400, text), (404, "/described/unknown")] {
+        coverage.request(node, status, "POST", &format!("{stream}{trim}"), &[], "").await?;
+    }
     coverage.request(node, 200, "PUT", trimmed, &[BYTES], "").await?;
     coverage.request(node, 200, "HEAD", trimmed, &[], "").await?;
     coverage.request(node, 410, "GET", &format!("{trimmed}?offset={first}"), &[], "").await?;
@@ -170,6 +171,9 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     coverage.request(node, 201, "PUT", "/described/fork", &[("stream-forked-from", stream)], "").await?;
     coverage.request(node, 204, "DELETE", stream, &[], "").await?;
     let long = format!("/{}", "x".repeat(5_000));
+    for (status, stream) in [(410, stream), (414, long.as_str())] {
+        coverage.request(node, status, "POST", &format!("{stream}{trim}"), &[], "").await?;
+    }
     let expect = ("expect", "nonsense");
     for method in ["GET", "HEAD", "POST", "PUT", "DELETE"] {
         let body = if matches!(method, "POST" | "PUT") { "x" } else { "" };
@@ -311,13 +315,14 @@ async fn cover_bodies(coverage: &mut Coverage, node: &Node, stream: &str) -> Res
     Ok(())
 }
 
-/// Subscription responses without a quorum. The requests run concurrently, because each waits for a timeout.
-async fn cover_subscriptions_without_a_quorum(coverage: &mut Coverage, node: &Node) -> Result<()> {
+/// Responses on the reserved paths without a quorum. The requests run concurrently, because each waits for a timeout.
+async fn cover_reserved_without_a_quorum(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let pull = format!("{RESERVED}/pull");
     let spec = json!({ "type": "pull-wake", "streams": ["a"], "wake_stream": "wake" }).to_string();
     let beat = json!({ "wake_id": "w_0", "generation": 1 }).to_string();
     let all = [
         ("GET", "/described/__ds/jwks.json".to_owned(), String::new()),
+        ("POST", "/described/trimmed/__ds/trim?before=-1".to_owned(), String::new()),
         ("GET", pull.clone(), String::new()),
         ("PUT", pull.clone(), spec),
         ("DELETE", pull.clone(), String::new()),
@@ -388,7 +393,7 @@ fn client_responses_are_documented_and_allow_cors() {
         for node in [2, 3] {
             cluster.node(node).kill().await?;
         }
-        cover_subscriptions_without_a_quorum(&mut coverage, forwards).await?;
+        cover_reserved_without_a_quorum(&mut coverage, forwards).await?;
         // Only some forwards fail with 502, and reaching the subscription limit takes too long. The simulation
         // validates responses with `Headwater-No-Quorum`, and the paths that need `--auth required`.
         let elsewhere = [
@@ -398,6 +403,8 @@ fn client_responses_are_documented_and_allow_cors() {
             "{subscription}/streams 429",
             "__ds/streams",
             "__ds/signed-urls",
+            // For an offset of lost data.
+            "__ds/trim 410 headwater-earliest-offset",
         ];
         let missing = coverage.missing(Description::clients(), &elsewhere);
         ensure!(missing.is_empty(), "documented but never returned: {missing:#?}");
@@ -537,6 +544,7 @@ fn admin_responses_match_the_document() {
         coverage.call(node, 404, "GET", "/admin/openapi/nonsense", Value::Null).await?;
         cover_streams(&mut coverage, &cluster).await?;
         cover_policies(&mut coverage, node).await?;
+        cover_defaults(&mut coverage, node).await?;
         cover_pins(&mut coverage, node).await?;
         cover_tokens(&mut coverage, node).await?;
         cover_nodes(&mut coverage, &cluster).await?;
@@ -617,6 +625,8 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     let request = json!({ "prefixes": ["/"], "allow": ["read"] });
     coverage.call(cluster.node(1), 409, "POST", "/admin/tokens", request).await?;
     coverage.call(cluster.node(1), 409, "DELETE", &filled("/admin/tokens/{token}"), Value::Null).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/defaults", json!({ "prefix": "/" })).await?;
+    coverage.call(cluster.node(1), 409, "DELETE", "/admin/defaults?prefix=/", Value::Null).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
         ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
@@ -737,6 +747,25 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     }
     coverage.call(node, 200, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
     coverage.call(node, 404, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
+    Ok(())
+}
+
+async fn cover_defaults(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    for (status, request) in [
+        (400, json!({ "prefix": "a/", "ttl": "1d" })),
+        (400, json!({ "prefix": "/a/*", "ttl": "1d" })),
+        (400, json!({ "prefix": "/a/", "ttl": "30" })),
+        (400, json!({ "prefix": "/a/", "ttl": "0s" })),
+        (400, json!({ "prefix": "/a/", "retain_bytes": 0 })),
+        (400, json!({ "prefix": "/a/", "age": "1d" })),
+        (200, json!({ "prefix": "/%61/", "ttl": "1d", "retain_bytes": 9 })),
+    ] {
+        coverage.call(node, status, "POST", "/admin/defaults", request).await?;
+    }
+    coverage.call(node, 200, "GET", "/admin/defaults", Value::Null).await?;
+    for (status, query) in [(400, ""), (404, "?prefix=/a"), (200, "?prefix=/a/"), (404, "?prefix=/a/")] {
+        coverage.call(node, status, "DELETE", &format!("/admin/defaults{query}"), Value::Null).await?;
+    }
     Ok(())
 }
 

@@ -63,6 +63,13 @@ impl Rollout {
             placed_stream(&self.cluster, node, &format!("/{kind}/{step}")).await?;
         }
         self.cluster.client().delete(node.url(&format!("/deleted/{step}"))).follow().await?.expect(204)?;
+        if build == Build::Previous {
+            // The release must not take a trim for another request. `verify` reads the stream.
+            let (client, kept) = (self.cluster.client(), node.url(&format!("/kept/{step}")));
+            let head = client.head(&kept).follow().await?;
+            let trim = format!("{kept}/__ds/trim?before={}", head.next_offset().context("no offset")?);
+            client.post(trim).send().await?.expect(404)?;
+        }
         self.load.progress(200).await?;
         self.check_replicas().await
     }

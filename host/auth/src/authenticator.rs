@@ -108,7 +108,7 @@ impl Authenticator {
     pub fn record(&self, denial: &Denial) {
         count(match denial {
             Denial::Missing | Denial::Invalid(_) | Denial::Expired => &self.counters.unauthenticated,
-            Denial::Forbidden(_) => &self.counters.forbidden,
+            Denial::Forbidden(_) | Denial::Close => &self.counters.forbidden,
             Denial::RateLimited(_) => &self.counters.rate_limited,
             Denial::Unavailable(_) => &self.counters.unavailable,
         });

@@ -42,6 +42,21 @@ impl Grant {
     pub fn require(&self, permission: Permission, name: &str) -> Result<(), Denial> {
         if self.scope.allows(permission, name) { Ok(()) } else { Err(Denial::Forbidden(permission)) }
     }
+
+    /// Fails unless it permits appending to a canonical name, with or without closing.
+    pub fn require_appending(&self, name: &str) -> Result<(), Denial> {
+        if self.scope.allows_appending(name) { Ok(()) } else { Err(Denial::Forbidden(Permission::Append)) }
+    }
+
+    /// Fails if `append-only` forbids closing a stream. Without it, `create` suffices for a new closed stream.
+    pub fn check_close(&self, name: &str) -> Result<(), Denial> {
+        let allows = |permission| self.scope.allows(permission, name);
+        if allows(Permission::AppendOnly) && !allows(Permission::Append) {
+            Err(Denial::Close)
+        } else {
+            Ok(())
+        }
+    }
 }
 
 /// Why a request is denied. No message quotes the credential or depends on a stream's existence.
@@ -59,6 +74,9 @@ pub enum Denial {
     /// The request is outside the credential's scope.
     #[error("the token lacks the `{0}` permission for this path")]
     Forbidden(Permission),
+    /// The request would close a stream, and the credential may only append.
+    #[error("closing a stream needs the `append` permission, and the token has `append-only` for this path")]
+    Close,
     /// The holder must wait this long.
     #[error("the token's rate limit on this node is exceeded; retry later")]
     RateLimited(Duration),

@@ -24,12 +24,16 @@ pub enum Permission {
     List = 16,
     /// Manage subscriptions and claim their wakes.
     Subscribe = 32,
+    /// Append to a stream, but not close it.
+    AppendOnly = 64,
+    /// Delete the start of a stream.
+    Trim = 128,
 }
 
 impl Permission {
-    const ALL: [Permission; 6] = {
+    const ALL: [Permission; 8] = {
         use Permission::*;
-        [Create, Append, Read, Delete, List, Subscribe]
+        [Create, Append, AppendOnly, Read, Trim, Delete, List, Subscribe]
     };
 
     /// The name in flags, the admin API and JWTs.
@@ -41,6 +45,8 @@ impl Permission {
             Permission::Delete => "delete",
             Permission::List => "list",
             Permission::Subscribe => "subscribe",
+            Permission::AppendOnly => "append-only",
+            Permission::Trim => "trim",
         }
     }
 
@@ -72,6 +78,11 @@ impl FromStr for Permission {
 pub struct Prefix(pub(crate) String);
 
 impl Prefix {
+    /// The canonical text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Whether it covers a canonical name.
     pub fn covers(&self, name: &str) -> bool {
         name.strip_prefix(&self.0)
@@ -141,6 +152,11 @@ impl Scope {
     /// Whether it permits an operation on a canonical name.
     pub fn allows(&self, permission: Permission, name: &str) -> bool {
         self.0.iter().any(|(prefix, bits)| bits & permission as u32 != 0 && prefix.covers(name))
+    }
+
+    /// Whether it permits appending to a canonical name, with or without closing.
+    pub fn allows_appending(&self, name: &str) -> bool {
+        self.allows(Permission::Append, name) || self.allows(Permission::AppendOnly, name)
     }
 
     /// Whether it permits an operation on every canonical name that begins with `start`.

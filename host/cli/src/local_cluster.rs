@@ -257,6 +257,9 @@ impl LocalCluster {
         ] {
             command.env_remove(format!("HEADWATER_{name}"));
         }
+        if std::env::var_os("HEADWATER_ALLOW_LISTING").is_none() {
+            command.env("HEADWATER_ALLOW_LISTING", "true");
+        }
         if std::env::var_os("HEADWATER_LOG").is_none() {
             command.env("HEADWATER_LOG", "warn,openraft=off");
         }

@@ -40,13 +40,13 @@ struct CreateArgs {
     /// Path prefix that the token may use, such as /a/. Matches whole segments. Can be repeated.
     #[arg(long, value_name = "PATH", required = true)]
     prefix: Vec<String>,
-    /// Comma-separated permissions.
+    /// Comma-separated permissions. `append` can also close a stream, and `append-only` cannot.
     #[arg(
         long,
         value_name = "PERMISSION",
         required = true,
         value_delimiter = ',',
-        value_parser = ["create", "append", "read", "delete", "list", "subscribe"]
+        value_parser = ["create", "append", "append-only", "read", "trim", "delete", "list", "subscribe"]
     )]
     allow: Vec<String>,
     /// Lifetime, such as 30d. By default the token does not expire.

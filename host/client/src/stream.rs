@@ -161,6 +161,17 @@ impl Stream {
         self.append_with(Bytes::new(), AppendOptions::default().close(true)).await
     }
 
+    /// Deletes the data before an offset that the stream issued, and returns the earliest offset that can still
+    /// be read. Later offsets stay valid, and repeating a trim has no effect.
+    pub async fn trim(&self, before: &str) -> Result<String> {
+        let path = format!("{}/__ds/trim", self.path);
+        let mut request = Request::new(Method::POST, &path);
+        request.parameter("before", before);
+        request.idempotent = true;
+        let response = self.session.send(&request).await?;
+        response.required_header(&EARLIEST).map(str::to_owned)
+    }
+
     /// Deletes the stream and its data.
     pub async fn delete(&self) -> Result<()> {
         self.session.send(&Request::new(Method::DELETE, &self.path)).await.map(drop)

@@ -283,7 +283,7 @@ impl From<Denial> for Problem {
             Denial::Missing => unauthorized("token-missing", "Bearer"),
             Denial::Invalid(_) => unauthorized("token-invalid", r#"Bearer error="invalid_token""#),
             Denial::Expired => unauthorized("token-expired", r#"Bearer error="invalid_token""#),
-            Denial::Forbidden(_) => Problem::new(StatusCode::FORBIDDEN, "forbidden", text),
+            Denial::Forbidden(_) | Denial::Close => Problem::new(StatusCode::FORBIDDEN, "forbidden", text),
             Denial::RateLimited(wait) => Problem {
                 status: StatusCode::TOO_MANY_REQUESTS,
                 code: "rate-limited",

@@ -281,7 +281,7 @@ impl Frontend {
             let sent = subscriptions::path::split(head.uri.path());
             let parts = sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
             observation.set_kind(RequestKind::Reserved);
-            return boxed(|| reserved::handle(&self.shared, input, parts, upload)).await;
+            return boxed(|| reserved::handle(&self.shared, input, parts, id, upload)).await;
         }
         // First, because whether a path is ambiguous depends on the streams that exist.
         if let Some(auth) = &self.shared.auth {

@@ -36,6 +36,8 @@ pub struct Settings {
     pub sse_life: Duration,
     /// The origins whose pages may read responses. `None` allows all.
     pub cors_origins: Option<Vec<String>>,
+    /// Whether clients may list streams if they need no credentials.
+    pub allow_listing: bool,
 }
 
 impl Default for Settings {
@@ -52,6 +54,7 @@ impl Default for Settings {
             long_poll: limits::LONG_POLL,
             sse_life: limits::SSE_LIFE,
             cors_origins: None,
+            allow_listing: false,
         }
     }
 }

@@ -219,6 +219,18 @@ impl Streams {
         self.inner.follow(stream, from, limit, wait).await
     }
 
+    /// Deletes the data before `start`, a position in the offset lineage `lineage`. Returns the first retained
+    /// position.
+    #[doc(hidden)]
+    pub fn trim(
+        &self,
+        stream: StreamId,
+        lineage: StreamId,
+        start: Position,
+    ) -> BoxFuture<'_, Result<Position, StreamError>> {
+        Box::pin(self.inner.trim(stream, lineage, start))
+    }
+
     /// Deletes the stream.
     pub fn delete(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(self.inner.delete(stream))

@@ -146,6 +146,8 @@ fn dev_serves_and_exits_cleanly() {
         let read = headwater(&dev, &["read", "/greetings"], None)?;
         ensure!(read.contains("hello"), "the client reads {read:?}");
         let client = Client::new();
+        let listed = client.get(dev.url(1, "/__ds/streams")).send().await?.expect(200)?.json()?;
+        ensure!(listed["streams"][0]["name"] == "/greetings", "{listed}");
         for node in 1..=3 {
             let read = client.read_all(&dev.url(node, "/greetings")).await?;
             ensure!(read.starts_with(b"hello"), "node {node} returns {read:?}");

@@ -5,6 +5,8 @@ use super::scenario;
 use crate::harness::Cluster;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, Response, eventually};
+use headwater_metadata::Position;
+use headwater_node::http::offset::{self, Lineage};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -94,6 +96,80 @@ fn trim_applies_on_all_nodes_and_survives_crashes() {
         cluster.assert_converged().await;
         ensure!(append(&client, stream, "five").await? > third);
         cluster.expect_content(stream, "five").await
+    });
+}
+
+async fn trim_before(cluster: &Cluster, node: u64, stream: &str, offset: &str) -> Result<Response> {
+    cluster.client().post(url(node, &format!("{stream}/__ds/trim?before={offset}"))).send().await
+}
+
+#[test]
+fn an_application_trims_uncommitted_data_through_any_node() {
+    scenario(async |cluster| {
+        cluster.start_three(3).await?;
+        let (client, stream) = (cluster.client(), "/room/log");
+        let owner = cluster.open_stream(stream).await?;
+        client.put(url(1, "/fork")).header("stream-forked-from", stream).create().await?;
+        let mut gone = append(&client, stream, "second,").await?;
+        for node in NODES {
+            let start = append(&client, stream, "old,").await?;
+            let tail = append(&client, stream, "new").await?;
+            // Neither a repeated nor an earlier trim changes anything.
+            for offset in [start.as_str(), start.as_str(), gone.as_str(), "-1"] {
+                let trimmed = trim_before(cluster, node, stream, offset).await?.expect(204)?;
+                ensure!(trimmed.header(EARLIEST) == Some(start.as_str()), "{}", trimmed.describe());
+            }
+            expect_start(cluster, stream, &gone, &start, "new").await?;
+            gone = tail;
+        }
+
+        // A closed stream without an owner is trimmed to its end, and a restore keeps that.
+        let last = client.post(url(owner, stream)).content_type(BINARY).header("stream-closed", "true");
+        let end = last.body("last").send().await?.expect(204)?.next_offset().context("no offset")?.to_owned();
+        cluster.kill(owner);
+        retry(client.post(url(next(owner), &format!("{stream}/__ds/trim?before={end}"))))
+            .await?
+            .expect(204)?;
+        cluster.rebuild().await?;
+        cluster.expect_content(stream, "").await?;
+        cluster.expect_content("/fork", "first,").await
+    });
+}
+
+#[test]
+fn a_mistaken_trim_deletes_nothing() {
+    scenario(async |cluster| {
+        cluster.start_three(30).await?;
+        let (client, stream) = (cluster.client(), "/s");
+        cluster.open_stream(stream).await?;
+        let deleted = append(&client, stream, "second").await?;
+        client.delete(url(1, stream)).follow().await?.expect(204)?;
+        cluster.open_stream(stream).await?;
+        cluster.open_stream("/other").await?;
+        let (own, foreign) =
+            (append(&client, stream, "second").await?, append(&client, "/other", "x").await?);
+        let view = cluster.parts(1).metadata.view();
+        let lineage = Lineage::of(&view, view.stream_by_name(stream).context("no stream")?);
+        let beyond = offset::encode(&lineage, Position(13));
+        for node in NODES {
+            for offset in [foreign.as_str(), deleted.as_str(), beyond.as_str(), "now", "6", ""] {
+                trim_before(cluster, node, stream, offset).await?.expect(400).context(offset.to_owned())?;
+            }
+            for (method, target, status) in [
+                ("POST", "/s/__ds/trim".to_owned(), 400),
+                ("POST", format!("/s/__ds/trim?offset={own}"), 400),
+                ("POST", format!("/s/__ds/trim?before={own}&dry_run=true"), 400),
+                ("POST", format!("/__ds/trim?before={own}"), 400),
+                ("POST", format!("/s/./__ds/trim?before={own}"), 400),
+                ("POST", format!("/s//__ds/trim?before={own}"), 404),
+                ("POST", format!("/missing/__ds/trim?before={own}"), 404),
+                ("DELETE", format!("/s/__ds/trim?before={own}"), 405),
+                ("GET", format!("/s/__ds/trim?before={own}"), 405),
+            ] {
+                client.request(method, url(node, &target)).send().await?.expect(status).context(target)?;
+            }
+        }
+        cluster.expect_content(stream, "first,second").await
     });
 }
 

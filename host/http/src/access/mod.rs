@@ -17,9 +17,9 @@ use crate::shared::Shared;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::canonical_name;
 use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
-use headwater_node_protocol::fields;
 use headwater_node_protocol::offset::Offset;
 use headwater_node_protocol::query::{Live, Query};
+use headwater_node_protocol::{fields, headers};
 use http::{Method, Response, header, request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,15 +48,17 @@ impl Gate<'_> {
             None => self.bearer().await?,
         };
         self.admit(&grant)?;
-        let permission = match self.head.method {
-            Method::POST => Permission::Append,
-            Method::PUT => Permission::Create,
-            Method::DELETE => Permission::Delete,
+        match self.head.method {
+            Method::POST => grant.require_appending(name)?,
+            Method::PUT => grant.require(Permission::Create, name)?,
+            Method::DELETE => grant.require(Permission::Delete, name)?,
             // A writer needs the content type, and learns the tail from every append anyway.
-            Method::HEAD if grant.scope().allows(Permission::Append, name) => Permission::Append,
-            _ => Permission::Read,
-        };
-        grant.require(permission, name)?;
+            Method::HEAD if grant.scope().allows_appending(name) => {}
+            _ => grant.require(Permission::Read, name)?,
+        }
+        if matches!(self.head.method, Method::POST | Method::PUT) && headers::closes(&self.head.headers) {
+            grant.check_close(name)?;
+        }
         Ok(Some(grant))
     }
 

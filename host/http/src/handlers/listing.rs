@@ -48,15 +48,17 @@ impl Query {
     }
 }
 
+/// `grant` is `None` on a node that needs no credentials.
 pub async fn list(
     shared: &Shared,
-    grant: &Grant,
+    grant: Option<&Grant>,
     root: &str,
     query: Query,
     deadline: Duration,
 ) -> Result<Response<Body>, Problem> {
     let prefix = canonical_prefix(query.prefix.as_deref().unwrap_or(root));
-    if !grant.scope().allows_all(Permission::List, &prefix) {
+    let scope = grant.map(Grant::scope);
+    if scope.is_some_and(|scope| !scope.allows_all(Permission::List, &prefix)) {
         return Err(Denial::Forbidden(Permission::List).into());
     }
     shared.read_barrier(deadline).await?;
@@ -65,7 +67,9 @@ pub async fn list(
         // A name from cluster version 14 may begin with the prefix and lead out of it.
         let mut streams = view
             .streams_by_name(query.after.as_deref(), &prefix)
-            .filter(|stream| grant.scope().allows(Permission::List, &canonical_name(&stream.name)))
+            .filter(|stream| {
+                scope.is_none_or(|it| it.allows(Permission::List, &canonical_name(&stream.name)))
+            })
             .fuse();
         let page: Vec<_> = streams.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT)).collect();
         let next = streams.next().and(page.last()).map(|last| &last.name);

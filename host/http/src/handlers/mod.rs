@@ -9,3 +9,4 @@ pub mod signed_url;
 pub mod stream;
 pub mod subscriptions;
 mod tail;
+mod trim;

@@ -1,6 +1,6 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
-use super::{listing, signed_url, subscriptions};
+use super::{listing, signed_url, subscriptions, trim};
 use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::error::Problem;
@@ -10,13 +10,14 @@ use crate::shared::Shared;
 use crate::upload::Upload;
 use headwater_node_protocol::limits::MAX_NAME;
 use headwater_node_protocol::name::BadName;
-use http::{Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use std::sync::Arc;
 
 pub async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
     (root, rest): (&str, &str),
+    id: &HeaderValue,
     upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
     let (head, sender) = (input.head, input.sender);
@@ -29,24 +30,33 @@ pub async fn handle(
         None => None,
     };
     upload.credential = grant.clone().map(|grant| Credential { grant, is_metered: sender == Sender::Client });
+    if rest == trim::PATH {
+        let mut result = trim::handle(shared, input, root, id, upload).await;
+        shared.report_no_quorum(&mut result);
+        return result;
+    }
     input.admit_reserved(upload.deadline()).await?;
-    let method = match rest {
-        listing::PATH => Method::GET,
-        signed_url::PATH => Method::POST,
-        _ => return subscriptions::Reserved { shared, head, root }.handle(rest, upload).await,
-    };
-    // Without tokens, a name that cannot be guessed may be all that protects a stream.
-    let Some((auth, grant)) = shared.auth.as_ref().zip(grant) else {
-        let detail = "listing and signed URLs need a node that runs with `--auth required`";
-        return Err(Problem::new(StatusCode::NOT_FOUND, "auth-disabled", detail));
-    };
-    if head.method != method {
-        return Err(Problem::only_method(&method));
+    let disabled = |detail: &'static str| Problem::new(StatusCode::NOT_FOUND, "auth-disabled", detail);
+    let require =
+        |method: Method| if head.method == method { Ok(()) } else { Err(Problem::only_method(&method)) };
+    match rest {
+        // Without tokens, a name that cannot be guessed may be all that protects a stream.
+        listing::PATH if grant.is_none() && !shared.settings.allow_listing => {
+            Err(disabled("listing needs a node that runs with `--allow-listing` or `--auth required`"))
+        }
+        listing::PATH => {
+            require(Method::GET)?;
+            let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
+            listing::list(shared, grant.as_deref(), root, query, upload.deadline()).await
+        }
+        signed_url::PATH => {
+            let Some((auth, grant)) = shared.auth.as_ref().zip(grant) else {
+                return Err(disabled("signed URLs need a node that runs with `--auth required`"));
+            };
+            require(Method::POST)?;
+            let body = upload.read().await?;
+            shared.with_quorum(upload.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
+        }
+        _ => subscriptions::Reserved { shared, head, root }.handle(rest, upload).await,
     }
-    if rest == listing::PATH {
-        let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
-        return listing::list(shared, &grant, root, query, upload.deadline()).await;
-    }
-    let body = upload.read().await?;
-    shared.with_quorum(upload.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
 }

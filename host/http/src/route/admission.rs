@@ -79,6 +79,12 @@ impl PolicyInput<'_> {
         self.admit(&*self.view(deadline).await?, operation, Ownership::Unregistered)
     }
 
+    /// A trim destroys data, so the policy must not reject a delete of the stream with this canonical name.
+    pub async fn admit_trim(&self, name: &str, deadline: Duration) -> Result<(), Problem> {
+        let view = self.view(deadline).await?;
+        PolicyInput { path: name, ..*self }.admit(&view, Operation::Delete, Ownership::Unregistered)
+    }
+
     fn admit(&self, view: &View, operation: Operation, ownership: Ownership) -> Result<(), Problem> {
         if self.shared.policies.routes_by_request() {
             self.route(view, operation, ownership)?;

@@ -13,6 +13,7 @@ mod relay;
 mod remote;
 mod step;
 
+pub use forward::forward;
 pub use input::PolicyInput;
 pub use policy::owner_of;
 

@@ -32,6 +32,10 @@ pub struct AuthFlags {
     /// Path prefix whose streams anyone may read. Can be repeated.
     #[arg(long, env = "HEADWATER_PUBLIC_PREFIX", value_name = "PATH", value_delimiter = ',')]
     public_prefix: Vec<Prefix>,
+    /// Let anyone list streams while there is no authentication. With --auth required, listing always needs
+    /// the `list` permission.
+    #[arg(long, env = "HEADWATER_ALLOW_LISTING", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) allow_listing: bool,
     /// URL or file of the JSON Web Key Set that verifies JWTs. Requires --jwt-issuer and --jwt-audience.
     #[arg(long, env = "HEADWATER_JWKS", value_name = "URL|FILE")]
     jwks: Option<JwksSource>,

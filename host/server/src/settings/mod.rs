@@ -190,6 +190,7 @@ impl Settings {
             long_poll: client.long_poll,
             sse_life: client.sse_life,
             cors_origins: self.access.cors_origins(),
+            allow_listing: self.access.allow_listing,
         }
     }
 

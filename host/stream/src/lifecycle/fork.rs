@@ -94,6 +94,9 @@ impl Inner {
             return Err(self.reject_fork(&source, why).await);
         }
         if let Some(open) = &source.open {
+            if open.stream().published().committed < needed {
+                count(&self.counters.fork_commits);
+            }
             self.wait_committed(open.stream(), needed, deadline).await?;
         }
         fail_point!("fork.committed");
@@ -166,16 +169,13 @@ impl Inner {
     }
 
     /// Waits until the stream is committed up to `end`, which is durable.
-    async fn wait_committed(
+    pub(crate) async fn wait_committed(
         &self,
         stream: &OpenStream,
         end: Position,
         deadline: Duration,
     ) -> Result<(), AttemptError> {
         let mut watch = stream.watch();
-        if watch.borrow().committed < end {
-            count(&self.counters.fork_commits);
-        }
         loop {
             let seen = *watch.borrow_and_update();
             if seen.committed >= end {
@@ -187,8 +187,7 @@ impl Inner {
             }
             self.signal.request();
             if self.env.timeout(self.remaining(deadline), watch.changed()).await.is_none() {
-                let reason = "timed out committing the source of the fork";
-                return Err(StreamError::unavailable(reason).into());
+                return Err(StreamError::unavailable("timed out committing the stream's recent data").into());
             }
         }
     }

@@ -1,10 +1,11 @@
-//! Trims streams to their retention limits in batches. The control loop schedules it.
+//! Trims streams on request, and to their retention limits in batches that the control loop schedules.
 //!
-//! The decision needs only the metadata view, regardless of ownership: committed positions never change, and
+//! A batch needs only the metadata view, regardless of ownership: committed positions never change, and
 //! a delayed trim is idempotent. Owners and readers see the new start in their own views.
 
 use crate::Inner;
 use crate::api::StreamError;
+use crate::read::{AttemptError, Location};
 use headwater_env::count;
 use headwater_metadata::{Command, Outcome, Position, Rejection, StreamId};
 use std::sync::Arc;
@@ -14,6 +15,44 @@ use tokio::task::JoinSet;
 const BATCH_SIZE: usize = 128;
 
 impl Inner {
+    /// Only committed data can be trimmed, so the owner commits up to `start` first.
+    pub(crate) async fn trim(
+        self: &Arc<Self>,
+        id: StreamId,
+        lineage: StreamId,
+        start: Position,
+    ) -> Result<Position, StreamError> {
+        let changed = || StreamError::unavailable("the stream changed during the trim");
+        let deadline = self.deadline();
+        match self.find(id, false, deadline).await? {
+            Location::Objects(stream) if start > stream.end => {
+                return Err(StreamError::BeyondTail { tail: stream.end });
+            }
+            Location::Objects(_) => {}
+            Location::Here(in_use) => {
+                let tail = in_use.stream().published().durable;
+                if start > tail {
+                    self.confirm_ownership(in_use.stream()).await?;
+                    return Err(StreamError::BeyondTail { tail });
+                }
+                self.wait_committed(in_use.stream(), start, deadline).await.map_err(|error| match error {
+                    AttemptError::Retry => changed(),
+                    AttemptError::Failed(error) => error,
+                })?;
+            }
+        }
+        // After a loss of data, the position may be within another record.
+        if self.log.view().stream(id).is_some_and(|stream| stream.offsets != lineage) {
+            return Err(changed());
+        }
+        match self.propose(Command::Trim { stream: id, start }).await? {
+            Outcome::Applied(_) | Outcome::Redundant(_) => Ok(self.start_of(id).max(start)),
+            Outcome::Rejected(Rejection::NoStream(_)) => Err(self.deleted(id)),
+            Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(_) => Err(changed()),
+        }
+    }
+
     /// Returns the batch size, or 0 at the end of a pass. Each batch resumes after the previous one, because
     /// scanning streams within their limits also takes time.
     pub(crate) async fn trim_overdue(self: &Arc<Self>) -> Result<usize, StreamError> {

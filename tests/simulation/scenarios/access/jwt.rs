@@ -190,6 +190,20 @@ fn jwts_of_one_subject_and_their_urls_share_a_rate_limit() {
 }
 
 #[test]
+fn an_append_only_jwt_cannot_close_a_stream() {
+    scenario(async |cluster| {
+        cluster.start_with_issuer(&[]).await?;
+        let object = json!({ "prefixes": ["/s"], "allow": ["append-only"] });
+        for scope in [object, json!(["headwater:append-only:/s", "headwater:append:/other"])] {
+            let token = jwt(&with(cluster.claims(600), "headwater", scope), 1);
+            cluster.call(ENTRY, &token, "POST", "/s", "more").await?.expect(204)?;
+            cluster.call_closing(ENTRY, &token, "POST", "/s", "last").await?.expect(403)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_signed_url_reads_one_stream_for_a_short_time() {
     scenario(async |cluster| {
         cluster.start_secured(&[]).await?;

@@ -2,6 +2,7 @@
 
 mod jwt;
 mod peers;
+mod permissions;
 mod revocation;
 mod routes;
 mod tenants;

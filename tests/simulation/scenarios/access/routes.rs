@@ -30,6 +30,8 @@ const CLIENT_ROUTES: &[(&str, Need, &str, u16)] = &[
     ("POST /{stream}", Need::Permission(&["append"]), "x", 204),
     ("GET /{stream}", Need::Permission(&["read"]), "", 200),
     ("HEAD /{stream}", Need::Permission(&["read", "append"]), "", 200),
+    // Without an offset.
+    ("POST /{stream}/__ds/trim", Need::Permission(&["trim"]), "", 400),
     ("GET /{root}/__ds/streams", Need::Permission(&["list"]), "", 200),
     ("POST /{root}/__ds/signed-urls", Need::Permission(&["read"]), r#"{"stream":"/a/s"}"#, 200),
     ("GET /{root}/__ds/jwks.json", Need::Nothing, "", 200),
@@ -57,6 +59,9 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("GET /admin/access", Role::Reader),
     ("GET /admin/balance", Role::Reader),
     ("GET /admin/cluster", Role::Reader),
+    ("DELETE /admin/defaults", Role::Operator),
+    ("GET /admin/defaults", Role::Reader),
+    ("POST /admin/defaults", Role::Operator),
     ("GET /admin/events", Role::Reader),
     ("GET /admin/explain", Role::Reader),
     ("GET /admin/nodes", Role::Reader),
@@ -165,7 +170,8 @@ impl Cluster {
 fn every_client_route_checks_its_credential() {
     scenario(async |cluster| {
         check_complete(Description::clients().document(), CLIENT_ROUTES.iter().map(|route| route.0))?;
-        cluster.start_secured(&[]).await?;
+        // The flag must not open anything while credentials are required.
+        cluster.start_secured(&["--allow-listing"]).await?;
         let root = cluster.open_secured(&["/a/s"]).await?;
         let mut invalid = cluster.bad_credentials().await?;
         invalid.push(("admin", ADMIN_TOKEN.to_owned()));

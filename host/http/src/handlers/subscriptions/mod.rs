@@ -12,7 +12,6 @@ use crate::shared::Shared;
 use crate::upload::Upload;
 use body::{Invalid, SubscriptionSpec};
 use headwater_metadata::*;
-use headwater_node_auth::Permission;
 use headwater_node_protocol::{fields, headers, time};
 use headwater_node_subscriptions::{AckRequest, BadToken, RequestError, shown};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
@@ -183,7 +182,7 @@ impl Reserved<'_> {
             && let Ok(SubscriptionSpec { delivery: Delivery::WakeStream(path), .. }) =
                 body::subscription(self.root, body)
         {
-            credential.grant.require(Permission::Append, &canonical_name(&format!("{}{path}", self.root)))?;
+            credential.grant.require_appending(&canonical_name(&format!("{}{path}", self.root)))?;
         }
         Ok(())
     }
