@@ -17,7 +17,9 @@ mod cluster;
 mod compat;
 mod completions;
 mod config_file;
+mod confirm;
 mod credentials;
+mod defaults;
 mod demo;
 mod dev;
 mod dev_tls;
@@ -78,6 +80,8 @@ enum Command {
         #[command(flatten)]
         admin: client::AdminFlags,
     },
+    /// Set the default TTL and retention of new streams, by prefix.
+    Defaults(defaults::DefaultsArgs),
     /// Create, list and revoke the access tokens of stream clients.
     Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
@@ -145,6 +149,7 @@ async fn run(command: Command) -> Exit {
         Command::Stream(command) => stream::run(command, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
         Command::Doctor { admin } => doctor::run(admin, env).boxed_local(),
+        Command::Defaults(args) => defaults::run(args, env).boxed_local(),
         Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),

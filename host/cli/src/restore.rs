@@ -1,10 +1,11 @@
 //! `headwater restore`: rebuilds a cluster from its store or from a backup.
 
+use crate::confirm::confirm;
 use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use crate::store::{open_source, persistent_url};
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
@@ -12,7 +13,6 @@ use headwater_node_api::Exit;
 use headwater_node_recovery::{Loss, Restore, RestoreOptions};
 use headwater_node_server::{PeerTlsFlags, secret};
 use serde_json::json;
-use std::io::{IsTerminal, Write, stderr, stdin};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -99,7 +99,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
         say("Dry run: nothing was changed.");
     } else {
         if !args.yes {
-            confirm(&env).await?;
+            confirm(&env, "restore").await?;
         }
         let has_old_nodes = !restore.is_from_backup();
         let planned = std::mem::replace(&mut loss, restore.run(&progress).await?);
@@ -148,16 +148,4 @@ fn describe_loss(loss: &Loss, shown: &Loss, say: &impl Fn(&str)) {
     for name in loss.streams.difference(&shown.streams) {
         say(&format!("may have lost appends: {}", crate::paths::display(name)));
     }
-}
-
-async fn confirm(env: &Env) -> anyhow::Result<()> {
-    if !stdin().is_terminal() {
-        bail!("cannot ask for confirmation: stdin is not a terminal; pass --yes");
-    }
-    write!(stderr(), "Continue? [y/N] ")?;
-    let reply = env.blocking(|| stdin().lines().next().transpose()).await?.unwrap_or_default();
-    if !matches!(reply.trim().to_lowercase().as_str(), "y" | "yes") {
-        bail!("restore cancelled; nothing was changed");
-    }
-    Ok(())
 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs a program with a pseudoterminal as stdin, on which the first argument has been typed.
-const ON_TERMINAL: &str = "
+pub const ON_TERMINAL: &str = "
 import os, sys
 keyboard, terminal = os.openpty()
 os.write(keyboard, sys.argv[1].encode())

@@ -22,6 +22,7 @@ mod networks;
 mod placement;
 mod postgres;
 mod postgres_store;
+mod prefixes;
 mod quickstart;
 mod redirects;
 mod removal;

@@ -94,10 +94,18 @@ pub enum StreamCommand {
     },
     /// List streams by name, through the admin API or with a stream token.
     Ls(ListArgs),
-    /// Delete a stream and its data.
+    /// Delete a stream and its data, or all streams below a prefix.
     Delete {
         /// Stream name, or its full URL.
-        name: String,
+        #[arg(required_unless_present = "prefix")]
+        name: Option<String>,
+        /// Delete every stream below this path, such as /rooms/7/, after showing their number and asking. Needs
+        /// a token with `list` and `delete`, or a node with --allow-listing. Repeat it to resume.
+        #[arg(long, value_name = "PATH", conflicts_with = "name")]
+        prefix: Option<String>,
+        /// With --prefix, do not ask for confirmation.
+        #[arg(long, conflicts_with = "name")]
+        yes: bool,
         #[command(flatten)]
         node: UrlArgs,
     },

@@ -3,6 +3,7 @@
 mod append;
 mod args;
 mod connect;
+mod delete_prefix;
 mod inspect;
 mod lifecycle;
 mod lines;
@@ -44,6 +45,9 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
         StreamCommand::Tail { name, offset, node } => read::tail(&open(&name, &node)?, &offset).await,
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
-        StreamCommand::Delete { name, node } => lifecycle::delete(&open(&name, &node)?).await,
+        StreamCommand::Delete { name: Some(name), node, .. } => lifecycle::delete(&open(&name, &node)?).await,
+        StreamCommand::Delete { name: None, prefix, yes, node } => {
+            delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node).await
+        }
     }
 }

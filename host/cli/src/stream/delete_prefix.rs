@@ -1,0 +1,117 @@
+//! `headwater delete --prefix`.
+//!
+//! It lists and deletes through one listener, so it cannot count the streams of one cluster and delete those of
+//! another. Only the streams that were counted are deleted.
+
+use super::args::UrlArgs;
+use super::connect::connect;
+use crate::address::locate_stream;
+use crate::confirm::confirm;
+use crate::output::format::{plural, sanitize};
+use crate::paths;
+use anyhow::{Context, Result};
+use futures_util::stream::{self, StreamExt};
+use headwater_client::{Client, ErrorKind};
+use headwater_env::Env;
+use headwater_metadata::{canonical_name, has_dot_segment};
+use headwater_node_server::config::ConfigError;
+use std::time::Duration;
+
+/// Enough for deletes to share log entries.
+const CONCURRENCY: usize = 64;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const EXAMPLES: usize = 5;
+
+pub async fn run(env: &Env, prefix: &str, is_confirmed: bool, node: &UrlArgs) -> Result<()> {
+    let (url, prefix) = locate_stream(prefix, &node.url)?;
+    let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
+    let client = connect(env, url, &node.credentials)?;
+    let names = list(&client, &prefix).await.context("cannot list the streams to delete")?;
+    if names.is_empty() {
+        note!("no streams below {prefix} at {url}");
+        return Ok(());
+    }
+    note!("Deleting {} below {prefix} at {url}, with all data:", plural(names.len() as u64, "stream"));
+    names.iter().take(EXAMPLES).for_each(|name| note!("  {}", paths::display(name)));
+    if names.len() > EXAMPLES {
+        note!("  and {} more", names.len() - EXAMPLES);
+    }
+    if !is_confirmed {
+        confirm(env, "delete").await?;
+    }
+    delete(env, &client, names).await
+}
+
+/// Returns the canonical prefix.
+fn parse(text: &str, is_confirmed: bool) -> Result<String, String> {
+    let invalid = |cause: &str| Err(format!("cannot delete --prefix `{}`: {cause}", sanitize(text)));
+    if text.contains('*') {
+        return invalid("wildcards are not supported; `/a/` covers everything below it");
+    }
+    if !text.ends_with('/') {
+        return invalid("it must end with `/`, so that `/a` cannot match `/ab`");
+    }
+    let path = paths::stream(text);
+    if has_dot_segment(&path) {
+        return invalid("it must not contain `.` or `..` segments");
+    }
+    // This is what `"$UNSET/"` expands to.
+    if path == "/" && is_confirmed {
+        return invalid("this deletes every stream, so it must be confirmed on a terminal, without --yes");
+    }
+    Ok(canonical_name(&path).into_owned())
+}
+
+async fn list(client: &Client, prefix: &str) -> Result<Vec<String>> {
+    let (mut names, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let page = client.list(prefix, after.as_deref()).await?;
+        // A name from cluster version 14 may begin with the prefix and lead out of it.
+        let listed = page.streams.into_iter().map(|stream| stream.name);
+        names.extend(listed.filter(|name| canonical_name(name).starts_with(prefix)));
+        after = page.next;
+        if after.is_none() {
+            return Ok(names);
+        }
+    }
+}
+
+async fn delete(env: &Env, client: &Client, names: Vec<String>) -> Result<()> {
+    let total = plural(names.len() as u64, "stream");
+    let deletes = stream::iter(names).map(|name| async move { client.stream_at(name).delete().await });
+    let mut results = deletes.buffer_unordered(CONCURRENCY);
+    let (mut deleted, mut reported) = (0, env.clock.monotonic());
+    while let Some(result) = results.next().await {
+        // A stream may have expired, or another command may have deleted it.
+        if let Some(error) =
+            result.err().filter(|it| !matches!(it.kind(), ErrorKind::NotFound | ErrorKind::Gone))
+        {
+            note!(
+                "stopped after deleting at least {deleted} of {total}; repeat the command to delete the rest"
+            );
+            return Err(error.into());
+        }
+        deleted += 1;
+        if env.clock.monotonic() >= reported + PROGRESS_INTERVAL {
+            note!("deleted {deleted} of {total}");
+            reported = env.clock.monotonic();
+        }
+    }
+    note!("deleted {total}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_that_could_match_too_much_is_refused() {
+        for text in ["", "/a", "/a/*", "/a/*/", "/a/../", "/a/%2e%2E/", "./", "/"] {
+            assert!(parse(text, true).is_err(), "{text}");
+        }
+        for (text, prefix) in [("/", "/"), ("a/", "/a/"), ("/%61/ü/", "/a/%C3%BC/"), ("/a//", "/a//")] {
+            assert_eq!(parse(text, false).as_deref(), Ok(prefix));
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! `headwater defaults` and `headwater delete --prefix`.
+
+use anyhow::{Context, Result, ensure};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use headwater_harness::node::ON_TERMINAL;
+use headwater_harness::{Node, run};
+use serde_json::{Value, json};
+use std::process::Stdio;
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
+
+/// Runs `headwater delete`, checks its exit code and returns what it printed. Any `input` is typed on a terminal.
+async fn delete(node: &Node, arguments: &[&str], input: &str, code: i32) -> Result<String> {
+    let mut command = Command::new(BINARY);
+    if !input.is_empty() {
+        command = Command::new("python3");
+        command.args(["-c", ON_TERMINAL, input, BINARY]);
+    }
+    command.args(["delete", "--url", &node.base()]).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+    let output = command.output().await?;
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.code() == Some(code), "{arguments:?}: {}: {printed}", output.status);
+    Ok(printed)
+}
+
+async fn names(node: &Node) -> Result<Vec<String>> {
+    let streams = node.admin().streams("/").await?;
+    Ok(streams.iter().filter_map(|stream| stream["name"].as_str().map(str::to_owned)).collect())
+}
+
+#[test]
+fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().each(|settings| {
+            settings.args.extend((settings.id == 1).then(|| "--allow-listing".to_owned()));
+        });
+        let cluster = cluster.start().await?;
+        let (node, client) = (cluster.node(1), cluster.client());
+        // More than one page of a listing.
+        let creates = stream::iter(0..1001).map(|number| client.create(node.url(&format!("/a/{number}"))));
+        creates.buffer_unordered(32).try_collect::<Vec<_>>().await?;
+        for name in ["/a", "/ab", "/ab/1"] {
+            client.create(node.url(name)).await?;
+        }
+        for name in ["/a/0", "/a/1"] {
+            client.append(node.url(name), "data").await?;
+        }
+        client.put(node.url("/fork")).header("stream-forked-from", "/a/0").create().await?;
+
+        for (arguments, input, code, expected) in [
+            (&["--prefix", "/a/"][..], "", 1, "--yes"),
+            (&["--prefix", "/a/"][..], "n\n", 1, "1001 streams below /a/"),
+            (&["--prefix", "/a/"][..], "\n", 1, "cancelled"),
+            (&["--prefix", "/a", "--yes"][..], "", 2, "must end with `/`"),
+            (&["--prefix", "/", "--yes"][..], "", 2, "every stream"),
+            (&["/a", "--prefix", "/a/"][..], "", 2, "cannot be used with"),
+        ] {
+            let printed = delete(node, arguments, input, code).await?;
+            ensure!(printed.contains(expected), "{arguments:?}: {printed}");
+        }
+        let arguments = ["--prefix", "/a/", "--yes"];
+        ensure!(delete(cluster.node(2), &arguments, "", 1).await?.contains("--allow-listing"));
+
+        let printed = delete(node, &arguments[..2], "y\n", 0).await?;
+        ensure!(printed.contains("deleted 1001 streams"), "{printed}");
+        ensure!(delete(node, &arguments, "", 0).await?.contains("no streams"));
+        assert_eq!(names(node).await?, ["/a", "/ab", "/ab/1", "/fork"]);
+        assert_eq!(client.read_all(&node.url("/fork")).await?, "data");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_delete_by_prefix_that_stops_can_be_resumed() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).arg("--auth", "required").start().await?;
+        let node = cluster.node(1);
+        let token = async |allow: Value| {
+            let request = json!({ "prefixes": ["/a"], "allow": allow });
+            let created = node.admin().post("/admin/tokens", &request).await?.expect(200)?.json()?;
+            let (file, text) = (cluster.dir().join("token"), created["token"].as_str().context("no token")?);
+            std::fs::write(&file, text)?;
+            anyhow::Ok((file.display().to_string(), format!("Bearer {text}")))
+        };
+        let (file, bearer) = token(json!(["create", "list"])).await?;
+        for name in ["/a/1", "/a/2"] {
+            cluster.client().put(node.url(name)).header("authorization", &bearer).create().await?;
+        }
+        let arguments = ["--prefix", "/a/", "--yes", "--token-file", &file];
+        let printed = delete(node, &arguments, "", 1).await?;
+        ensure!(
+            printed.contains("repeat the command") && printed.contains("`delete` permission"),
+            "{printed}"
+        );
+
+        token(json!(["list", "delete"])).await?;
+        ensure!(delete(node, &arguments, "", 0).await?.contains("deleted 2 streams"));
+        ensure!(names(node).await?.is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn defaults_are_set_listed_and_removed() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let node = cluster.node(1);
+        node.command(&["defaults", "set", "/a/", "--ttl", "7d", "--retain-bytes", "1GiB"]).await?;
+        node.command(&["defaults", "set", "/a/kept/", "--forever"]).await?;
+        for mistake in [&["set", "/a/"][..], &["set", "/a/", "--ttl", "0s"][..], &["remove", "/a"][..]] {
+            let output = node.try_command(&[&["defaults"][..], mistake].concat()).await?;
+            ensure!(!output.status.success(), "{mistake:?} succeeded");
+        }
+        node.kill().await?;
+        node.start().await?;
+        let listed = node.command(&["defaults", "list"]).await?;
+        ensure!(["7days", "1.0 GiB", "/a/kept/"].iter().all(|it| listed.contains(it)), "{listed}");
+        assert_eq!(cluster.client().create(node.url("/a/s")).await?.header("stream-ttl"), Some("604800"));
+
+        node.command(&["defaults", "remove", "/a/"]).await?;
+        let listed: Value = serde_json::from_str(&node.command(&["defaults", "list", "--json"]).await?)?;
+        let kept = json!({ "prefix": "/a/kept/", "ttl": null, "retain_age": null, "retain_bytes": null });
+        assert_eq!(listed, json!({ "defaults": [kept] }));
+        Ok(())
+    });
+}
