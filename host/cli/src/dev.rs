@@ -117,8 +117,9 @@ fn check_node_count(env: &Env, dir: &Path, nodes: u16) -> anyhow::Result<()> {
 
 fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
     let nodes = &cluster.nodes;
-    for node in nodes {
-        out!("node {}    {}    admin {}", node.id, node.client_url(), node.admin_url());
+    for (node, child) in nodes.iter().zip(&cluster.children) {
+        let pid = child.id().map(|pid| format!("    pid {pid}")).unwrap_or_default();
+        out!("node {}    {}    admin {}{pid}", node.id, node.client_url(), node.admin_url());
     }
     let (first, last) = (nodes[0].client_url(), nodes[nodes.len() - 1].client_url());
     let ca = cluster.ca_file().map(shell_word);
