@@ -66,6 +66,11 @@ fn streams_are_searched_tailed_as_text_and_transferred() {
 }
 
 #[test]
+fn history_is_browsed_by_page_and_by_time() {
+    run_script("history", 2);
+}
+
+#[test]
 fn draining_by_keyboard_needs_confirmation() {
     run_script("keyboard", 2);
 }

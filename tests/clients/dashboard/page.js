@@ -12,11 +12,11 @@ export const say = (line) => console.log(JSON.stringify(line))
 export const step = (name) => say({ step: name })
 
 /** Runs `script` on a blank page, and fails on a CSP violation, an uncaught error or a request to another origin. */
-export async function inBrowser(script) {
+export async function inBrowser(script, pageOptions = {}) {
   const browser = await launch()
   const [pages, offences] = [[], []]
   async function newPage(origin) {
-    const page = await browser.newPage({ locale: "en-US", viewport: { width: 1280, height: 900 } })
+    const page = await browser.newPage({ locale: "en-US", viewport: { width: 1280, height: 900 }, ...pageOptions })
     pages.push(page)
     page.setDefaultTimeout(TIMEOUT)
     page.on("pageerror", (error) => offences.push(error.stack))

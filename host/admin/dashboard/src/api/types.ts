@@ -131,6 +131,16 @@ export interface Tail {
   closed: boolean
 }
 
+/** The response to a tail request with a `limit`. */
+export interface TailPage extends Tail {
+  page: {
+    start_offset: string
+    has_earlier: boolean
+    has_later: boolean
+    messages: { offset: string; size: number; data: string }[]
+  }
+}
+
 export interface Policy {
   name: string
   digest: string

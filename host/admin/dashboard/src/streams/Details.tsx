@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact"
-import { useLayoutEffect, useRef } from "preact/hooks"
+import { useLayoutEffect, useRef, useState } from "preact/hooks"
 import { query } from "../api/client"
 import { FAST, SLOW, usePoll } from "../api/poll"
 import type { Explanation, Stream } from "../api/types"
@@ -8,6 +8,7 @@ import { Action } from "../ui/action"
 import { Pending, Staleness } from "../ui/Card"
 import { ask } from "../ui/dialog"
 import { Text } from "../ui/Text"
+import { History } from "./History"
 import { LiveTail } from "./LiveTail"
 import { StreamState } from "./StreamState"
 import { TransferDialog } from "./TransferDialog"
@@ -40,10 +41,16 @@ export function Details({ name }: { name: string }) {
         </header>
         {stream ? <Facts stream={stream} /> : <Pending source={source} />}
       </section>
-      {stream && <LiveTail key={stream.id} name={stream.name} />}
+      {stream && <Data key={stream.id} name={stream.name} />}
       {explanation && <Why explanation={explanation} />}
     </>
   )
+}
+
+function Data({ name }: { name: string }) {
+  const [isLive, setLive] = useState(true)
+  if (isLive) return <LiveTail name={name} onBrowse={() => setLive(false)} />
+  return <History name={name} onFollow={() => setLive(true)} />
 }
 
 function decode(name: string): string {

@@ -6,11 +6,10 @@ import { useSession } from "../shell/session"
 import { Card } from "../ui/Card"
 import { Badge, Empty, Failure } from "../ui/status"
 import { Text } from "../ui/Text"
-import { extend, looksLikeText, toLines, type Payload } from "./payload"
+import { FormatSwitch } from "./FormatSwitch"
+import { extend, looksLikeText, toLines, type Format, type Payload } from "./payload"
 
-type Format = "text" | "hex"
-
-export function LiveTail({ name }: { name: string }) {
+export function LiveTail({ name, onBrowse }: { name: string; onBrowse: () => void }) {
   const { isOperator } = useSession()
   const [isPaused, setPaused] = useState(false)
   const [chosen, setChosen] = useState<Format>()
@@ -18,7 +17,10 @@ export function LiveTail({ name }: { name: string }) {
     extend(known, await request<Tail>("POST", "tail", { stream: name, offset: known?.last.next_offset }, signal))
   const tail = useRepeated(isOperator && !isPaused ? name : null, load, ({ last }) => (last.closed ? null : FAST))
   const payload = tail.data
-  const guess = useMemo(() => (!payload || looksLikeText(payload) ? "text" : "hex"), [payload?.bytes])
+  const guess = useMemo(
+    () => (!payload || looksLikeText(payload.last.content_type, payload.bytes) ? "text" : "hex"),
+    [payload?.bytes],
+  )
   const format = chosen ?? guess
 
   if (!isOperator) {
@@ -35,17 +37,14 @@ export function LiveTail({ name }: { name: string }) {
       {isPaused ? "Resume" : "Pause"}
     </button>
   )
-  const formats = (
-    <div class="segmented" role="group" aria-label="Format">
-      {(["text", "hex"] as const).map((it) => (
-        <button type="button" aria-pressed={it === format} onClick={() => setChosen(it)}>
-          {it === "text" ? "Text" : "Hex"}
-        </button>
-      ))}
-    </div>
+  const formats = <FormatSwitch format={format} onChange={setChosen} />
+  const browse = (
+    <button type="button" onClick={onBrowse}>
+      Browse history
+    </button>
   )
   return (
-    <Card title="Live tail" source={tail.error?.status === 404 ? undefined : tail} actions={[formats, actions]}>
+    <Card title="Live tail" source={tail.error?.status === 404 ? undefined : tail} actions={[formats, actions, browse]}>
       {tail.error?.status !== 0 && <Failure error={tail.error} />}
       {payload && <Lines payload={payload} format={format} />}
     </Card>

@@ -6,6 +6,8 @@ const MAX_BYTES = 64 * 1024
 const MAX_LINES = 500
 const HEX_WIDTH = 16
 
+export type Format = "text" | "hex"
+
 export interface Payload {
   bytes: Uint8Array
   /** Whether the stream has earlier data than `bytes`. */
@@ -13,8 +15,10 @@ export interface Payload {
   last: Tail
 }
 
+export const fromBase64 = (data: string) => Uint8Array.from(atob(data), (character) => character.charCodeAt(0))
+
 export function extend(payload: Payload | undefined, tail: Tail): Payload {
-  const added = Uint8Array.from(atob(tail.data), (character) => character.charCodeAt(0))
+  const added = fromBase64(tail.data)
   // Data from before a gap is dropped, so that what is shown is contiguous.
   if (!payload || tail.skipped) return { bytes: added, isPartial: tail.skipped, last: tail }
   if (added.length === 0) return { ...payload, last: tail }
@@ -25,18 +29,17 @@ export function extend(payload: Payload | undefined, tail: Tail): Payload {
   return { bytes: bytes.subarray(excess), isPartial: payload.isPartial || excess > 0, last: tail }
 }
 
-export function looksLikeText({ bytes, last }: Payload): boolean {
-  if (/^text\/|json|xml/i.test(last.content_type)) return true
+export function looksLikeText(contentType: string, bytes: Uint8Array): boolean {
+  if (/^text\/|json|xml/i.test(contentType)) return true
   // Either end may cut through a character.
   const text = new TextDecoder().decode(bytes).replace(/^\uFFFD{1,3}|\uFFFD$/g, "")
   return !/(?![\t\n\r])[\p{Cc}\uFFFD]/u.test(text)
 }
 
-export function toLines(
-  { bytes, isPartial }: Payload,
-  format: "text" | "hex",
-): { lines: string[]; isPartial: boolean } {
-  const lines = format === "text" ? textLines(bytes) : hexLines(bytes)
+export const formatLines = (bytes: Uint8Array, format: Format) => (format === "text" ? textLines : hexLines)(bytes)
+
+export function toLines({ bytes, isPartial }: Payload, format: Format): { lines: string[]; isPartial: boolean } {
+  const lines = formatLines(bytes, format)
   return { lines: lines.slice(-MAX_LINES), isPartial: isPartial || lines.length > MAX_LINES }
 }
 
