@@ -145,6 +145,7 @@ install_test_tools() {
     python3 -c 'import ensurepip' 2>/dev/null || install_package python3-venv
     install_venv "$TOOLS/python" tests/requirements.txt
     install_node_modules tests
+    install_node_modules docs/examples/chat
     install_azurite
     unpack_program nginx /usr/sbin/nginx
     unpack_program prometheus /usr/bin/promtool
@@ -160,5 +161,6 @@ test_tools_installed() {
         [[ -x $TOOLS/postgresql/bin/initdb && -x $TOOLS/postgresql/pgbouncer ]] &&
         cmp -s tests/tools/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
+        cmp -s docs/examples/chat/package-lock.json docs/examples/chat/node_modules/installed &&
         cmp -s tests/package-lock.json tests/node_modules/installed
 }
