@@ -36,6 +36,7 @@ pub mod exports;
 #[doc(hidden)]
 pub mod panic;
 mod types;
+pub mod writers;
 
 #[doc(inline)]
 pub use crate::__export_v3 as export_policy;

@@ -19,6 +19,7 @@ const SOURCES: &[(&str, &str)] = embed!(
     "src/v3/mod.rs",
     "src/v3/panic.rs",
     "src/v3/types.rs",
+    "src/v3/writers.rs",
     "wit/policy.wit",
     "wit/0.3.0/policy.wit",
     "wit/context/context.wit"
