@@ -45,6 +45,10 @@ impl<'a> Value<'a> {
         })
     }
 
+    pub fn boolean(self) -> Result<bool> {
+        self.value.get_ref().as_bool().ok_or_else(|| self.must("be true or false"))
+    }
+
     pub fn number(self) -> Option<u16> {
         let integer = self.value.get_ref().as_integer()?;
         u16::from_str_radix(integer.as_str(), integer.radix()).ok()

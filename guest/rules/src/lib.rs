@@ -16,8 +16,8 @@ mod tests;
 
 use document::Value;
 use headwater_policy_sdk::v3::{
-    Candidate, Decision, Description, NodeId, Operation, Ownership, Policy, Request, RequestFields, Subject,
-    Verdict, export_policy,
+    Candidate, Context, Decision, Description, Inputs, NodeId, Operation, Ownership, Policy, Request,
+    RequestFields, Subject, Verdict, export_policy,
 };
 use list::List;
 
@@ -49,7 +49,23 @@ impl Policy for Rules {
     }
 
     fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
-        place::decide(List(&self.0).get(0), subject, candidates)
+        self.place_with(subject, candidates, &Context::default())
+    }
+
+    fn inputs(&self) -> Inputs {
+        place::inputs(List(&self.0).get(0))
+    }
+
+    fn group<'a>(&self, name: &'a str) -> Option<&'a str> {
+        place::group(List(&self.0).get(0), name)
+    }
+
+    fn place_with(&self, subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
+        place::decide(List(&self.0).get(0), subject, candidates, context)
+    }
+
+    fn warnings(&self, nodes: &[Candidate]) -> Vec<String> {
+        place::warnings(List(&self.0).get(0), nodes)
     }
 
     fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {

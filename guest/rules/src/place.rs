@@ -5,25 +5,30 @@ use crate::list::{self, List, encode_number, number};
 use crate::prefix::{self, MAX_PREFIX};
 use crate::{ranges, selector};
 use headwater_policy_sdk::v3::draw::{Lot, hash};
-use headwater_policy_sdk::v3::{Candidate, Subject, Trigger, Verdict, by_ratio};
+use headwater_policy_sdk::v3::{Candidate, Context, Inputs, Subject, Trigger, Verdict, by_ratio, writers};
 use std::collections::BinaryHeap;
 
+const KEYS: [&str; 7] =
+    ["prefix", "require", "exclude", "prefer", "nodes-per-tenant", "together", "follow-writers"];
 const MAX_RULES: usize = 1024;
+const MAX_WARNINGS: usize = 20;
 /// Bytes of a path that select its rule and tenant.
 const MAX_PATH: usize = 3 * MAX_PREFIX;
 
 // The fields of a compiled rule.
-const PREFIX_LENGTH: usize = 0;
+const PREFIX: usize = 0;
 const REQUIRE: usize = 1;
-const PREFER: usize = 2;
-const NODES_PER_TENANT: usize = 3;
+const EXCLUDE: usize = 2;
+const PREFER: usize = 3;
+const NODES_PER_TENANT: usize = 4;
+const TOGETHER: usize = 5;
+const FOLLOW_WRITERS: usize = 6;
 
 pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
     let mut prefixes: Vec<(ranges::Range, usize)> = Vec::new();
     let mut rules = Vec::new();
     for rule in document::rules(section, MAX_RULES)? {
-        let [prefix, require, prefer, nodes] =
-            rule.fields(["prefix", "require", "prefer", "nodes-per-tenant"])?;
+        let [prefix, require, exclude, prefer, nodes, together, follow] = rule.fields(KEYS)?;
         let prefix = prefix.ok_or_else(|| rule.error("missing key `prefix`; \"/\" matches all streams"))?;
         let range = prefix::parse(prefix)?;
         let nodes = nodes.map_or(Ok(0), |nodes| {
@@ -33,10 +38,13 @@ pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
             return Err(prefix.error("an earlier rule has the same prefix"));
         };
         let fields = [
-            encode_number(range.start.len()),
+            range.start.clone(),
             selector::compile(require)?,
+            selector::compile(exclude)?,
             selector::compile(prefer)?,
             encode_number(nodes.into()),
+            compile_flag(together)?,
+            compile_flag(follow)?,
         ];
         prefixes.insert(position, (range, rules.len()));
         rules.push(list::encode(&fields));
@@ -46,21 +54,107 @@ pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
     Ok(list::encode(&[paths, list::encode(&rules)]))
 }
 
-pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate]) -> Verdict {
-    let (paths, rules) = (List(table).get(0), List(List(table).get(1)));
+fn compile_flag(value: Option<Value>) -> Result<Vec<u8>> {
+    Ok(vec![value.map_or(Ok(false), Value::boolean)?.into()])
+}
+
+/// A compiled rule.
+#[derive(Clone, Copy)]
+struct Rule<'a>(List<'a>);
+
+impl<'a> Rule<'a> {
+    fn all(table: &'a [u8]) -> impl Iterator<Item = Self> {
+        List(List(table).get(1)).iter().map(|rule| Self(List(rule)))
+    }
+
+    /// Returns the rule for a normalized path.
+    fn find(table: &'a [u8], path: &[u8]) -> Option<Self> {
+        match ranges::get(List(table).get(0), path) {
+            [] => None,
+            index => Some(Self(List(List(List(table).get(1)).get(number(index))))),
+        }
+    }
+
+    fn has(self, flag: usize) -> bool {
+        self.0.get(flag) == [1]
+    }
+
+    fn selector(self, field: usize) -> List<'a> {
+        List(self.0.get(field))
+    }
+
+    fn permits(self, node: &Candidate) -> bool {
+        let require = self.selector(REQUIRE);
+        selector::score(require, node) == require.len() && selector::score(self.selector(EXCLUDE), node) == 0
+    }
+
+    fn has_constraints(self) -> bool {
+        self.selector(REQUIRE).len() + self.selector(EXCLUDE).len() > 0
+    }
+
+    /// Names the rule and its constraints.
+    fn describe(self) -> String {
+        let mut text = format!("rule \"{}\"", String::from_utf8_lossy(self.0.get(PREFIX)));
+        let (require, exclude) = (self.selector(REQUIRE), self.selector(EXCLUDE));
+        if require.len() > 0 {
+            text += &format!(" requires {}", selector::describe(require));
+        }
+        if exclude.len() > 0 {
+            text += if require.len() > 0 { " and excludes " } else { " excludes " };
+            text += &selector::describe(exclude);
+        }
+        text
+    }
+
+    /// Splits a matching path where the segment after the prefix begins.
+    fn split_at_tenant(self, path: &[u8]) -> (&[u8], &[u8]) {
+        let prefix = self.0.get(PREFIX).len();
+        path.split_at(prefix + path[prefix..].iter().take_while(|byte| **byte == b'/').count())
+    }
+}
+
+pub fn inputs(table: &[u8]) -> Inputs {
+    let any = |flag| Rule::all(table).any(|rule| rule.has(flag));
+    Inputs::new(any(FOLLOW_WRITERS), any(TOGETHER))
+}
+
+pub fn group<'a>(table: &[u8], name: &'a str) -> Option<&'a str> {
+    let path = prefix::normalize(name, MAX_PATH);
+    let (before, rest) = Rule::find(table, &path).filter(|rule| rule.has(TOGETHER))?.split_at_tenant(&path);
+    // Normalizing changes offsets, but not the number of slashes.
+    let slashes = before.iter().filter(|byte| **byte == b'/').count();
+    let end = name.match_indices('/').nth(slashes).map_or(name.len(), |(end, _)| end);
+    (!rest.is_empty()).then(|| &name[..end])
+}
+
+pub fn warnings(table: &[u8], nodes: &[Candidate]) -> Vec<String> {
+    let warning = |rule: Rule| {
+        let mut permitted = nodes.iter().filter(|node| rule.permits(node)).peekable();
+        let prefer = rule.selector(PREFER);
+        let problem = if permitted.peek().is_none() {
+            rule.has_constraints()
+                .then_some(": no node matches, so its streams get 503 until one does")?
+                .to_owned()
+        } else if prefer.len() > 0 && permitted.all(|node| selector::score(prefer, node) == 0) {
+            format!(", prefers {}: no node matches, so this has no effect", selector::describe(prefer))
+        } else {
+            return None;
+        };
+        Some(format!("{}{problem}", rule.describe()))
+    };
+    Rule::all(table).filter_map(warning).take(MAX_WARNINGS).collect()
+}
+
+pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
     let path = prefix::normalize(&subject.name, MAX_PATH);
     let mut nodes: Vec<_> = candidates.iter().collect();
-    let rule = match ranges::get(paths, &path) {
-        [] => return lowest_ratio(subject, &nodes, "no rule matches".into()),
-        index => List(rules.get(number(index))),
+    let Some(rule) = Rule::find(table, &path) else {
+        return lowest_ratio(subject, &nodes, "no rule matches".into());
     };
-    let (prefix, rest) = path.split_at(number(rule.get(PREFIX_LENGTH)));
-    let mut reason = format!("rule \"{}\"", String::from_utf8_lossy(prefix));
+    let mut reason = rule.describe();
 
-    let require = List(rule.get(REQUIRE));
-    if require.len() > 0 {
-        reason += &format!(" requires {}", selector::describe(require));
-        nodes.retain(|node| selector::score(require, node) == require.len());
+    if rule.has_constraints() {
+        nodes.retain(|node| rule.permits(node));
         if nodes.is_empty() {
             return Verdict::refuse(match (subject.trigger, candidates) {
                 (Trigger::Check, [node]) => format!("{reason}: node {} does not match", node.id),
@@ -69,20 +163,31 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate]) -> Verd
         }
     }
 
-    let prefer = List(rule.get(PREFER));
+    let prefer = rule.selector(PREFER);
     if prefer.len() > 0 {
         let best = keep_preferred(&mut nodes, prefer);
         reason += &format!(", prefers {} ({best} of {} met)", selector::describe(prefer), prefer.len());
     }
 
-    let count = number(rule.get(NODES_PER_TENANT));
+    let count = number(rule.0.get(NODES_PER_TENANT));
     if count > 0 {
-        let tenant = rest.split(|byte| *byte == b'/').find(|segment| !segment.is_empty());
+        let tenant = rule.split_at_tenant(&path).1.split(|byte| *byte == b'/').next();
         let tenant = String::from_utf8_lossy(tenant.unwrap_or_default());
         keep_shard(&mut nodes, hash(&tenant), count);
         reason += &format!(", nodes of tenant \"{tenant}\"");
     }
-    lowest_ratio(subject, &nodes, reason)
+
+    let chosen = if rule.has(FOLLOW_WRITERS) {
+        writers::follow(subject, &nodes, context, &writers::Limits::default())
+    } else if context.group.is_some() {
+        context.fewest_groups(nodes.iter().copied()).map(|node| (node, "fewest groups per slot".to_owned()))
+    } else {
+        None
+    };
+    match chosen {
+        Some((node, why)) => Verdict::node(node, format!("{reason}: {why}")),
+        None => lowest_ratio(subject, &nodes, reason),
+    }
 }
 
 /// Keeps the nodes with the highest score, and returns that score.

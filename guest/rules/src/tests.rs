@@ -53,6 +53,62 @@ fn most_preferred_permitted_node_wins() {
 }
 
 #[test]
+fn a_node_with_any_excluded_label_is_forbidden() {
+    let rules = rules(&format!("{GPU}exclude = {{ spot = 'yes', zone = ['a', 'b'] }}"));
+    let gpu = ("kind", "gpu");
+    let nodes = [node(1, 0, &[gpu, ("spot", "yes")]), node(2, 0, &[gpu, ("zone", "b")]), node(3, 9, &[gpu])];
+    assert_eq!(place(&rules, "/gpu/a", &nodes).choice, Choice::Node(3));
+    let reason =
+        "rule \"/gpu/\" requires kind=gpu and excludes spot=yes, zone=a|b: no such node is available";
+    assert_eq!(place(&rules, "/gpu/a", &nodes[..2]), Verdict::refuse(reason));
+}
+
+#[test]
+fn a_group_ends_with_the_segment_after_the_prefix() {
+    let rules = rules(
+        "place = [{ prefix = '/rooms/', together = true }, { prefix = '/rooms/lobby/' },
+                  { prefix = '/game-', together = true }, { prefix = '/mü', together = true }]",
+    );
+    for (name, group) in [
+        ("/rooms/a/chat/1", Some("/rooms/a")),
+        ("/rooms/ab", Some("/rooms/ab")),
+        ("/rooms//a/chat", Some("/rooms//a")),
+        ("/rooms/a%2Fb/chat", Some("/rooms/a%2Fb")),
+        ("/game-7/moves", Some("/game-7")),
+        ("/m%C3%BC/%C3%A4/b", Some("/m%C3%BC/%C3%A4")),
+        ("/rooms/", None),
+        ("/rooms/lobby/chat", None),
+        ("/users/a", None),
+    ] {
+        assert_eq!(rules.group(name), group, "{name}");
+    }
+}
+
+#[test]
+fn only_the_inputs_in_use_are_selected() {
+    for (keys, inputs) in [
+        ("together = false\nexclude.a = 'b'", Inputs::NONE),
+        ("together = true", Inputs::GROUPS),
+        ("follow-writers = true", Inputs::TRAFFIC),
+    ] {
+        assert_eq!(rules(&format!("{GPU}{keys}")).inputs(), inputs, "{keys}");
+    }
+}
+
+#[test]
+fn warns_about_rules_that_no_node_satisfies() {
+    let rules = rules(&format!("{GPU}[[place]]\nprefix = '/'\nprefer.disk = 'ssd'"));
+    assert_eq!(
+        rules.warnings(&[node(1, 0, &[("kind", "GPU")])]),
+        [
+            "rule \"/gpu/\" requires kind=gpu: no node matches, so its streams get 503 until one does",
+            "rule \"/\", prefers disk=ssd: no node matches, so this has no effect",
+        ]
+    );
+    assert!(rules.warnings(&[node(1, 0, &[("kind", "gpu")]), node(2, 0, &[("disk", "ssd")])]).is_empty());
+}
+
+#[test]
 fn percent_encoding_does_not_bypass_a_rule() {
     for prefix in ["/mü n/", "/m%c3%BC%20n/"] {
         let rules =
@@ -128,6 +184,7 @@ fn errors_name_the_line_and_the_cause() {
         (place("prefer = { zone = [] }"), "line 3: `zone` must not be an empty list"),
         (place(&format!("prefer.zone = {:?}", ["a"; 33])), "line 3: `prefer` must have at most"),
         (place("nodes-per-tenant = 0"), "line 3: `nodes-per-tenant` must be a number from 1"),
+        (place("together = 'yes'"), "line 3: `together` must be true or false"),
         (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
         (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
         (route("prefix = '/a/../b'"), "line 2: `prefix` must not have . or .. segments"),
