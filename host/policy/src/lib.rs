@@ -63,7 +63,7 @@ pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
 pub use {
     check::{Checked, check_configured},
     failures::Failure,
-    trial::{Decided, Loaded},
+    trial::{Decided, Loaded, TrialPlacement},
 };
 
 use headwater_metadata::Digest;

@@ -1,6 +1,12 @@
 //! Runs a policy against described nodes, without a cluster but with the same limits and fallback. Used by
 //! `scenario/` and `simulate/`.
 
+mod adapter;
+mod groups;
+
+pub use adapter::TrialPlacement;
+pub(crate) use groups::{Groups, Situation};
+
 use crate::check::{CheckError, Description, load_for_trial};
 use crate::context;
 use crate::counters::{Cause, Counters};
@@ -276,7 +282,20 @@ impl Trial {
             return Ok(Decided::default());
         }
         let input = PlaceInput { subject, candidates, previous, trigger, context: Some(context) };
-        let result = placement::place_in_group(&self.placement, Limits::STANDARD, input);
+        self.interpret(
+            subject,
+            candidates,
+            placement::place_in_group(&self.placement, Limits::STANDARD, input),
+        )
+    }
+
+    /// Applies the fallback to the result of a call.
+    fn interpret(
+        &self,
+        subject: &Subject,
+        candidates: &[Candidate],
+        result: Result<PlaceResult, Fault>,
+    ) -> Result<Decided, ResourceError> {
         let (cause, refused, reason) = match result
             .and_then(|result| result.validate(candidates).map(|()| result))
         {

@@ -14,6 +14,7 @@ pub enum Expected {
     /// The number of streams on each node.
     Counts(BTreeMap<String, u64>),
     /// `none`: there is no candidate. `refused`: the policy refuses. `any`: anything but a failure.
+    /// `one-node`: all streams, or those of each tenant, share a node.
     Word(String),
 }
 
@@ -77,9 +78,13 @@ impl Expected {
                 let ids = counts.keys().map(|id| id.parse().map_err(|_| format!("invalid node id {id:?}")));
                 ids.collect::<Result<_, _>>()?
             }
-            Expected::Word(word) if ["none", "refused", "any"].contains(&word.as_str()) => Vec::new(),
+            Expected::Word(word) if ["one-node", "none", "refused", "any"].contains(&word.as_str()) => {
+                Vec::new()
+            }
             Expected::Word(word) => {
-                return Err(format!("invalid `expect` {word:?}; the keywords are none, refused and any"));
+                return Err(format!(
+                    "invalid `expect` {word:?}; the keywords are one-node, none, refused and any"
+                ));
             }
         };
         match ids.iter().find(|id| !nodes.contains(id)) {
@@ -88,9 +93,20 @@ impl Expected {
         }
     }
 
-    /// Compares with the actual owners. Each count may differ by up to `within`.
-    pub(super) fn compare(&self, taken: &Taken, within: u64) -> Vec<Line> {
+    /// Compares with the actual owners of each tenant's streams. Each count may differ by up to `within`.
+    pub(super) fn compare(&self, tenants: &BTreeMap<u64, Taken>, within: u64) -> Vec<Line> {
+        let mut all = Taken::new();
+        tenants.values().flatten().for_each(|(who, count)| *all.entry(*who).or_default() += count);
+        let taken = &all;
         match self {
+            Expected::Word(_) if self.is("one-node") => {
+                let line = |(tenant, taken): (&u64, &Taken)| {
+                    let is_whole = taken.len() == 1 && taken.keys().all(|who| matches!(who, Owner::Node(_)));
+                    let of = if tenants.len() > 1 { format!("tenant {tenant}: ") } else { String::new() };
+                    Line::new(is_whole, format!("{of}all on one node"), format!("{of}{}", describe(taken)))
+                };
+                tenants.iter().map(line).collect()
+            }
             Expected::Counts(counts) => by_count(counts, taken, within),
             Expected::Node(node) => vec![self.all_of_them(taken, |who| who == Owner::Node(*node))],
             Expected::Any(ids) => {
@@ -105,16 +121,7 @@ impl Expected {
     }
 
     fn all_of_them(&self, taken: &Taken, right: impl Fn(Owner) -> bool) -> Line {
-        let all = taken.values().sum::<u64>();
-        let found = match all {
-            1 => taken.keys().map(|who| name(*who)).collect(),
-            _ => taken
-                .iter()
-                .map(|(who, count)| format!("{}: {count}", name(*who)))
-                .collect::<Vec<_>>()
-                .join(", "),
-        };
-        Line::new(taken.keys().all(|who| right(*who)), self.in_words(), found)
+        Line::new(taken.keys().all(|who| right(*who)), self.in_words(), describe(taken))
     }
 
     fn in_words(&self) -> String {
@@ -128,6 +135,13 @@ impl Expected {
             Expected::Word(_) if self.is("none") => name(Owner::None),
             Expected::Word(word) => word.clone(),
         }
+    }
+}
+
+fn describe(taken: &Taken) -> String {
+    match taken.values().sum::<u64>() {
+        1 => taken.keys().map(|who| name(*who)).collect(),
+        _ => Vec::from_iter(taken.iter().map(|(who, count)| format!("{}: {count}", name(*who)))).join(", "),
     }
 }
 

@@ -4,7 +4,7 @@ use super::file::TRIGGERS;
 use crate::routing::{Operation, Ownership, RequestData};
 use crate::trial::NodeLoad;
 use headwater_metadata::NodeId;
-use headwater_metadata::decision::PlaceRequest;
+use headwater_metadata::decision::{Cause, Context, PlaceRequest, Rates, Traffic};
 use std::collections::BTreeMap;
 
 pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
@@ -23,9 +23,20 @@ pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
             ));
         }
     }
-    if request.candidates.iter().all(|node| node.id != subject.proposer) {
-        lines.push(format!("\n[[nodes]]\nid = {}\nslots = 0 # not a candidate", subject.proposer));
-        lines.extend(table("labels", &subject.proposer_labels));
+    let no_labels = BTreeMap::new();
+    let mut others = BTreeMap::from([(subject.proposer, &subject.proposer_labels)]);
+    if let Some(context) = request.context {
+        others.extend(context.nodes.iter().map(|node| (node.id, &node.labels)));
+        let of_group = context.group.as_ref().and_then(|group| group.traffic.as_ref());
+        for (node, _) in context.traffic.iter().chain(of_group).flat_map(|traffic| &traffic.via) {
+            others.entry(*node).or_insert(&no_labels);
+        }
+    }
+    for (id, labels) in others {
+        if request.candidates.iter().all(|node| node.id != id) {
+            lines.push(format!("\n[[nodes]]\nid = {id}\nslots = 0 # not a candidate"));
+            lines.extend(table("labels", labels));
+        }
     }
     lines.extend([
         "\n[[place]]\nname = \"recorded placement\"".to_owned(),
@@ -37,7 +48,38 @@ pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
     lines.extend(request.previous.map(|node| format!("previous = {node}")));
     let trigger = TRIGGERS.iter().find(|(_, trigger)| *trigger == request.trigger);
     lines.extend(trigger.map(|(name, _)| format!("trigger = \"{name}\"")));
+    lines.extend(request.context.into_iter().flat_map(inputs));
     finish(&lines)
+}
+
+fn inputs(context: &Context) -> Vec<String> {
+    let arrivals = |traffic: &Traffic| by_node(traffic.via.iter().map(|(node, it)| (*node, rates(it))));
+    let mut lines = Vec::new();
+    match context.cause {
+        Cause::Read => lines.push("cause = \"read\"".to_owned()),
+        Cause::Write => lines.push("cause = \"write\"".to_owned()),
+        Cause::Unknown => {}
+    }
+    lines.extend(context.traffic.as_ref().map(|traffic| format!("traffic = {}", arrivals(traffic))));
+    let loads = context.nodes.iter().filter_map(|node| Some((node.id, rates(node.load.as_ref()?))));
+    lines.push(format!("load = {}", by_node(loads)));
+    lines
+        .push(format!("groups = {}", by_node(context.nodes.iter().map(|it| (it.id, it.groups.to_string())))));
+    if let Some(group) = &context.group {
+        lines.push(format!("group.streams = {}", group.streams));
+        lines.extend(group.home.map(|node| format!("group.home = {node}")));
+        lines.extend(group.traffic.as_ref().map(|traffic| format!("group.traffic = {}", arrivals(traffic))));
+    }
+    lines
+}
+
+fn by_node(entries: impl Iterator<Item = (NodeId, String)>) -> String {
+    let entries: Vec<_> = entries.map(|(node, value)| format!(" {node} = {value}")).collect();
+    format!("{{{} }}", entries.join(","))
+}
+
+fn rates(Rates { appends, bytes, readers }: &Rates) -> String {
+    format!("{{ appends = {appends:?}, bytes = {bytes:?}, readers = {readers:?} }}")
 }
 
 pub(crate) fn export_route(

@@ -1,5 +1,6 @@
 //! The full scenario format. It extends [`Scenario`], whose public fields are frozen, for interface 0.3.0.
 
+use super::inputs::{CauseSpec, GroupSpec, NodeKey, RatesByNode};
 use super::{
     DecisionSpec, Expected, OperationSpec, OwnershipSpec, Place, Route, Scenario, ScenarioError, json, once,
     syntax,
@@ -8,7 +9,7 @@ use crate::routing::RequestData;
 use crate::trial::Node;
 use headwater_metadata::decision::{Config, Trigger};
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const TRIGGERS: [(&str, Trigger); 7] = [
     ("first-use", Trigger::FirstUse),
@@ -49,7 +50,19 @@ pub(super) struct PlaceCase {
     pub trigger: Option<String>,
     #[serde(default = "once")]
     pub count: u64,
+    /// The streams take turns among this many values of `{tenant}`.
+    pub tenants: Option<u64>,
     pub nodes: Option<Vec<Node>>,
+    pub cause: Option<CauseSpec>,
+    /// Each stream's traffic, by the node that clients send it to.
+    pub traffic: Option<RatesByNode>,
+    /// The traffic of each node's other streams. Overrides the node's own `load`.
+    #[serde(default)]
+    pub load: RatesByNode,
+    pub group: Option<GroupSpec>,
+    /// The number of other groups on each node.
+    #[serde(default)]
+    pub groups: BTreeMap<NodeKey, u64>,
     pub expect: Expected,
     #[serde(default)]
     pub within: u64,
@@ -124,6 +137,10 @@ impl PlaceCase {
             return Err(format!("duplicate node {}", node.id));
         }
         self.expect.validate(&ids, self.count)?;
+        self.validate_inputs(&ids)?;
+        if self.tenants.is_some_and(|tenants| tenants == 0 || !self.stream.contains("{tenant}")) {
+            return Err("`tenants` must be at least 1, and needs {tenant} in `stream`".to_owned());
+        }
         if self.count == 0 {
             return Err("`count` must be at least 1".to_owned());
         }
@@ -173,7 +190,13 @@ impl From<Place> for PlaceCase {
             previous: None,
             trigger: None,
             count,
+            tenants: None,
             nodes,
+            cause: None,
+            traffic: None,
+            load: BTreeMap::new(),
+            group: None,
+            groups: BTreeMap::new(),
             expect,
             within,
             fallback,

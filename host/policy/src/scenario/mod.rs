@@ -28,6 +28,7 @@
 mod expect;
 mod export;
 mod file;
+mod inputs;
 mod run;
 mod syntax;
 

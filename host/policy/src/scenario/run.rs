@@ -5,7 +5,8 @@ use super::expect::{Line, Owner, Taken};
 use super::file::{ActionSpec, PlaceCase, RouteCase, Suite};
 use crate::counters::Cause;
 use crate::routing::{Action, Decision, RequestData};
-use crate::trial::{Node, ResourceError, Trial};
+use crate::trial::{Groups, Node, ResourceError, Situation, Trial};
+use headwater_metadata::decision::Rates;
 use headwater_metadata::{NodeId, StreamId, Subject};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -68,17 +69,27 @@ fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, Re
         proposer: NodeId(proposer),
         proposer_labels: proposer_labels.unwrap_or_default(),
     };
-    let mut taken = Taken::new();
+    let mut taken: BTreeMap<u64, Taken> = BTreeMap::new();
+    let (mut groups, mut gained) = (Groups::default(), BTreeMap::<NodeId, Rates>::new());
     let mut fallbacks: BTreeMap<Cause, u64> = BTreeMap::new();
     let trigger = case.trigger().expect("validated when the file was parsed");
     let (mut failure, mut refusal, mut wrong_reason) = (None, None, None);
     for number in 1..=case.count {
         subject.id = StreamId(case.id.unwrap_or(number));
+        let tenant = case.tenants.map(|tenants| (number - 1) % tenants + 1);
         if case.id.is_none() {
-            subject.name = case.stream.replace("{n}", &number.to_string()).into();
+            let name = case.stream.replace("{n}", &number.to_string());
+            subject.name =
+                tenant.iter().fold(name, |name, it| name.replace("{tenant}", &it.to_string())).into();
         }
-        let placed =
-            policy.decide(&subject, &policy.candidates(&nodes), case.previous.map(NodeId), trigger)?;
+        let previous = case.previous.map(NodeId);
+        let situation = Situation { subject: &subject, nodes: &nodes, groups: &groups, previous, trigger };
+        let (placed, group) =
+            policy.decide_in(&situation, |context| case.state(policy.inputs(), &gained, context))?;
+        if let Some(node) = placed.node {
+            group.iter().for_each(|prefix| groups.give(prefix, node.0, 1));
+            *gained.entry(node).or_default() += case.total_traffic();
+        }
         let detail = || format!("{}: {}", subject.name, placed.reason);
         let owner = match placed.node {
             Some(node) => Owner::Node(node.0),
@@ -86,7 +97,7 @@ fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, Re
             None => Owner::None,
         };
         nodes.iter_mut().filter(|node| Owner::Node(node.id) == owner).for_each(|node| node.give(1));
-        *taken.entry(owner).or_default() += 1;
+        *taken.entry(tenant.unwrap_or(1)).or_default().entry(owner).or_default() += 1;
         if placed.refused {
             refusal.get_or_insert_with(detail);
         }
@@ -214,6 +225,7 @@ fn streams(case: &PlaceCase) -> String {
     let mut from = case.proposer.map(|node| format!(", asked for at node {node}")).unwrap_or_default();
     from.extend(case.trigger.as_ref().map(|trigger| format!(", trigger {trigger}")));
     from.extend(case.previous.map(|node| format!(", previous owner {node}")));
+    from += &case.describe_inputs();
     match case.count {
         1 => format!("{}{from}", case.stream),
         count => format!("{count} streams {}{from}", case.stream),

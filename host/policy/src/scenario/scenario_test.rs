@@ -1,7 +1,9 @@
 use super::*;
 use crate::routing::RequestData;
 use crate::trial::{Loaded, NodeLoad, Trial};
-use headwater_metadata::decision::{Config, PlaceRequest, Trigger};
+use headwater_metadata::decision::{
+    self, Config, Context, Group, Inputs, NodeContext, PlaceRequest, Rates, Traffic, Trigger,
+};
 use headwater_metadata::{Candidate, StreamId, Subject};
 use std::collections::BTreeMap;
 
@@ -140,7 +142,7 @@ fn rejects_invalid_scenarios() {
         ("[[nodes]]\nid = -1", "invalid value"),
         (&place("expect = 2"), "unknown node 2"),
         (&place("expect = []"), "is an empty list"),
-        (&place("expect = \"nobody\""), "the keywords are none, refused and any"),
+        (&place("expect = \"nobody\""), "the keywords are one-node, none, refused and any"),
         (&place("expect = 1.5"), "expected a node's id, a list of ids"),
         (&place("expect = { 1 = 2 }"), "`count` is 1 but `expect` adds up to 2"),
         (&place("expect = { one = 1 }"), "invalid node id \"one\""),
@@ -259,5 +261,69 @@ fn exported_calls_parse_to_the_same_input() {
             (case.here, case.operation, case.ownership, case.request),
             (3, OperationSpec::Tail, ownership, request)
         );
+    }
+}
+
+#[test]
+fn a_split_tenant_is_not_on_one_node() {
+    let text = "nodes = [{ id = 1 }, { id = 2 }]
+        place = [{ name = 'a', stream = '/{tenant}/{n}', tenants = 3, count = 4, expect = 'one-node' }]";
+    assert_eq!(
+        Suite::parse(text).unwrap().run(&builtin()).unwrap()[0].lines,
+        [
+            differs("tenant 1: all on one node", "tenant 1: node 1: 1, node 2: 1"),
+            same("tenant 2: node 2"),
+            same("tenant 3: node 1"),
+        ]
+    );
+}
+
+#[test]
+fn an_exported_context_parses_to_the_same_input() {
+    let rates = Rates { appends: 0.1, bytes: 1e21, readers: 3.0 };
+    let traffic = |node| Some(Traffic { total: rates, via: vec![(NodeId(node), rates)] });
+    let node = |id| NodeContext { id: NodeId(id), ..NodeContext::default() };
+    let group = Group { prefix: "/a".into(), ..Group::default() };
+    let context = Context {
+        cause: decision::Cause::Write,
+        traffic: traffic(2),
+        group: Some(Group { streams: 4, home: Some(NodeId(9)), traffic: traffic(8), ..group.clone() }),
+        nodes: vec![NodeContext { groups: 5, load: Some(rates), ..node(1) }, node(2)],
+    };
+    let (proposer, proposer_labels) = (NodeId(1), BTreeMap::new());
+    let exported = export_placement(&PlaceRequest {
+        policy: crate::builtin().0,
+        config: &Config::default(),
+        subject: &Subject {
+            id: StreamId(7),
+            name: "/a/b".into(),
+            content_type: "a/b".into(),
+            proposer,
+            proposer_labels,
+        },
+        candidates: &builtin().candidates(&[Node::new(1, 1)]),
+        previous: None,
+        trigger: Trigger::Rebalance,
+        context: Some(&context),
+    });
+    let mut parsed = Context { group: Some(group), nodes: vec![node(1), node(2)], ..Context::default() };
+    let case = Suite::parse(&exported).unwrap().place.remove(0);
+    case.state(Inputs { traffic: true, groups: true }, &BTreeMap::new(), &mut parsed);
+    assert_eq!(parsed, context, "{exported}");
+}
+
+#[test]
+fn rejects_invalid_inputs() {
+    for (key, expected) in [
+        ("traffic.1.appends = 1", "add `trigger = \"rebalance\"`"),
+        ("load.appends = 1", "the keys of this table are node ids"),
+        ("load.1.append = 1", "unknown field `append`"),
+        ("load.1.appends = -1", "invalid rate -1"),
+        ("groups.9 = 1", "unknown node 9"),
+        ("tenants = 2", "needs {tenant} in `stream`"),
+    ] {
+        let text = format!("nodes = [{{ id = 1 }}]\n[[place]]\nname = 'a'\nstream = '/a'\nexpect = 1\n{key}");
+        let error = Suite::parse(&text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{key}\n{error}");
     }
 }
