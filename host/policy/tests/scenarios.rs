@@ -65,6 +65,17 @@ fn tenant_shuffle_limits_tenants_to_two_nodes() {
 }
 
 #[test]
+fn groups_stay_whole_through_events_and_rebalances() {
+    let config = Config::new("[[place]]\nprefix = '/tenant-'\ntogether = true");
+    let rules = policy("rules").configured(&config).expect("a valid configuration");
+    for (event, rebalance) in [("leave:a", false), ("join:d", true), ("drain:a", true)] {
+        let steps = simulate(&rules, &Setup { rebalance, ..setup("a,b,c", 60, event) }).expect("runs").steps;
+        assert!(steps.iter().all(|step| step.spread.nodes_of_a_tenant.2 == 1), "{event}: {steps:?}");
+        assert!(steps[1].moved > 0 && steps[1].would_move == Some(0), "{event}: {steps:?}");
+    }
+}
+
+#[test]
 fn simulation_uses_the_name_template() {
     let placed = |names: Option<&str>| {
         let nodes = parse_nodes("a:1:reserved=/logs,b:1").expect("nodes");

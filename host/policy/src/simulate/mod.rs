@@ -16,11 +16,12 @@ pub use crate::compat::Unclear;
 
 use crate::check::Description;
 use crate::counters::Cause;
-use crate::trial::{Node, ResourceError, Trial};
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::{Candidate, NodeId, StreamId, Subject};
+use crate::trial::{Groups, Node, ResourceError, Situation, Trial};
+use headwater_metadata::decision::{self, Trigger};
+use headwater_metadata::{NodeId, StreamId, Subject};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The default name template of simulated streams.
 pub const NAMES: &str = "/tenant-{tenant}/stream-{n}";
@@ -124,8 +125,7 @@ pub fn simulate_while(
     time: &dyn Fn() -> bool,
 ) -> Result<Simulated, SimulateError> {
     let (nodes, streams, fallbacks) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let names = setup.names.as_deref().unwrap_or(NAMES);
-    let mut world = World { policy, time, names, nodes, streams, fallbacks };
+    let mut world = World { policy, time, nodes, streams, groups: Groups::default(), fallbacks };
     for named in &setup.nodes {
         world.join(named.clone())?;
     }
@@ -154,10 +154,49 @@ pub fn agreement(one: &Step, other: &Step) -> u64 {
     one.owners.iter().zip(&other.owners).filter(|(a, b)| a == b).count() as u64
 }
 
+/// A stream that a [`Setup`] describes.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct NewStream {
+    /// Its path.
+    pub name: Arc<str>,
+    /// Its tenant, counted from 0.
+    pub tenant: u64,
+    /// The node that its clients connect to.
+    pub proposer: u64,
+}
+
+impl Setup {
+    /// The streams, in the order of [`Step::owners`].
+    #[doc(hidden)]
+    pub fn new_streams(&self) -> Result<impl Iterator<Item = NewStream>, SimulateError> {
+        let is_proposer = |named: &&Named| self.proposer.as_ref().is_none_or(|name| *name == named.name);
+        let mut proposers: Vec<u64> = self.nodes.iter().filter(is_proposer).map(|it| it.node.id).collect();
+        proposers.sort_unstable();
+        if let Some(name) = self.proposer.as_ref().filter(|_| proposers.is_empty()) {
+            return Err(SimulateError::NoNode(name.clone()));
+        }
+        let names = self.names.as_deref().unwrap_or(NAMES);
+        let tenants = if names.contains("{tenant}") { self.tenants.max(1) } else { 1 };
+        Ok((0..self.streams).map(move |number| {
+            let tenant = mixed(2 * number) % tenants;
+            let proposer = mixed(2 * number + 1) % (proposers.len() as u64).max(1);
+            let name = names.replace("{tenant}", &(tenant + 1).to_string());
+            NewStream {
+                name: name.replace("{n}", &(number + 1).to_string()).into(),
+                tenant,
+                proposer: proposers.get(proposer as usize).copied().unwrap_or_default(),
+            }
+        }))
+    }
+}
+
 #[derive(Clone)]
 struct Stream {
+    name: Arc<str>,
     tenant: u64,
     proposer: u64,
+    group: Option<Arc<str>>,
     owner: Option<u64>,
     /// The previous owner and the trigger of a placement that was refused.
     refused: Option<(Option<u64>, Trigger)>,
@@ -176,30 +215,18 @@ fn mixed(number: u64) -> u64 {
 struct World<'a> {
     policy: &'a Trial,
     time: &'a dyn Fn() -> bool,
-    names: &'a str,
     /// In id order.
     nodes: Vec<Named>,
     streams: Vec<Stream>,
+    groups: Groups,
     fallbacks: BTreeMap<Cause, u64>,
 }
 
 impl World<'_> {
     fn create(&mut self, setup: &Setup) -> Result<(), SimulateError> {
-        let proposers: Vec<u64> = match &setup.proposer {
-            Some(name) => vec![self.find(name)?.node.id],
-            None => self.nodes.iter().map(|named| named.node.id).collect(),
-        };
-        let tenants = if self.names.contains("{tenant}") { setup.tenants.max(1) } else { 1 };
-        for number in 0..setup.streams {
-            let tenant = mixed(2 * number) % tenants;
-            let proposer = mixed(2 * number + 1) % (proposers.len() as u64).max(1);
-            self.streams.push(Stream {
-                tenant,
-                proposer: proposers.get(proposer as usize).copied().unwrap_or_default(),
-                owner: None,
-                refused: None,
-            });
-            self.place(number as usize, Trigger::FirstUse)?;
+        for (index, NewStream { name, tenant, proposer }) in setup.new_streams()?.enumerate() {
+            self.streams.push(Stream { name, tenant, proposer, group: None, owner: None, refused: None });
+            self.place(index, Trigger::FirstUse)?;
         }
         Ok(())
     }
@@ -259,46 +286,82 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Places the streams again one at a time. Each counts on its current node until it moves. Streams on a
-    /// node that accepts no new ones are treated like the others.
+    /// Places the streams again one at a time, and a group as one. Each counts on its current node until it moves.
+    /// Streams on a node that accepts no new ones are treated like the others.
     fn place_all_again(&mut self) -> Result<(), SimulateError> {
-        (0..self.streams.len()).try_for_each(|index| self.place(index, Trigger::Rebalance))
+        let mut members: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
+        for (index, stream) in self.streams.iter().enumerate() {
+            stream.group.iter().for_each(|prefix| members.entry(prefix.clone()).or_default().push(index));
+        }
+        for index in 0..self.streams.len() {
+            let others = match self.streams[index].group.as_ref().and_then(|prefix| members.get(prefix)) {
+                Some(all) if all[0] != index => continue,
+                Some(all) => &all[1..],
+                None => &[],
+            };
+            others.iter().for_each(|other| self.count(self.streams[*other].owner, -1));
+            self.place(index, Trigger::Rebalance)?;
+            others.iter().for_each(|other| self.count(self.streams[*other].owner, 1));
+            for other in others {
+                self.place_near(*other, Trigger::Revival, self.streams[index].owner)?;
+            }
+        }
+        Ok(())
     }
 
     fn place(&mut self, index: usize, trigger: Trigger) -> Result<(), SimulateError> {
+        self.place_near(index, trigger, None)
+    }
+
+    /// Places a stream. `home` overrides where most of its group is.
+    fn place_near(&mut self, index: usize, trigger: Trigger, home: Option<u64>) -> Result<(), SimulateError> {
         if !(self.time)() {
             return Err(SimulateError::TooSlow);
         }
-        let stream = &mut self.streams[index];
-        let before = stream.owner.take();
+        let stream = self.streams[index].clone();
+        let before = stream.owner;
         let (previous, trigger) = stream.refused.unwrap_or((before, trigger));
-        let name = self.names.replace("{tenant}", &(stream.tenant + 1).to_string());
         let labels = self.nodes.iter().find(|named| named.node.id == stream.proposer);
-        let subject = Subject {
+        let subject = &Subject {
             id: StreamId(index as u64 + 1),
-            name: name.replace("{n}", &(index + 1).to_string()).into(),
+            name: stream.name.clone(),
             content_type: "application/json".into(),
             proposer: NodeId(stream.proposer),
             proposer_labels: labels.map(|named| self.policy.visible(&named.node.labels)).unwrap_or_default(),
         };
         self.count(before, -1);
-        let current = self.nodes.iter().map(|named| &named.node).find(|node| Some(node.id) == before);
+        let nodes: Vec<Node> = self.nodes.iter().map(|named| named.node.clone()).collect();
+        let current = nodes.iter().find(|node| Some(node.id) == before);
         let trigger = if current.is_some_and(|node| node.draining) { Trigger::Drain } else { trigger };
-        let placed = self.policy.decide(&subject, &self.candidates(), previous.map(NodeId), trigger)?;
+        let situation = Situation {
+            subject,
+            nodes: &nodes,
+            groups: &self.groups,
+            previous: previous.map(NodeId),
+            trigger,
+        };
+        let (placed, group) = self.policy.decide_in(&situation, |context| {
+            if trigger == Trigger::FirstUse {
+                context.cause = decision::Cause::Write;
+            }
+            if let Some(group) = &mut context.group {
+                group.home = home.map(NodeId).or(group.home);
+            }
+        })?;
         // A refusal does not take a stream from a live owner.
         let owner = if placed.refused { current.map(|node| node.id) } else { placed.node.map(|node| node.0) };
         self.count(owner, 1);
-        self.streams[index].owner = owner;
-        self.streams[index].refused = (placed.refused && owner.is_none()).then_some((previous, trigger));
+        for (group, node, by) in [(&stream.group, before, -1), (&group, owner, 1)] {
+            if let Some((prefix, node)) = group.as_ref().zip(node) {
+                self.groups.give(prefix, node, by);
+            }
+        }
+        let refused = (placed.refused && owner.is_none()).then_some((previous, trigger));
+        self.streams[index] = Stream { group, owner, refused, ..stream };
         if let Some(cause) = placed.fallback.filter(|_| !placed.refused) {
             *self.fallbacks.entry(cause).or_default() += 1;
         }
         Ok(())
-    }
-
-    fn candidates(&self) -> Vec<Candidate> {
-        let nodes: Vec<Node> = self.nodes.iter().map(|named| named.node.clone()).collect();
-        self.policy.candidates(&nodes)
     }
 
     fn count(&mut self, node: Option<u64>, by: i64) {
