@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
     Ok("batches") => fuzz::batches,
     Ok("json") => fuzz::json,
+    Ok("last_messages") => fuzz::last_messages,
     Ok("requests") => fuzz::requests,
-    _ => panic!("set FUZZ_TARGET to batches, json or requests"),
+    _ => panic!("set FUZZ_TARGET to batches, json, last_messages or requests"),
 });
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| TARGET(input));

@@ -2,6 +2,7 @@
 
 use crate::error::Problem;
 use headwater_node_protocol::headers::{self, Fork};
+use headwater_node_protocol::history::{self, History};
 use headwater_node_protocol::limits::MAX_TARGET;
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::{fields, name};
@@ -20,6 +21,8 @@ pub enum Sender {
 pub struct StreamRequest {
     pub operation: Operation,
     pub query: Query,
+    /// Boxed, because every request future has room for it.
+    pub history: Option<Box<History>>,
     pub fork: Option<Fork>,
 }
 
@@ -58,7 +61,16 @@ pub fn parse_head(head: &request::Parts) -> Result<StreamRequest, Problem> {
         Operation::Create => headers::fork(&head.headers)?,
         _ => None,
     };
-    Ok(StreamRequest { operation, query, fork })
+    let history = if head.method == Method::GET { parse_history(head, query)? } else { None };
+    Ok(StreamRequest { operation, query, history, fork })
+}
+
+fn parse_history(head: &request::Parts, query: Query) -> Result<Option<Box<History>>, Problem> {
+    let history = history::parse(head.uri.query(), query).map_err(|error| Problem::bad("query", error))?;
+    // An event source reconnects with its original query.
+    let is_resumed =
+        || query.live == Live::Sse && matches!(headers::last_event_id(&head.headers), Ok(Some(_)));
+    Ok(history.filter(|_| !is_resumed()).map(Box::new))
 }
 
 /// Maps a method to the policy's operation.

@@ -22,6 +22,8 @@ pub mod names {
 
     /// The position to read from next.
     pub const NEXT_OFFSET: HeaderName = HeaderName::from_static("stream-next-offset");
+    /// Where the response to a read with `tail`, `since` or `before` begins.
+    pub const OFFSET: HeaderName = HeaderName::from_static("stream-offset");
     /// The ids of the unreachable voters, while there is no quorum.
     #[doc(hidden)]
     pub const NO_QUORUM: HeaderName = HeaderName::from_static("headwater-no-quorum");

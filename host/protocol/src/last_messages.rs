@@ -1,31 +1,85 @@
-//! Finds the messages in the last bytes of a stored JSON stream.
+//! Finds the last messages or lines of a stream.
 //!
-//! The first of those bytes may be inside a string, so the scan runs backwards from the end.
+//! An arbitrary position may be inside a JSON string, so the scan runs backwards from a known boundary.
 
-/// Returns the complete messages of `bytes`, which must end where a message ends. Unless `is_aligned`
-/// indicates that a message also starts at the first byte, the bytes up to the first separator are skipped.
-pub fn split(bytes: &[u8], is_aligned: bool) -> Vec<&[u8]> {
-    let Some((_, bytes)) = bytes.split_last() else { return Vec::new() };
-    let (mut messages, mut end) = (Vec::new(), bytes.len());
-    let (mut depth, mut in_string) = (0usize, false);
-    for (at, byte) in bytes.iter().enumerate().rev() {
-        match byte {
-            b'"' => {
-                let backslashes = bytes[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
-                in_string ^= backslashes % 2 == 0;
-            }
-            _ if in_string => {}
-            b']' | b'}' => depth += 1,
-            b'[' | b'{' => depth = depth.saturating_sub(1),
-            b',' if depth == 0 => {
-                messages.push(bytes[at + 1..end].trim_ascii_start());
-                end = at;
-            }
-            _ => {}
+use crate::media::{essence, is_json, is_text};
+
+/// What `tail` counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    /// A stored JSON message, which ends with a comma.
+    Message,
+    /// A line, which ends with a line feed unless it is the last.
+    Line,
+}
+
+impl Unit {
+    /// The unit of a content type, or `None` for opaque bytes.
+    pub fn of(content_type: &str) -> Option<Unit> {
+        let is = |other: &str| essence(content_type).eq_ignore_ascii_case(other);
+        if is_json(content_type) {
+            return Some(Unit::Message);
+        }
+        (is_text(content_type) || is("application/x-ndjson") || is("application/jsonl")).then_some(Unit::Line)
+    }
+}
+
+/// Finds separators from last to first. Input may be split anywhere.
+#[derive(Clone, Copy, Debug)]
+pub struct BackwardScan {
+    unit: Unit,
+    depth: usize,
+    in_string: bool,
+    /// Set from a quote until the backslashes before it end: whether their number is odd so far.
+    is_quote_escaped: Option<bool>,
+}
+
+impl BackwardScan {
+    /// A scan that begins just before the last byte of a message or line.
+    pub fn new(unit: Unit) -> BackwardScan {
+        BackwardScan { unit, depth: 0, in_string: false, is_quote_escaped: None }
+    }
+
+    /// Returns the index of the last separator in `piece`. The next call continues with the bytes before it or,
+    /// if there is none, before `piece`.
+    pub fn separator(&mut self, piece: &[u8]) -> Option<usize> {
+        match self.unit {
+            Unit::Line => piece.iter().rposition(|byte| *byte == b'\n'),
+            Unit::Message => piece.iter().rposition(|byte| self.separates(*byte)),
         }
     }
+
+    fn separates(&mut self, byte: u8) -> bool {
+        if let Some(is_escaped) = self.is_quote_escaped.take() {
+            if byte == b'\\' {
+                self.is_quote_escaped = Some(!is_escaped);
+                return false;
+            }
+            self.in_string ^= !is_escaped;
+        }
+        match byte {
+            b'"' => self.is_quote_escaped = Some(false),
+            _ if self.in_string => {}
+            b']' | b'}' => self.depth += 1,
+            b'[' | b'{' => self.depth = self.depth.saturating_sub(1),
+            b',' => return self.depth == 0,
+            _ => {}
+        }
+        false
+    }
+}
+
+/// Returns the complete JSON messages of `bytes`, which must end where a message ends. Unless `is_aligned`
+/// indicates that a message also starts at the first byte, the bytes up to the first separator are skipped.
+pub fn split(bytes: &[u8], is_aligned: bool) -> Vec<&[u8]> {
+    let Some((_, mut rest)) = bytes.split_last() else { return Vec::new() };
+    let (mut messages, mut scan) = (Vec::new(), BackwardScan::new(Unit::Message));
+    while let Some(at) = scan.separator(rest) {
+        messages.push(rest[at + 1..].trim_ascii_start());
+        rest = &rest[..at];
+    }
     if is_aligned {
-        messages.push(bytes[..end].trim_ascii_start());
+        messages.push(rest.trim_ascii_start());
     }
     messages.reverse();
     messages

@@ -4,6 +4,7 @@ mod compat;
 pub mod fields;
 pub mod headers;
 pub mod hex;
+pub mod history;
 pub mod json;
 pub mod last_messages;
 pub mod limits;

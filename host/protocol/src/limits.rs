@@ -36,6 +36,8 @@ pub const MAX_UNCOMMITTED: usize = 256 << 20;
 pub const PACE: usize = 256;
 /// Approximate size of a long-poll response. It ends at the boundary of an append or a run.
 pub const READ: u64 = 8 << 20;
+/// Maximum total size of the messages that `tail` selects, in bytes. Larger than any one message.
+pub const MAX_TAIL: usize = 64 << 20;
 /// Maximum number of concurrent live readers.
 pub const MAX_LIVE: u64 = 100_000;
 /// Concurrent requests per HTTP/2 connection beyond `--max-live`, so that live reads cannot block appends.
@@ -88,6 +90,7 @@ pub fn table() -> Vec<(String, &'static str)> {
         ("memory: --memory-limit, which can lower the limits on bodies and appends".to_owned(), "503"),
         ("connections: --max-connections".to_owned(), "503, then closed"),
         ("catch-up response: --max-catch-up".to_owned(), "200 without Stream-Up-To-Date"),
+        (format!("messages selected by tail: {}", size(MAX_TAIL)), "400"),
         (format!("long-poll response: {} MiB", READ >> 20), "200 without Stream-Up-To-Date"),
         (
             "connections waiting to be accepted: 65535, or the kernel's somaxconn if lower".to_owned(),

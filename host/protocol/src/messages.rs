@@ -66,6 +66,11 @@ impl Boundaries {
         end
     }
 
+    /// Returns the length up to and including the first message-ending comma in `piece`, and stops there.
+    pub fn first_end(&mut self, piece: &[u8]) -> Option<usize> {
+        piece.iter().position(|byte| self.ends(*byte)).map(|at| at + 1)
+    }
+
     /// Skips `count` more messages of the current append, decrementing `count` for each.
     pub fn skip(&mut self, piece: &[u8], count: &mut u64) -> Skipped {
         for (at, byte) in piece.iter().enumerate() {

@@ -1,8 +1,9 @@
-//! Parses the query of a read. `offset`, `live` and `cursor` may each appear once. Other parameters are
-//! ignored.
+//! Parses the query of a read. `offset`, `live` and `cursor` may each appear once. `history.rs` parses
+//! `tail`, `since` and `before`. Other parameters are ignored.
 
 use crate::offset::{self, BadOffset, Offset};
 use percent_encoding::percent_decode_str;
+use std::borrow::Cow;
 
 /// The live mode of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,20 +49,7 @@ pub enum BadQuery {
 
 /// Parses the query of a read.
 pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
-    let (mut offset, mut live, mut cursor) = (None, None, None);
-    for pair in query.unwrap_or_default().split('&') {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, slot) = match decoded_key(key).as_deref() {
-            Some("offset") => ("offset", &mut offset),
-            Some("live") => ("live", &mut live),
-            Some("cursor") => ("cursor", &mut cursor),
-            _ => continue,
-        };
-        let value = percent_decode_str(value).decode_utf8().map_err(|_| BadQuery::NotText(name))?;
-        if slot.replace(value).is_some() {
-            return Err(BadQuery::Repeated(name));
-        }
-    }
+    let [offset, live, cursor] = values(query, ["offset", "live", "cursor"])?;
     let live = match live.as_deref() {
         None => Live::No,
         Some("long-poll") => Live::LongPoll,
@@ -82,19 +70,27 @@ pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
 /// Parses `max-bytes`, with which a client limits the size of a catch-up response.
 #[doc(hidden)]
 pub fn max_bytes(query: Option<&str>) -> Result<Option<u64>, &'static str> {
-    let pairs = query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    let mut values = pairs
-        .filter(|(key, _)| decoded_key(key).as_deref() == Some("max-bytes"))
-        .map(|(_, value)| percent_decode_str(value).decode_utf8_lossy().parse::<u64>());
-    match (values.next(), values.next()) {
-        (None, _) => Ok(None),
-        (Some(Ok(bytes @ 1..)), None) => Ok(Some(bytes)),
-        _ => Err("the query parameter `max-bytes` must be a single positive integer"),
-    }
+    const INVALID: &str = "the query parameter `max-bytes` must be a single positive integer";
+    let [text] = values(query, ["max-bytes"]).map_err(|_| INVALID)?;
+    text.map(|text| text.parse().ok().filter(|bytes| *bytes > 0u64).ok_or(INVALID)).transpose()
 }
 
-fn decoded_key(key: &str) -> Option<std::borrow::Cow<'_, str>> {
-    percent_decode_str(key).decode_utf8().ok()
+/// The decoded values of the parameters with these names, each of which may appear once.
+pub(crate) fn values<'q, const N: usize>(
+    query: Option<&'q str>,
+    names: [&'static str; N],
+) -> Result<[Option<Cow<'q, str>>; N], BadQuery> {
+    let mut values: [Option<Cow<'q, str>>; N] = [const { None }; N];
+    for pair in query.unwrap_or_default().split('&') {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let key = percent_decode_str(key).decode_utf8_lossy();
+        let Some(at) = names.iter().position(|name| *name == key) else { continue };
+        let value = percent_decode_str(value).decode_utf8().map_err(|_| BadQuery::NotText(names[at]))?;
+        if values[at].replace(value).is_some() {
+            return Err(BadQuery::Repeated(names[at]));
+        }
+    }
+    Ok(values)
 }
 
 #[cfg(test)]

@@ -46,6 +46,8 @@ pub use losses::LostData;
 pub use maintenance::relocate;
 pub use read::freshness::Lease;
 #[doc(hidden)]
+pub use read::history::{HistoryError, Selection};
+#[doc(hidden)]
 pub use settings::Settings;
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};

@@ -7,10 +7,12 @@
 
 mod batches;
 mod json;
+mod last_messages;
 mod requests;
 
 pub use batches::check as batches;
 pub use json::check as json;
+pub use last_messages::check as last_messages;
 pub use requests::check as requests;
 
 #[cfg(test)]
@@ -49,6 +51,7 @@ mod tests {
     fn corpus_passes() {
         corpus("batches").iter().for_each(|input| super::batches(input));
         corpus("json").iter().for_each(|input| super::json(input));
+        corpus("last_messages").iter().for_each(|input| super::last_messages(input));
         corpus("requests").iter().for_each(|input| super::requests(input));
     }
 
@@ -63,6 +66,11 @@ mod tests {
         #[test]
         fn fuzz_json_bodies(input in mutation("json")) {
             super::json(&input);
+        }
+
+        #[test]
+        fn fuzz_last_messages(input in mutation("last_messages")) {
+            super::last_messages(&input);
         }
 
         #[test]

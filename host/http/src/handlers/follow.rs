@@ -80,14 +80,20 @@ impl Follower {
         }
     }
 
-    /// The events as the body of a response.
-    pub fn into_body(self) -> Body {
-        let retry = futures_util::stream::iter([Ok(Frame::data(Bytes::from(self.shared.retry())))]);
+    /// The events as the body of a response. With `reports_start`, a control event first gives the offset at which
+    /// they begin, because an event source cannot read headers.
+    pub fn into_body(self, reports_start: bool) -> Body {
+        let mut opening = self.shared.retry();
+        if reports_start {
+            self.encoder
+                .control(State { up_to_date: false, closed: false, cursor: self.cursor }, &mut opening);
+        }
+        let opening = futures_util::stream::iter([Ok(Frame::data(Bytes::from(opening)))]);
         let events = futures_util::stream::unfold(Box::new(self), |mut follower| async move {
             let next = follower.next().await?;
             Some((next.map(Frame::data), follower))
         });
-        Body::Stream(StreamBody::new(retry.chain(events)).boxed_unsync())
+        Body::Stream(StreamBody::new(opening.chain(events)).boxed_unsync())
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, BoxError>> {

@@ -2,6 +2,7 @@
 
 pub mod data;
 mod follow;
+mod history;
 pub mod listing;
 pub mod live;
 pub mod reserved;

@@ -16,6 +16,7 @@ use futures_util::future::Either;
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{Digest, NodeId, Position};
 use headwater_node_protocol::headers::{self, Fork};
+use headwater_node_protocol::history::History;
 use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
@@ -124,7 +125,7 @@ impl Handler<'_> {
 
     /// Resolves a token. A foreign token may belong to a re-created stream, so it is rejected only after
     /// confirming that this stream still exists.
-    async fn position(&self, token: Token, target: &Target) -> Result<Position, Failure> {
+    pub(super) async fn position(&self, token: Token, target: &Target) -> Result<Position, Failure> {
         let bad = match token.position(&target.lineage) {
             Ok(position) => return Ok(position),
             Err(bad) => bad,
@@ -264,22 +265,40 @@ impl Handler<'_> {
     }
 
     /// GET.
-    pub async fn read(&self, upload: &mut Upload, query: Query, target: &Target) -> HandlerResult {
+    pub async fn read(
+        &self,
+        upload: &mut Upload,
+        query: Query,
+        history: Option<&History>,
+        target: &Target,
+    ) -> HandlerResult {
         match query.live {
-            Live::No => self.catch_up(self.begin(query.offset, target).await?, target).await,
-            Live::LongPoll | Live::Sse => self.tail(upload, query, target, None).await,
+            Live::No => self.catch_up(self.begin(query.offset, target).await?, history, target).await,
+            Live::LongPoll | Live::Sse => self.tail(upload, query, history, target, None).await,
         }
     }
 
-    async fn catch_up(&self, from: ReadFrom, target: &Target) -> HandlerResult {
+    async fn catch_up(&self, from: ReadFrom, history: Option<&History>, target: &Target) -> HandlerResult {
         let requested = query::max_bytes(self.head.uri.query())
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
         let limit = requested.unwrap_or(u64::MAX).min(self.shared.settings.max_catch_up);
-        let read = self.streams.read(target.id, from, limit);
-        let read = self.read_of(self.step(target, self.deadline, read).await?, target)?;
-        let may_grow = read.up_to_date;
-        let is_compressible = compression::is_compressible(&read.content_type);
-        let response = self.cacheable(read, from, may_grow, &target.lineage);
+        let (read, before) = match history {
+            Some(history) => {
+                let selection = self.select(from, history, target).await?;
+                (self.read_history(selection, limit, target).await?, selection.before)
+            }
+            None => {
+                let read = self.streams.read(target.id, from, limit);
+                (self.read_of(self.step(target, self.deadline, read).await?, target)?, None)
+            }
+        };
+        let (start, is_compressible) = (read.start, compression::is_compressible(&read.content_type));
+        // Appends cannot change a page, and the offset of its end ties it to this stream.
+        let (anchor, may_grow) = before.map_or((from, read.up_to_date), |end| (ReadFrom::At(end), false));
+        let mut response = self.cacheable(read, anchor, may_grow, &target.lineage);
+        if history.is_some() {
+            self.report_start(start, target, &mut response);
+        }
         Ok(if is_compressible { self.shared.compression.negotiate(self.head, response) } else { response })
     }
 

@@ -14,10 +14,11 @@ use crate::upload::Upload;
 use headwater_env::count;
 use headwater_metadata::{NodeId, Position};
 use headwater_node_protocol::headers::{self, names};
+use headwater_node_protocol::history::History;
 use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
 use headwater_node_protocol::query::{Live, Query};
 use headwater_node_protocol::sse::Encoding;
-use headwater_node_stream::{Read, ReadFrom, StreamError};
+use headwater_node_stream::{Read, ReadFrom, Selection, StreamError};
 use http::{HeaderValue, Response, header};
 use std::time::Duration;
 
@@ -25,22 +26,28 @@ use std::time::Duration;
 enum Origin {
     /// This node owns the stream. If it moves, the request is routed again.
     Local,
+    /// Like `Local`, and the first read has `tail` or `since`.
+    History(Box<Selection>),
     /// The given node does, for now.
     Remote(Reader, NodeId),
 }
 
 impl Handler<'_> {
-    /// GET with `live`. With an `owner`, this node relays the stream.
+    /// GET with `live`. With an `owner`, this node relays the stream, and there is no `history`.
     pub async fn tail(
         &self,
         upload: &mut Upload,
         query: Query,
+        history: Option<&History>,
         target: &Target,
         owner: Option<NodeId>,
     ) -> Result<Response<Body>, Failure> {
         let from = self.begin(query.offset, target).await?;
-        let origin =
-            owner.map_or(Origin::Local, |owner| Origin::Remote(Reader::new(self.shared, target), owner));
+        let origin = match (owner, history) {
+            (Some(owner), _) => Origin::Remote(Reader::new(self.shared, target), owner),
+            (None, Some(history)) => Origin::History(Box::new(self.select(from, history, target).await?)),
+            (None, None) => Origin::Local,
+        };
         match query.live {
             Live::Sse => self.sse(origin, upload.credential.as_ref(), from, query.cursor, target).await,
             _ => self.long_poll(origin, upload, from, query.cursor, target).await,
@@ -73,6 +80,9 @@ impl Handler<'_> {
         limit: u64,
         target: &Target,
     ) -> Result<Read, Failure> {
+        if let Origin::History(selection) = origin {
+            return self.read_history(**selection, limit, target).await;
+        }
         if let Origin::Remote(reader, owner) = origin {
             let read = self.step(target, self.deadline, reader.current(from, limit, Some(*owner))).await?;
             return read.map_err(|error| match error {
@@ -145,15 +155,17 @@ impl Handler<'_> {
                 more => more?,
             };
         }
-        let cursor = self.cursor(client);
-        if read.is_empty() {
-            return Ok(live::nothing_new(&read, &target.lineage, cursor));
-        }
-        let open = !read.eof;
-        // The client polls again from the next offset, so a cached tail cannot hide appends.
-        let mut response = self.cacheable(read, from, false, &target.lineage);
-        if open {
+        let (cursor, start, is_open) = (self.cursor(client), read.start, !read.eof);
+        let mut response = match read.is_empty() {
+            true => live::nothing_new(&read, &target.lineage, cursor),
+            // The client polls again from the next offset, so a cached tail cannot hide appends.
+            false => self.cacheable(read, from, false, &target.lineage),
+        };
+        if is_open {
             response.headers_mut().insert(names::CURSOR, HeaderValue::from(cursor));
+        }
+        if matches!(origin, Origin::History(_)) {
+            self.report_start(start, target, &mut response);
         }
         Ok(response)
     }
@@ -184,12 +196,16 @@ impl Handler<'_> {
         }
         let encoding = Encoding::of(&read.content_type);
         count(&self.shared.counters.sse_streams);
+        let (start, has_history) = (read.start, matches!(origin, Origin::History(_)));
         let reader = match origin {
-            Origin::Local => Reader::new(self.shared, target),
+            Origin::Local | Origin::History(_) => Reader::new(self.shared, target),
             Origin::Remote(reader, _) => reader,
         };
         let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, credential);
-        let mut response = Response::new(follower.into_body());
+        let mut response = Response::new(follower.into_body(has_history));
+        if has_history {
+            self.report_start(start, target, &mut response);
+        }
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-transform"));

@@ -60,7 +60,8 @@ impl Router<'_> {
             (Operation::Inspect, Some(target)) => boxed(|| serve.inspect(target)).await,
             (Operation::Delete, Some(target)) => boxed(|| serve.delete(target)).await,
             (Operation::Read | Operation::Tail, Some(target)) => {
-                boxed(|| serve.read(self.upload, self.request.query, target)).await
+                let history = self.request.history.as_deref();
+                boxed(|| serve.read(self.upload, self.request.query, history, target)).await
             }
         }?;
         if self.placed_by.is_some() {

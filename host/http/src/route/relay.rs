@@ -18,6 +18,10 @@ impl Router<'_> {
         view: &View,
         owner: NodeId,
     ) -> Option<Result<Response<Body>, Problem>> {
+        // The owner finds where the history begins. The client's next request has an offset and is relayed.
+        if self.request.history.is_some() {
+            return None;
+        }
         let (shared, head, query) = (self.shared, self.head, self.request.query);
         let target = Target::find(view, head.uri.path()).filter(|_| view.version() >= V16)?;
         // Only the owner can tell a wrong offset from one that is newer than this view.
@@ -29,7 +33,7 @@ impl Router<'_> {
         }
         let streams = shared.streams.load_full()?;
         let handler = Handler { shared, streams: &streams, head, deadline: self.upload.deadline() };
-        match handler.tail(self.upload, query, &target, Some(owner)).await {
+        match handler.tail(self.upload, query, None, &target, Some(owner)).await {
             Ok(response) => Some(Ok(response)),
             Err(Failure::Problem(problem)) => Some(Err(problem)),
             Err(Failure::Moved(_)) => None,

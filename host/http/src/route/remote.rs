@@ -11,7 +11,7 @@ use crate::settings::Routing;
 use crate::spelling;
 use crate::upload::Upload;
 use headwater_env::{add, boxed, count};
-use headwater_metadata::version::V15;
+use headwater_metadata::version::{V15, V16};
 use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
@@ -39,6 +39,13 @@ impl Router<'_> {
         }
         if view.session_of(owner).is_none() {
             return Err(Problem::unavailable("stream owner is not registered", RETRY_AFTER));
+        }
+        if self.request.history.is_some() && ignores_history(view, owner) {
+            let detail = format!(
+                "node {owner} serves this stream and runs a release without `tail`, `since` and `before`; \
+                 retry after it is upgraded"
+            );
+            return Err(Problem::unavailable(detail, RETRY_AFTER));
         }
         let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
         let announced = self.shared.watermarks.tell(env, peers, owner, view.index()).await;
@@ -119,6 +126,11 @@ impl Router<'_> {
         // With a shared address, a redirect could come back to this node.
         address_of(owner).filter(|address| address_of(self.shared.node) != Some(*address))
     }
+}
+
+/// Whether a node would return the whole stream instead of the selected part.
+fn ignores_history(view: &View, node: NodeId) -> bool {
+    view.node(node).and_then(|node| node.live.as_ref()).is_some_and(|live| live.info.max_version() < V16)
 }
 
 /// Whether the request would succeed even if the client dropped its body when following a redirect.

@@ -4,7 +4,7 @@
 //! they never see the closure before the last bytes.
 
 use crate::Inner;
-use crate::api::{Read, ReadFrom, StreamError};
+use crate::api::{NOWHERE, Read, ReadFrom, StreamError};
 use crate::lifecycle::expiry::is_renewed_by_reads;
 use crate::open::{Ended, OpenStream, Phase};
 use crate::read::{AttemptError, MAX_RETRIES, retries_exhausted};
@@ -74,7 +74,8 @@ impl Inner {
                 Phase::Serving | Phase::Flushing => {}
             }
             let (left, at) = (self.remaining(deadline), ReadFrom::At(from));
-            match Box::pin(self.env.timeout(left, self.read_open(in_use, at, limit, deadline))).await {
+            match Box::pin(self.env.timeout(left, self.read_open(in_use, at, NOWHERE, limit, deadline))).await
+            {
                 Some(Ok(read)) => return Ok(read),
                 Some(Err(AttemptError::Failed(error))) => return Err(error),
                 Some(Err(AttemptError::Retry)) if retries < MAX_RETRIES => retries += 1,

@@ -1,20 +1,21 @@
 //! The read path: committed bytes from data objects, then the tail from memory.
 //!
-//! Bytes are not parsed or copied. Reads end at an append or run boundary, so every issued position is one.
+//! Bytes are not parsed or copied. A read ends at an append or run boundary, or where its caller asks.
 //! Any node serves a stream that is not open from its objects, after a read barrier.
 
 pub(crate) mod chain;
 mod follow;
 pub(crate) mod freshness;
+pub(crate) mod history;
 mod lazy;
 mod objects;
 mod since;
 
 use crate::Inner;
-use crate::api::{Body, Info, Read, ReadFrom, StreamError};
+use crate::api::{Body, Info, NOWHERE, Read, ReadFrom, StreamError};
 use crate::lifecycle::expiry;
 use crate::lifecycle::step::{Step, next};
-use crate::open::{Ended, OpenStream, Phase, Published};
+use crate::open::{Ended, OpenStream, Phase};
 use crate::usage::InUse;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::count;
@@ -41,13 +42,24 @@ impl Inner {
         from: ReadFrom,
         limit: u64,
     ) -> Result<Read, StreamError> {
+        self.read_before(id, from, NOWHERE, limit).await
+    }
+
+    /// Reads as if the tail were at `before`, unless it is earlier. `from` must not be after `before`.
+    async fn read_before(
+        self: &Arc<Self>,
+        id: StreamId,
+        from: ReadFrom,
+        before: Position,
+        limit: u64,
+    ) -> Result<Read, StreamError> {
         count(&self.counters.reads);
         let deadline = self.deadline();
         let mut retries = 0;
         loop {
             let result = match self.find(id, true, deadline).await? {
-                Location::Here(in_use) => self.read_open(in_use, from, limit, deadline).await,
-                Location::Objects(stream) => self.read_released(&stream, from, limit).await,
+                Location::Here(in_use) => self.read_open(in_use, from, before, limit, deadline).await,
+                Location::Objects(stream) => self.read_released(&stream, from, before, limit).await,
             };
             match result {
                 Err(AttemptError::Retry) if retries < MAX_RETRIES => retries += 1,
@@ -146,6 +158,7 @@ impl Inner {
         self: &Arc<Self>,
         in_use: InUse,
         from: ReadFrom,
+        before: Position,
         limit: u64,
         deadline: Duration,
     ) -> Result<Read, AttemptError> {
@@ -178,12 +191,13 @@ impl Inner {
                 if gone { StreamError::Gone { start } } else { StreamError::BeyondTail { tail } }.into()
             );
         }
-        let (next, body) = self.bytes_of(&stream, position, seen, limit).await?;
+        let end = tail.min(before);
+        let (next, body) = self.bytes_of(&stream, position, end, limit).await?;
         let mut read = Read {
             content_type: stream.content_type.clone(),
             start: position,
             next,
-            up_to_date: next == seen.durable,
+            up_to_date: next == end,
             eof: next == seen.durable && seen.eof,
             expires_ms: stream.expires_ms(),
             body: hold(body, in_use),
@@ -200,33 +214,33 @@ impl Inner {
         Ok(read)
     }
 
-    /// Bytes of an open stream from `position` on, and where they end.
+    /// Bytes of an open stream from `position` towards `end`, which is durable, and where they stop.
     async fn bytes_of(
         self: &Arc<Self>,
         stream: &Arc<OpenStream>,
         position: Position,
-        seen: Published,
+        end: Position,
         limit: u64,
     ) -> Result<(Position, Body), AttemptError> {
-        if position == seen.durable {
+        if position == end {
             return Ok((position, stream::empty().boxed()));
         }
-        if let Some(read) = self.in_memory(stream, position, seen.durable, limit) {
+        if let Some(read) = self.in_memory(stream, position, end, limit) {
             return Ok(read);
         }
         let view = self.log.view();
         let committed =
             view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?;
-        let (next, body) = Box::pin(self.object_bytes(&view, committed, position, limit)).await?;
+        let (next, body) = Box::pin(self.object_bytes(&view, committed, position, end, limit)).await?;
         let left = limit.saturating_sub(next.0 - position.0);
-        if next != committed.end || next >= seen.durable || left == 0 {
+        if next != committed.end || next >= end || left == 0 {
             return Ok((next, body));
         }
-        match self.in_memory(stream, next, seen.durable, left) {
-            Some((end, rest)) => Ok((end, body.chain(rest).boxed())),
+        match self.in_memory(stream, next, end, left) {
+            Some((next, rest)) => Ok((next, body.chain(rest).boxed())),
             // Evicted since the view was taken. Some clients read only one response, so include it if it fits.
-            None if seen.durable.0 - next.0 <= left => {
-                Ok((seen.durable, body.chain(self.read_lazily(stream, next, seen.durable)).boxed()))
+            None if end.0 - next.0 <= left => {
+                Ok((end, body.chain(self.read_lazily(stream, next, end)).boxed()))
             }
             None => Ok((next, body)),
         }
@@ -248,7 +262,13 @@ impl Inner {
         Some((next, stream::iter(pieces.into_iter().map(Ok)).boxed()))
     }
 
-    async fn read_released(&self, stream: &Stream, from: ReadFrom, limit: u64) -> Result<Read, AttemptError> {
+    async fn read_released(
+        &self,
+        stream: &Stream,
+        from: ReadFrom,
+        before: Position,
+        limit: u64,
+    ) -> Result<Read, AttemptError> {
         let position = match from {
             ReadFrom::Start => stream.start,
             ReadFrom::Now => stream.end,
@@ -264,12 +284,13 @@ impl Inner {
         if has_gap && position == stream.end {
             return Err(StreamError::Damaged { at: position }.into());
         }
-        let (next, body) = self.object_bytes(&self.log.view(), stream, position, limit).await?;
+        let end = stream.end.min(before);
+        let (next, body) = self.object_bytes(&self.log.view(), stream, position, end, limit).await?;
         Ok(Read {
             content_type: stream.content_type.clone(),
             start: position,
             next,
-            up_to_date: next == stream.end && !has_gap,
+            up_to_date: next == end && !(has_gap && next == stream.end),
             eof: next == stream.end && stream.eof,
             expires_ms: expiry::released_expires_ms(stream),
             body,
@@ -283,10 +304,10 @@ impl Inner {
         view: &View,
         stream: &Stream,
         position: Position,
+        end: Position,
         limit: u64,
     ) -> Result<(Position, Body), AttemptError> {
-        let mut pieces =
-            chain::pieces(view, stream, position, stream.end, limit).ok_or(AttemptError::Retry)?;
+        let mut pieces = chain::pieces(view, stream, position, end, limit).ok_or(AttemptError::Retry)?;
         self.losses.stop_before(stream.id, &mut pieces).await?;
         let Some(next) = pieces.last().map(|piece| piece.to) else {
             return Ok((position, stream::empty().boxed()));

@@ -8,6 +8,7 @@ mod clocks;
 mod crash;
 mod fake;
 mod forks;
+mod history;
 mod life;
 mod long_reads;
 mod losses;

@@ -1,0 +1,54 @@
+//! Reads with `tail`, `since` or `before`. See `docs/design/history.md`.
+
+use super::stream::{Failure, Handler};
+use crate::body::Body;
+use crate::error::Problem;
+use crate::target::Target;
+use headwater_metadata::Position;
+use headwater_node_protocol::headers::names;
+use headwater_node_protocol::history::History;
+use headwater_node_protocol::offset;
+use headwater_node_stream::{HistoryError, Read, ReadFrom, Selection};
+use http::Response;
+
+impl Handler<'_> {
+    /// Resolves the offset of `before`.
+    pub(super) async fn select(
+        &self,
+        from: ReadFrom,
+        history: &History,
+        target: &Target,
+    ) -> Result<Selection, Failure> {
+        let before = match history.before {
+            Some(token) => Some(self.position(token, target).await?),
+            None => None,
+        };
+        let from = if let ReadFrom::At(position) = from { Some(position) } else { None };
+        Ok(Selection { from, since_ms: history.since_ms, last: history.tail, before })
+    }
+
+    pub(super) async fn read_history(
+        &self,
+        selection: Selection,
+        limit: u64,
+        target: &Target,
+    ) -> Result<Read, Failure> {
+        let read = self.streams.read_history(target.id, selection, limit);
+        let read = match self.step(target, self.deadline, read).await? {
+            Ok(read) => Ok(read),
+            Err(HistoryError::Stream(error)) => Err(error),
+            Err(error) => return Err(Problem::bad("query", error).into()),
+        };
+        self.read_of(read, target)
+    }
+
+    /// Tells the client where a response begins, and whether data before that was trimmed away.
+    pub(super) fn report_start(&self, start: Position, target: &Target, response: &mut Response<Body>) {
+        let offset = offset::header(&target.lineage, start);
+        let earliest = self.shared.log.view().stream(target.id).map(|stream| stream.start);
+        if start > Position(0) && earliest == Some(start) {
+            response.headers_mut().insert(names::EARLIEST, offset.clone());
+        }
+        response.headers_mut().insert(names::OFFSET, offset);
+    }
+}
