@@ -1,5 +1,6 @@
 //! The client side of node RPCs.
 
+use crate::page::{Page, PageError, PageRequest};
 use crate::rpc::{self, Rpc};
 use crate::{
     BalanceReport, ClusterPeers, Excerpt, ExcerptRequest, ForwardBody, NodeReport, PeerService, Peers,
@@ -128,6 +129,16 @@ impl PeerClient {
     pub async fn excerpt(&self, node: NodeId, request: ExcerptRequest) -> Result<Excerpt, RpcError> {
         let local = async { self.local.excerpt(request).await };
         self.call_with(node, Rpc::Excerpt, rpc::encode(&request), local).await
+    }
+
+    /// See [`PeerService::page`].
+    pub async fn page(
+        &self,
+        node: NodeId,
+        request: PageRequest,
+    ) -> Result<Result<Page, PageError>, RpcError> {
+        let local = async { self.local.page(request).await };
+        self.call_with(node, Rpc::Page, rpc::encode(&request), local).await
     }
 
     /// Whether a node is running and reachable.

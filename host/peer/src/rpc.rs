@@ -25,6 +25,7 @@ const POLICY_FAILURES: &str = "/policy-failures";
 const CATCH_UP: &str = "/catch-up";
 const REPORT: &str = "/report";
 const EXCERPT: &str = "/excerpt";
+const PAGE: &str = "/page";
 const COMPARE_STORE: &str = "/compare-store";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
@@ -58,6 +59,8 @@ pub(crate) enum Rpc {
     Report,
     /// Reads the bytes that the body selects.
     Excerpt,
+    /// Reads the messages that the body selects.
+    Page,
     /// Looks for the store marker in the body.
     CompareStore,
 }
@@ -86,6 +89,7 @@ impl Rpc {
             CATCH_UP => Some(Rpc::CatchUp),
             REPORT => Some(Rpc::Report),
             EXCERPT => Some(Rpc::Excerpt),
+            PAGE => Some(Rpc::Page),
             COMPARE_STORE => Some(Rpc::CompareStore),
             _ => None,
         }
@@ -107,6 +111,7 @@ impl Rpc {
             Rpc::CatchUp => CATCH_UP.to_owned(),
             Rpc::Report => REPORT.to_owned(),
             Rpc::Excerpt => EXCERPT.to_owned(),
+            Rpc::Page => PAGE.to_owned(),
             Rpc::CompareStore => COMPARE_STORE.to_owned(),
         }
     }
@@ -173,6 +178,7 @@ mod tests {
             (Rpc::CatchUp, "/catch-up"),
             (Rpc::Report, "/report"),
             (Rpc::Excerpt, "/excerpt"),
+            (Rpc::Page, "/page"),
             (Rpc::CompareStore, "/compare-store"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));

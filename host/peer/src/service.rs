@@ -1,5 +1,6 @@
 //! The server side of node RPCs.
 
+use crate::page::{Page, PageError, PageRequest};
 use crate::rpc::{Rpc, read_body, response, status, unsupported};
 use crate::{BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, StoreComparison, Watermarks};
 use bytes::Bytes;
@@ -39,6 +40,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn report(&self) -> BoxFuture<'_, Option<NodeReport>>;
     /// The newest bytes of a stream. `None` without a session.
     fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>>;
+    /// Consecutive messages of a stream. `None` without a session.
+    fn page(&self, request: PageRequest) -> BoxFuture<'_, Option<Result<Page, PageError>>>;
     /// Whether this node's store has the caller's marker. `None` stands for a caller whose store is full.
     fn compare_store(&self, marker: Option<u128>) -> BoxFuture<'_, StoreComparison>;
     /// Durable tails that are ahead of the metadata. `None` without a session.
@@ -80,6 +83,10 @@ async fn serve(
         Rpc::Report => response(service.report().await),
         Rpc::Excerpt => match decode(request).await {
             Some(excerpt) => response(service.excerpt(excerpt).await),
+            None => unsupported(),
+        },
+        Rpc::Page => match decode(request).await {
+            Some(page) => response(service.page(page).await),
             None => unsupported(),
         },
         Rpc::CompareStore => {

@@ -6,7 +6,10 @@ use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
 use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
-use headwater_node_peer::{BalanceReport, Excerpt, ExcerptRequest, NodeReport, PeerService, StoreComparison};
+use headwater_node_peer::{
+    BalanceReport, Excerpt, ExcerptRequest, NodeReport, Page, PageError, PageRequest, PeerService,
+    StoreComparison,
+};
 use headwater_node_stream::{StreamLoad, Streams};
 use headwater_policy::{Failure, Findings, Policies};
 use headwater_raft::Metadata;
@@ -85,6 +88,10 @@ impl PeerService for LocalService {
     }
 
     fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>> {
+        Box::pin(async move { Some(request.read(&*self.streams.load_full()?).await) })
+    }
+
+    fn page(&self, request: PageRequest) -> BoxFuture<'_, Option<Result<Page, PageError>>> {
         Box::pin(async move { Some(request.read(&*self.streams.load_full()?).await) })
     }
 

@@ -22,6 +22,7 @@ mod fan_out;
 mod first_token;
 mod forwarding;
 mod helpers;
+mod history;
 mod in_flight;
 mod memory;
 mod no_quorum;

@@ -1,4 +1,4 @@
-//! Reads the newest data of a stream. It is a POST so that the read-only token cannot read stream data.
+//! Reads the data of a stream. It is a POST so that the read-only token cannot read stream data.
 
 use super::streams;
 use crate::body::Json;
@@ -7,13 +7,17 @@ use crate::openapi::NotFound;
 use crate::{AdminState, Problem};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use headwater_metadata::{NodeId, Ownership, Position};
-use headwater_node_api::tail::{Tail, TailRequest};
-use headwater_node_peer::{Excerpt, ExcerptRequest, RpcError};
+use headwater_metadata::version::V16;
+use headwater_metadata::{NodeId, Ownership, Position, Stream, View};
+use headwater_node_api::tail::{Message, MessagePage, Tail, TailRequest};
+use headwater_node_peer::{Excerpt, ExcerptRequest, PageError, PageRequest, RpcError};
 use headwater_node_protocol::offset::{self, Lineage};
-use headwater_node_protocol::{last_messages, media};
+use headwater_node_protocol::{last_messages, media, time};
 
-/// Read the newest data of a stream
+/// The most messages in a page.
+const MAX_PAGE: u32 = 200;
+
+/// Read the newest data of a stream, or a page of its messages
 ///
 /// Does not wait for appends. To follow the stream, repeat the request with the returned offset.
 #[utoipa::path(
@@ -32,15 +36,17 @@ pub async fn read(
         view = crate::metadata::latest_view(&state).await;
     }
     let stream = streams::find(&view, &request.stream)?;
-    let from = match &request.offset {
-        Some(offset) => streams::resolve_offset(&view, stream, offset)?,
-        None => stream.start,
-    };
     let node = match stream.ownership {
         Ownership::Opened(session) => session.node,
         _ => state.node,
     };
-    let failed = |reason: &str| Problem::unavailable(format!("cannot read {}: {reason}", stream.name));
+    if let Some(page) = page_request(&view, stream, &request)? {
+        return read_page(&state, node, &view, stream, page).await.map(Json);
+    }
+    let from = match &request.offset {
+        Some(offset) => streams::resolve_offset(&view, stream, offset)?,
+        None => stream.start,
+    };
     match fetch(&state, node, ExcerptRequest { stream: stream.id, from }).await {
         Excerpt::Data { start, is_aligned, bytes, closed } => {
             let next = Position(start.0 + bytes.len() as u64);
@@ -51,12 +57,79 @@ pub async fn read(
                 skipped: start > from,
                 next_offset: offset::encode(&Lineage::of(&view, stream), next),
                 closed,
+                page: None,
             }))
         }
-        Excerpt::NotFound => Err(Problem::absent(format!("stream {} not found", stream.name))),
-        Excerpt::Moved(_) => Err(failed("it is being transferred; retry")),
-        Excerpt::Failed(reason) => Err(failed(&reason)),
+        Excerpt::NotFound => Err(problem(stream, PageError::NotFound)),
+        Excerpt::Moved(owner) => Err(problem(stream, PageError::Moved(owner))),
+        Excerpt::Failed(reason) => Err(problem(stream, PageError::Failed(reason))),
     }
+}
+
+fn problem(stream: &Stream, error: PageError) -> Problem {
+    let failed = |reason: &str| format!("cannot read {}: {reason}", stream.name);
+    match error {
+        PageError::NotFound => Problem::absent(format!("stream {} not found", stream.name)),
+        PageError::Moved(_) => Problem::unavailable(failed("it is being transferred; retry")),
+        PageError::Invalid(reason) => Problem::bad(failed(&reason)),
+        PageError::Failed(reason) => Problem::unavailable(failed(&reason)),
+    }
+}
+
+/// Returns `None` if the request is for the newest data.
+fn page_request(view: &View, stream: &Stream, request: &TailRequest) -> Result<Option<PageRequest>, Problem> {
+    let limit = match request.limit {
+        None if request.since.is_none() && request.before.is_none() => return Ok(None),
+        Some(limit @ 1..=MAX_PAGE) => limit,
+        _ => return Err(Problem::bad(format!("a page needs a `limit` from 1 to {MAX_PAGE}"))),
+    };
+    let position = |text: &Option<String>| {
+        text.as_deref().map(|offset| streams::resolve_offset(view, stream, offset)).transpose()
+    };
+    let not_a_time = || Problem::bad("`since` must be an RFC 3339 time, such as 2030-01-31T12:00:00Z");
+    let since_ms =
+        request.since.as_deref().map(|text| time::parse(text).ok_or_else(not_a_time)).transpose()?;
+    let (from, before) = (position(&request.offset)?, position(&request.before)?);
+    Ok(Some(PageRequest { stream: stream.id, from, since_ms, before, limit }))
+}
+
+async fn read_page(
+    state: &AdminState,
+    node: NodeId,
+    view: &View,
+    stream: &Stream,
+    request: PageRequest,
+) -> Result<Tail, Problem> {
+    if view.version() < V16 {
+        return Err(Problem::unavailable("pages need cluster version 16; run `headwater upgrade finalize`"));
+    }
+    let ask = async |node| {
+        let failed = |error| Err(PageError::Failed(format!("node {node}: {error}")));
+        state.peers.page(node, request).await.unwrap_or_else(failed)
+    };
+    let page = match ask(node).await {
+        Err(PageError::Moved(owner)) => ask(owner).await,
+        page => page,
+    };
+    let (page, lineage) = (page.map_err(|error| problem(stream, error))?, Lineage::of(view, stream));
+    let messages = page.messages.iter().map(|message| Message {
+        offset: offset::encode(&lineage, message.start),
+        size: message.size,
+        data: STANDARD.encode(&message.data),
+    });
+    Ok(Tail {
+        content_type: stream.content_type.to_string(),
+        data: String::new(),
+        skipped: request.from.map_or(page.has_earlier, |from| page.start > from),
+        next_offset: offset::encode(&lineage, page.next),
+        closed: page.closed,
+        page: Some(MessagePage {
+            start_offset: offset::encode(&lineage, page.start),
+            has_earlier: page.has_earlier,
+            has_later: page.has_later,
+            messages: messages.collect(),
+        }),
+    })
 }
 
 /// Asks `node`, and then the owner that it names.

@@ -212,6 +212,9 @@ fn a_signed_url_reads_one_stream_for_a_short_time() {
         let query = signed.strip_prefix("/s").context("not canonical")?;
         let read = cluster.call(OWNER, "", "GET", &format!("{signed}&offset=-1"), "").await?.expect(200)?;
         ensure!(read.header("cache-control") == Some("private, no-cache"), "{}", read.describe());
+        let history = format!("{signed}&since=1970-01-01T00:00:00Z");
+        let read = cluster.call(OWNER, "", "GET", &history, "").await?.expect(200)?;
+        ensure!(read.header("stream-offset").is_some(), "{}", read.describe());
         cluster.call(ENTRY, "", "HEAD", &signed, "").await?.expect(307)?;
         for (method, path) in [
             ("GET", "/s/below"),
