@@ -15,6 +15,7 @@ mod dashboard;
 mod ecosystem;
 mod events;
 mod examples;
+mod history;
 mod library;
 mod moves;
 mod nginx;

@@ -46,6 +46,7 @@ mod batch;
 mod client;
 mod connector;
 mod error;
+mod history;
 mod intermediary;
 mod list;
 #[cfg(test)]
@@ -74,6 +75,7 @@ mod verifier;
 
 pub use client::{Builder, Client};
 pub use error::{Error, ErrorKind, Result};
+pub use history::History;
 pub use list::{ListedStream, Page};
 pub use producer::Producer;
 pub use reader::{Chunk, NOW, Reader, START};

@@ -16,6 +16,7 @@ pub const EXPECTED_OFFSET: HeaderName = HeaderName::from_static("stream-expected
 pub const EXPIRES_AT: HeaderName = HeaderName::from_static("stream-expires-at");
 pub const NEXT_OFFSET: HeaderName = HeaderName::from_static("stream-next-offset");
 pub const NO_QUORUM: HeaderName = HeaderName::from_static("headwater-no-quorum");
+pub const OFFSET: HeaderName = HeaderName::from_static("stream-offset");
 pub const OWNER: HeaderName = HeaderName::from_static("headwater-owner");
 pub const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 pub const PRODUCER_ID: HeaderName = HeaderName::from_static("producer-id");

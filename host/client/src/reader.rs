@@ -1,9 +1,9 @@
 //! Catch-up reads and tails.
 
-use crate::protocol::{CURSOR, UP_TO_DATE, is_json};
+use crate::protocol::{CURSOR, OFFSET, UP_TO_DATE, is_json};
 use crate::request::Request;
 use crate::response::Response;
-use crate::{Error, Result, Stream};
+use crate::{Error, History, Result, Stream};
 use bytes::Bytes;
 use http::{Method, header};
 use serde::Deserialize;
@@ -24,7 +24,11 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 pub struct Reader {
     stream: Stream,
     live: bool,
+    start_offset: String,
     offset: String,
+    before: Option<String>,
+    /// The response at `offset`, if it was needed to find that offset.
+    first: Option<Box<Response>>,
     cursor: Option<String>,
     closed: bool,
     finished: bool,
@@ -58,7 +62,10 @@ impl Reader {
         Reader {
             stream,
             live: false,
+            start_offset: offset.to_owned(),
             offset: offset.to_owned(),
+            before: None,
+            first: None,
             cursor: None,
             closed: false,
             finished: false,
@@ -70,8 +77,18 @@ impl Reader {
         if offset == NOW {
             // Resolve it once, so that retries do not skip records.
             reader.offset = reader.fetch(false).await?.next_offset()?;
+            reader.start_offset = reader.offset.clone();
         }
         Ok(reader)
+    }
+
+    pub(crate) async fn history(stream: Stream, history: History, live: bool) -> Result<Reader> {
+        let reader = Reader { live, before: history.before.clone(), ..Reader::catch_up(stream, START) };
+        let mut request = reader.request(false);
+        history.select_start(&mut request);
+        let first = reader.stream.session.send(&request).await?;
+        let offset = selected_start(&first)?.to_owned();
+        Ok(Reader { start_offset: offset.clone(), offset, first: Some(Box::new(first)), ..reader })
     }
 
     /// Returns the next data, or `None` at the end.
@@ -79,11 +96,7 @@ impl Reader {
     /// This is cancel safe. After an error or a cancellation, another call continues at the same offset.
     pub async fn next(&mut self) -> Result<Option<Chunk>> {
         while !self.finished {
-            let response = match self.fetch(self.live).await {
-                // A proxy may cut every idle request. A read that does not wait tells that from an outage.
-                Err(error) if error.is_cut_poll => self.fetch(false).await?,
-                result => result?,
-            };
+            let response = self.next_response().await?;
             self.offset = response.next_offset()?;
             self.cursor = response.header(&CURSOR).map(str::to_owned);
             self.closed = response.is_closed();
@@ -100,6 +113,11 @@ impl Reader {
         Ok(None)
     }
 
+    /// The offset at which the reader began.
+    pub fn start_offset(&self) -> &str {
+        &self.start_offset
+    }
+
     /// The offset after the data returned so far.
     pub fn offset(&self) -> &str {
         &self.offset
@@ -110,7 +128,26 @@ impl Reader {
         self.closed
     }
 
+    async fn next_response(&mut self) -> Result<Response> {
+        if let Some(first) = self.first.take() {
+            return Ok(*first);
+        }
+        let response = match self.fetch(self.live).await {
+            // A proxy may cut every idle request. A read that does not wait tells that from an outage.
+            Err(error) if error.is_cut_poll => self.fetch(false).await?,
+            result => result?,
+        };
+        if self.before.is_some() {
+            selected_start(&response)?;
+        }
+        Ok(response)
+    }
+
     async fn fetch(&self, wait: bool) -> Result<Response> {
+        self.stream.session.send(&self.request(wait)).await
+    }
+
+    fn request(&self, wait: bool) -> Request<'_> {
         let mut request = Request::new(Method::GET, &self.stream.path);
         (request.unattended, request.live) = (self.live, wait);
         if wait {
@@ -122,6 +159,19 @@ impl Reader {
             request.parameter("max-bytes", &PAGE_BYTES.to_string());
         }
         request.parameter("offset", &self.offset);
-        self.stream.session.send(&request).await
+        if let Some(before) = &self.before {
+            request.parameter("before", before);
+        }
+        request
     }
+}
+
+/// Where the response to a [`History`] begins. An older node ignores the selection and does not say.
+fn selected_start(response: &Response) -> Result<&str> {
+    response.header(&OFFSET).ok_or_else(|| {
+        let url = &response.url;
+        Error::response(format!(
+            "{url} cannot read part of a stream's history; upgrade the node, or use an offset"
+        ))
+    })
 }

@@ -19,6 +19,7 @@ const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE: usize = 128 << 20;
 const MAX_ERROR_BODY: usize = 64 << 10;
 
+#[derive(Debug)]
 pub struct Response {
     pub status: StatusCode,
     /// The final URL, after redirects.

@@ -3,7 +3,7 @@
 use crate::protocol::{CLOSED, EARLIEST, EXPECTED_OFFSET, EXPIRES_AT, MAX_BODY, SEQ, TTL};
 use crate::request::Request;
 use crate::session::Session;
-use crate::{Error, Producer, Reader, Result};
+use crate::{Error, History, Producer, Reader, Result};
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use parking_lot::Mutex;
@@ -186,6 +186,21 @@ impl Stream {
     /// until the stream is closed. `NOW` is resolved before this returns.
     pub async fn tail(&self, offset: &str) -> Result<Reader> {
         Reader::live(self.clone(), offset).await
+    }
+
+    /// Reads the recent part of the stream, without the data before it.
+    pub async fn read_history(&self, history: History) -> Result<Reader> {
+        Reader::history(self.clone(), history, false).await
+    }
+
+    /// Like [`Stream::read_history`], and then waits for new data until the stream is closed.
+    pub async fn tail_history(&self, history: History) -> Result<Reader> {
+        if history.before.is_some() {
+            return Err(Error::input(
+                "cannot follow a history that ends before an offset: use `read_history`",
+            ));
+        }
+        Reader::history(self.clone(), history, true).await
     }
 
     /// Starts a producer with a random id.

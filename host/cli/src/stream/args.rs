@@ -1,5 +1,6 @@
 //! Arguments of the stream commands.
 
+use super::history::HistoryArgs;
 use super::list::ListArgs;
 use crate::credentials::Credentials;
 use clap::{Args, Subcommand};
@@ -70,6 +71,11 @@ pub enum StreamCommand {
         #[arg(long, default_value = "-1", allow_hyphen_values = true)]
         offset: String,
         #[command(flatten)]
+        history: HistoryArgs,
+        /// End at this offset. To page backwards, pass the start offset that the previous command printed.
+        #[arg(long, value_name = "OFFSET", requires = "HistoryArgs")]
+        before: Option<String>,
+        #[command(flatten)]
         node: UrlArgs,
     },
     /// Follow a stream, printing new records until it is closed.
@@ -79,6 +85,8 @@ pub enum StreamCommand {
         /// Start offset: now, -1 for the beginning, or an offset from an earlier response.
         #[arg(long, default_value = "now", allow_hyphen_values = true)]
         offset: String,
+        #[command(flatten)]
+        history: HistoryArgs,
         #[command(flatten)]
         node: UrlArgs,
     },

@@ -4,6 +4,7 @@ mod append;
 mod args;
 mod connect;
 mod delete_prefix;
+mod history;
 mod inspect;
 mod lifecycle;
 mod lines;
@@ -41,8 +42,12 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
             let record = append::read_record(data, file, close).await?;
             append::append(stream, record, content_type, seq, close).await
         }
-        StreamCommand::Read { name, offset, node } => read::read(&open(&name, &node)?, &offset).await,
-        StreamCommand::Tail { name, offset, node } => read::tail(&open(&name, &node)?, &offset).await,
+        StreamCommand::Read { name, offset, history, before, node } => {
+            read::read(&open(&name, &node)?, history.start(offset, &env), before).await
+        }
+        StreamCommand::Tail { name, offset, history, node } => {
+            read::tail(&open(&name, &node)?, history.start(offset, &env)).await
+        }
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
         StreamCommand::Delete { name: Some(name), node, .. } => lifecycle::delete(&open(&name, &node)?).await,

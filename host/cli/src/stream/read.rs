@@ -1,5 +1,6 @@
 //! `headwater read` and `headwater tail`.
 
+use super::history::Start;
 use anyhow::Context;
 use headwater_client::{Chunk, Reader, Stream};
 use parking_lot::Mutex;
@@ -10,17 +11,37 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Prints a stream from `offset` to its current tail.
-pub async fn read(stream: &Stream, offset: &str) -> anyhow::Result<()> {
-    print_all(stream.read(offset), &Mutex::default()).await
+/// Prints a stream from `start` to its current tail. A history can end earlier, at `before`.
+pub async fn read(stream: &Stream, start: Start, before: Option<String>) -> anyhow::Result<()> {
+    let reader = match start {
+        Start::Offset(offset) => stream.read(&offset),
+        Start::History(mut history) => {
+            if let Some(offset) = before {
+                history = history.before(offset);
+            }
+            let reader = stream.read_history(history).await?;
+            note!("start offset {}", reader.start_offset());
+            reader
+        }
+    };
+    print_all(reader, &Mutex::default()).await
 }
 
-/// Prints a stream from `offset` until the stream or stdout is closed.
-pub async fn tail(stream: &Stream, offset: &str) -> anyhow::Result<()> {
-    let resume_offset = Arc::new(Mutex::new(offset.to_owned()));
+/// Prints a stream from `start` until the stream or stdout is closed.
+pub async fn tail(stream: &Stream, start: Start) -> anyhow::Result<()> {
+    let resume_offset = Arc::new(Mutex::new(String::new()));
+    let reader = async {
+        match start {
+            Start::Offset(offset) => {
+                resume_offset.lock().clone_from(&offset);
+                stream.tail(&offset).await
+            }
+            Start::History(history) => stream.tail_history(history).await,
+        }
+    };
     print_offset_on_interrupt(resume_offset.clone())?;
     tokio::select! {
-        result = async { print_all(stream.tail(offset).await?, &resume_offset).await } => result,
+        result = async { print_all(reader.await?, &resume_offset).await } => result,
         () = stdout_closed() => Ok(()),
     }
 }
@@ -42,7 +63,11 @@ fn print_offset_on_interrupt(resume_offset: Arc<Mutex<String>>) -> anyhow::Resul
     let mut interrupted = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
         interrupted.recv().await;
-        note!("next offset {}", resume_offset.lock());
+        let offset = resume_offset.lock();
+        // The start of a history is unknown until a node responds.
+        if !offset.is_empty() {
+            note!("next offset {offset}");
+        }
         std::process::exit(130);
     });
     Ok(())
