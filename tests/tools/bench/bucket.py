@@ -51,6 +51,11 @@ class Bucket(Testbed):
             response = await http.get(f"{self.endpoint}/counts")
             return dict(await response.json(content_type=None))
 
+    async def round_trips(self) -> float:
+        """The longest sequence of reads of data objects since the last call of `requests`."""
+        async with load.session() as http:
+            return float(await (await http.get(f"{self.endpoint}/round-trips")).text())
+
     async def range_read_rate(self) -> float:
         """MB/s of reading 64 MiB with 16 parallel range requests."""
         file, url, size = self.path / "plain", f"{self.endpoint}/bench/plain", 4 * MIB

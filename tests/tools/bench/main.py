@@ -10,6 +10,7 @@ from pathlib import Path
 import disk
 import footprint
 import forwarding
+import history
 import monitoring
 import s3
 import security
@@ -29,6 +30,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "tokens": partial(security.costs, security.TOKENS, 60),
     "transports": partial(security.costs, security.TRANSPORTS, 24),
     "monitoring": monitoring.costs,
+    "history-reads": history.reads,
+    "history-cpu": history.cpu,
+    "history-bytes": history.stored_bytes,
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
@@ -53,7 +57,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/tools/bench/run", description=__doc__)
     parser.add_argument("names", nargs="+", choices=[*BENCHMARKS, "charts"])
     parser.add_argument("--binary", type=Path, default=TARGET / "release/headwater")
-    parser.add_argument("--baseline", type=Path, help="another build for `monitoring`")
+    parser.add_argument("--baseline", type=Path, help="another build to compare with")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
     parser.add_argument("--streams", type=int, help="for `streams` and `appends`")

@@ -53,6 +53,11 @@ class Server:
         self.process.kill()
         self.process.wait()
 
+    async def stop(self) -> None:
+        """Shuts down gracefully."""
+        self.process.terminate()
+        await asyncio.to_thread(self.process.wait, 60)
+
     async def ready(self, path: str = "/ready") -> None:
         deadline = time.monotonic() + 60
         async with aiohttp.ClientSession() as http:
