@@ -2,6 +2,7 @@
 
 mod automatic;
 mod constrained;
+mod groups;
 
 use super::helpers::url;
 use crate::harness::{Cluster, until};
