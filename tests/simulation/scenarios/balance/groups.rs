@@ -16,21 +16,28 @@ const ROOMS: usize = 12;
 
 /// Each room's streams are adjacent. The name of room 1 is a prefix of that of room 10.
 fn streams() -> Vec<String> {
-    let room = |room| ["chat", "cursors", "doc", "presence", "typing"].map(|it| format!("/rooms/{room}/{it}"));
+    let room =
+        |room| ["chat", "cursors", "doc", "presence", "typing"].map(|it| format!("/rooms/{room}/{it}"));
     (0..ROOMS).flat_map(room).collect()
 }
 
 /// Appends to all streams at once, each through another node than its neighbours.
 async fn append_to_all(cluster: &Cluster, body: &'static str) -> Result<()> {
     let (client, streams, nodes) = (&cluster.client(), streams(), cluster.running());
-    let appends = streams.iter().zip(nodes.iter().cycle()).map(|(stream, node)| client.append(url(*node, stream), body));
+    let appends = streams
+        .iter()
+        .zip(nodes.iter().cycle())
+        .map(|(stream, node)| client.append(url(*node, stream), body));
     try_join_all(appends).await?;
     Ok(())
 }
 
 async fn create_rooms(cluster: &Cluster) -> Result<()> {
     let (client, streams) = (&cluster.client(), streams());
-    try_join_all(streams.iter().zip(NODES.iter().cycle()).map(|(stream, node)| client.create(url(*node, stream)))).await?;
+    try_join_all(
+        streams.iter().zip(NODES.iter().cycle()).map(|(stream, node)| client.create(url(*node, stream))),
+    )
+    .await?;
     append_to_all(cluster, "a").await?;
     cluster.assert_converged().await;
     Ok(())
@@ -58,7 +65,10 @@ fn check_even(cluster: &Cluster, nodes: &[u64]) -> Result<()> {
 }
 
 async fn rebalance(cluster: &Cluster) -> Result<()> {
-    until(|| cluster.running().into_iter().all(|node| cluster.parts(node).metadata.view().choices().len() == 3)).await;
+    until(|| {
+        cluster.running().into_iter().all(|node| cluster.parts(node).metadata.view().choices().len() == 3)
+    })
+    .await;
     let response = cluster.api(1).post("/admin/rebalance", &json!({})).await?;
     ensure!(response.status.is_success(), "{response:?}");
     eventually("the rebalance to end", || async {
@@ -84,10 +94,13 @@ fn rooms_stay_whole_and_even_through_a_failover_a_drain_and_a_rebalance() {
         ensure!(explanation["group"] == json!({ "prefix": "/rooms/1", "streams": 5, "home": home }));
 
         cluster.kill(3);
-        until(|| [1, 2].into_iter().all(|node| {
-            let view = cluster.parts(node).metadata.view();
-            view.session_of(NodeId(3)).is_none() && view.unrecovered().next().is_none()
-        })).await;
+        until(|| {
+            [1, 2].into_iter().all(|node| {
+                let view = cluster.parts(node).metadata.view();
+                view.session_of(NodeId(3)).is_none() && view.unrecovered().next().is_none()
+            })
+        })
+        .await;
         append_to_all(cluster, "b").await?;
         cluster.assert_converged().await;
         check_even(cluster, &[1, 2])?;

@@ -1,4 +1,4 @@
-//! The constraints workload: `require` rules under kills, drains, shutdowns, label changes and policy swaps.
+//! The constraints workload: `require` and `together` rules under kills, drains, shutdowns, label changes and policy swaps.
 
 mod oracle;
 
@@ -19,7 +19,8 @@ use tokio::time::sleep;
 
 const NODES: [u64; 3] = [1, 2, 3];
 const KINDS: [&str; 2] = ["gpu", "cpu"];
-const STREAMS: [&str; 8] = ["/a/1", "/a/2", "/a/3", "/a/4", "/b/1", "/b/2", "/b/3", "/free"];
+const STREAMS: [&str; 9] =
+    ["/a/1/x", "/a/1/y", "/a/1/z", "/a/12/x", "/a/12/y", "/b/1", "/b/1/x", "/b/2/x", "/free"];
 const ROUNDS: u64 = 8;
 
 /// Acknowledged records and their streams.
@@ -65,7 +66,7 @@ impl Simulation {
             component: rules().into(),
         })
         .await?;
-        self.activate_rules().await?;
+        self.activate_rules(true).await?;
         let (acknowledged, mut writers) = (Acknowledged::default(), JoinSet::new());
         for stream in STREAMS {
             self.cluster.create(1, stream).await;
@@ -80,6 +81,7 @@ impl Simulation {
         for (node, label) in NODES.into_iter().zip(KINDS) {
             self.set_node(node, Some(label), None).await?;
         }
+        self.join_groups().await?;
         for stream in STREAMS {
             self.cluster.append(1, stream, "last\n").await;
             let content = self.cluster.read(2, stream).await;
@@ -89,6 +91,25 @@ impl Simulation {
         }
         self.cluster.assert_converged().await;
         self.oracle.lock().unwrap().verify()
+    }
+
+    /// Manual transfers and other policies split groups. A rebalance must join them again.
+    async fn join_groups(&mut self) -> Result<()> {
+        self.activate_rules(true).await?;
+        for stream in STREAMS {
+            self.cluster.append(1, stream, "open\n").await;
+        }
+        let mut split = None;
+        // A transfer that was pending, or a node that was not ready, takes another attempt.
+        for _ in 0..5 {
+            self.cluster.admin(1, Method::POST, "/admin/rebalance", "{}").await;
+            sleep(Duration::from_millis(700)).await;
+            split = oracle::split_group(&self.cluster.parts(1).metadata.view());
+            if split.is_none() {
+                return Ok(());
+            }
+        }
+        bail!("the group {split:?} stays split")
     }
 
     /// Takes a node away, changes the constraints meanwhile and brings it back.
@@ -124,13 +145,19 @@ impl Simulation {
                 let (node, label) = (self.choose(&NODES), self.choose(&KINDS));
                 self.set_node(node, Some(label), None).await
             }
-            _ => self.activate_rules().await,
+            _ => {
+                let together = self.random.below(4) > 0;
+                self.activate_rules(together).await
+            }
         }
     }
 
-    async fn activate_rules(&mut self) -> Result<()> {
+    async fn activate_rules(&mut self, together: bool) -> Result<()> {
         let rule = |prefix| {
-            format!("[[place]]\nprefix = {prefix:?}\nrequire = {{ kind = {:?} }}\n", self.choose(&KINDS))
+            let kind = self.choose(&KINDS);
+            format!(
+                "[[place]]\nprefix = {prefix:?}\nrequire = {{ kind = {kind:?} }}\ntogether = {together}\n"
+            )
         };
         let config = Config::new(&["/a/", "/b/"].map(rule).concat());
         let on_failure = self.choose(&[OnFailure::Fallback, OnFailure::Refuse]);

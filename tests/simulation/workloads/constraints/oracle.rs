@@ -1,9 +1,10 @@
 //! Checks placements, transfers and opens against the rules that were in force at their log index.
 //!
-//! It reads the `require` rules itself and never calls the policy.
+//! It reads the rules itself and never calls the policy.
 
 use anyhow::{Result, ensure};
-use headwater_metadata::{NodeId, Ownership, View};
+use headwater_metadata::decision::{Event, Trigger};
+use headwater_metadata::{NodeId, Ownership, Stream, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ struct Rules {
     /// The `kind` label that each prefix requires.
     required: Vec<(String, String)>,
     kinds: BTreeMap<NodeId, String>,
+    together: bool,
 }
 
 impl Rules {
@@ -23,6 +25,7 @@ impl Rules {
         Rules {
             required: rules.map(|rule| (text(&rule["prefix"]), text(&rule["require"]["kind"]))).collect(),
             kinds: view.nodes().map(|node| (node.id, node.labels["kind"].clone())).collect(),
+            together: view.policy_settings().config.text().contains("together = true"),
         }
     }
 
@@ -45,12 +48,15 @@ pub struct Oracle {
     rules: BTreeMap<u64, Rules>,
     grants: BTreeSet<Grant>,
     refusals: BTreeSet<u64>,
+    /// The placements that had a group to join, by index and stream, and whether they did.
+    joins: BTreeMap<(u64, Arc<str>), bool>,
 }
 
 impl Oracle {
     /// Records what happened between two views of one node.
     pub fn observe(&mut self, before: &View, after: &View) {
         self.rules.entry(after.constraints_index()).or_insert_with(|| Rules::of(after));
+        self.observe_groups(before, after);
         for stream in after.streams_by_name(None, "") {
             let grant = |first, last, node| Grant { first, last, stream: stream.name.clone(), node };
             for event in after.history(stream.id).iter().filter(|event| event.index > before.index()) {
@@ -67,7 +73,45 @@ impl Oracle {
         }
     }
 
+    /// Checks the placements of a single entry. A proposer that decides may not have seen `before`.
+    fn observe_groups(&mut self, before: &View, after: &View) {
+        let (index, rules) = (after.index(), &self.rules[&after.constraints_index()]);
+        if index != before.index() + 1
+            || index == after.constraints_index()
+            || !rules.together
+            || before.proposer_decides()
+        {
+            return;
+        }
+        let is_placement = |event: &&Event| {
+            matches!(event.trigger, Trigger::FirstUse | Trigger::Failover | Trigger::Revival)
+                && event.activation == after.active_policy().index
+        };
+        let is_candidate =
+            |node| [before, after].iter().all(|view| view.choices().iter().any(|it| it.id == node));
+        for (id, event) in after.decided_after(before.index()).filter(|(_, event)| is_placement(event)) {
+            let Some(stream) = after.stream(id) else { continue };
+            let attracts = |other: &Stream| {
+                let placed =
+                    after.history(other.id).last().filter(is_placement).filter(|it| it.index < index);
+                placed.and_then(|it| it.decision.node).is_some_and(|node| {
+                    other.destination() == Some(node)
+                        && is_candidate(node)
+                        && rules.permit(&stream.name, node)
+                })
+            };
+            if peers(after, stream).any(attracts) {
+                let mut all = peers(before, stream).chain(peers(after, stream));
+                let joined =
+                    event.decision.node.is_some() && all.any(|it| it.destination() == event.decision.node);
+                self.joins.insert((index, stream.name.clone()), joined);
+            }
+        }
+    }
+
     pub fn verify(&self) -> Result<()> {
+        let stray = self.joins.iter().find(|(_, joined)| !**joined);
+        ensure!(stray.is_none(), "a stream did not join its group: {stray:?}");
         ensure!(!self.grants.is_empty(), "no stream was placed");
         for grant in &self.grants {
             // An entry may hold both a decision and, after it, a change.
@@ -80,11 +124,25 @@ impl Oracle {
             );
         }
         println!(
-            "{} grants, {} refusals, {} rule sets",
+            "{} grants, {} refusals, {} rule sets, {} joins",
             self.grants.len(),
             self.refusals.len(),
-            self.rules.len()
+            self.rules.len(),
+            self.joins.len()
         );
         Ok(())
     }
+}
+
+/// The other streams whose names have the same first two segments.
+fn peers<'a>(view: &'a View, stream: &'a Stream) -> impl Iterator<Item = &'a Stream> {
+    let in_group = move |other: &&Stream| other.name.split('/').take(3).eq(stream.name.split('/').take(3));
+    view.streams_by_name(None, "").map(|it| &**it).filter(in_group).filter(move |it| it.id != stream.id)
+}
+
+/// A stream whose group is on more than one node.
+pub fn split_group(view: &View) -> Option<Arc<str>> {
+    let is_apart = |a: &Stream, b: &Stream| a.destination().zip(b.destination()).is_some_and(|(a, b)| a != b);
+    let mut streams = view.streams_by_name(None, "");
+    streams.find(|stream| peers(view, stream).any(|other| is_apart(stream, other))).map(|it| it.name.clone())
 }
