@@ -237,6 +237,27 @@ fn trimmed_data_is_gone_although_a_feed_has_it() {
 }
 
 #[test]
+fn a_relay_does_not_reveal_a_delete_before_it_is_archived() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let (client, offset) = (cluster.client(), tail(cluster, "/a").await?);
+        let polls = || try_join_all([2, 3, 3].map(|node| poll(cluster, node, "/a", &offset)));
+        let before = owner_reads(cluster);
+        cluster.block_archive();
+        let delete = async {
+            sleep_ms(100).await;
+            client.delete(url(1, "/a")).send().await?.expect(503)
+        };
+        let (waiting, _) = tokio::try_join!(polls(), delete)?;
+        ensure!(owner_reads(cluster) > before, "not relayed");
+        for response in waiting.into_iter().chain(polls().await?) {
+            ensure!(matches!(response.status.as_u16(), 204 | 503), "{}", response.describe());
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn relayed_readers_keep_a_stream_from_expiring() {
     scenario(async |cluster| {
         start(cluster).await?;
