@@ -46,7 +46,7 @@ pub fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
     require_version(view, V15, feature)
 }
 
-fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
+pub fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
     if view.version() < version {
         return Err(Problem::conflict(format!(
             "{feature} requires cluster version {version}, but the cluster is at {}: upgrade all nodes and run \

@@ -7,13 +7,14 @@
 use crate::bindings::{self, v2, v3};
 use crate::code::{Budget, Code, CompileError, compile};
 use crate::config::{self, ConfigError};
-use crate::engine::{self, Guest, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
-use crate::fault::Fault;
+use crate::engine::{self, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
+use crate::fault::{Fault, check_exception};
+use crate::fuel::FuelBudget;
 use crate::metering::escaped;
 use crate::program::{Instance, Linked};
 use crate::validation::{self, FuelUsed};
 use headwater_metadata::Needs;
-use headwater_metadata::decision::Config;
+use headwater_metadata::decision::{Config, OUT_OF_FUEL};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -82,9 +83,10 @@ pub enum CheckError {
     Imports(Vec<String>),
     /// Fuel does not bound the calls between its inner components.
     #[error(
-        "this component has parts that call each other or share resources (`canon {0}`). Fuel does not \
-         meter that work, so a malicious component could stall every node. If you trust its source, pass \
-         --trusted"
+        "this component has parts that call each other or share resources (`canon {0}`), as every JavaScript \
+         policy does. Fuel does not meter that work, so a malicious component could stall every node: no \
+         stream could be created or moved, and the policy could not be rolled back. It could not read or \
+         lose stream data. If you built it or trust its source, pass --trusted"
     )]
     Parts(String),
     /// Fuel does not bound the cost of instantiating it.
@@ -144,7 +146,32 @@ pub(crate) fn validate(
     nodes: usize,
     time: &dyn Fn() -> bool,
 ) -> Result<Checked, CheckError> {
-    let (strict, standard) = (load(code, Limits::STRICT)?, load(code, Limits::STANDARD)?);
+    let budget = FuelBudget::of(component)?;
+    let attempt = |budget| validate_with(budget, component.len(), code, config, nodes, time);
+    let is_out_of_fuel = |error: &CheckError| error.to_string().contains(OUT_OF_FUEL);
+    attempt(budget).map_err(|error| {
+        // A fixed amount, or the largest budget, is not worth another attempt.
+        if !is_out_of_fuel(&error) || !error.to_string().contains("--fuel") {
+            return error;
+        }
+        CheckError::Battery(
+            match budget.larger().find(|more| !attempt(*more).is_err_and(|it| is_out_of_fuel(&it))) {
+                Some(enough) => format!("{error}. `headwater policy build FILE --fuel {enough}` is enough"),
+                None => format!("{error}. No budget is enough: look for an endless loop"),
+            },
+        )
+    })
+}
+
+fn validate_with(
+    budget: FuelBudget,
+    size: usize,
+    code: &Code,
+    config: Option<&Config>,
+    nodes: usize,
+    time: &dyn Fn() -> bool,
+) -> Result<Checked, CheckError> {
+    let (strict, standard) = (load(code, budget, Limits::STRICT)?, load(code, budget, Limits::STANDARD)?);
     let description = describe(&strict)?;
     let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
         // A push has no configuration. The activation runs the inputs instead.
@@ -158,7 +185,7 @@ pub(crate) fn validate(
         None => validation::run(&strict, &standard, nodes, description.needs, time)?,
     };
     Ok(Checked {
-        report: Report { description, exports, size: component.len(), place_fuel, route_fuel },
+        report: Report { description, exports, size, place_fuel, route_fuel },
         configurable,
         needs_request: strict.needs_request(),
         headers: strict.headers().to_vec(),
@@ -191,12 +218,12 @@ pub(crate) fn check_header(component: &[u8]) -> Result<(), CheckError> {
 /// Loads a component with the standard limits, without running the validation inputs.
 pub(crate) fn load_for_trial(component: &[u8]) -> Result<(Linked, Description), CheckError> {
     check_header(component)?;
-    let linked = load(&compile(component, Budget::PUSHED)?, Limits::STANDARD)?;
+    let linked = load(&compile(component, Budget::PUSHED)?, FuelBudget::of(component)?, Limits::STANDARD)?;
     let description = describe(&linked)?;
     Ok((linked, description))
 }
 
-fn load(code: &Code, limits: Limits) -> Result<Linked, CheckError> {
+fn load(code: &Code, budget: FuelBudget, limits: Limits) -> Result<Linked, CheckError> {
     let engine = engine::placement(limits).map_err(|error| CheckError::Host(error.to_string()))?;
     let component = code.load(&engine).map_err(|error| match is_host_error(&error) {
         true => CheckError::Host(format!("{error:#}")),
@@ -206,14 +233,18 @@ fn load(code: &Code, limits: Limits) -> Result<Linked, CheckError> {
     let exports = |error: wasmtime::Error| {
         other_version(&engine, &component).unwrap_or_else(|| CheckError::Exports(format!("{error:#}")))
     };
-    let linked = Linked::new(&component).map_err(exports)?;
+    let linked = Linked::new(&component, budget).map_err(exports)?;
     // Export types are checked during instantiation.
-    let mut store = Guest::store(&engine, limits.memory, limits.place_fuel);
+    let mut store = linked.store("instantiate", limits.memory, limits.place_fuel);
     match linked.instantiate(&mut store).and_then(|_| linked.extension(&mut store)) {
         Ok(_) => Ok(linked),
         Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}"))),
         Err(error) if error.is::<wasmtime::Trap>() => {
-            Err(CheckError::Battery(format!("instantiation failed: {}", cause_of(&error).as_str())))
+            let cause = cause_of(&error).as_str();
+            Err(CheckError::Battery(format!(
+                "instantiation failed: {cause} ({})",
+                Fault::new(&store, &error)
+            )))
         }
         Err(error) => Err(exports(error)),
     }
@@ -246,7 +277,7 @@ pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<Ch
 }
 
 pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
-    let mut store = Guest::store(linked.engine(), Limits::STRICT.memory, Limits::STRICT.place_fuel);
+    let mut store = linked.store("describe", Limits::STRICT.memory, Limits::STRICT.place_fuel);
     let about = linked
         .instantiate(&mut store)
         .and_then(|instance| match instance {
@@ -257,6 +288,7 @@ pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
                 policy.headwater_policy_about().call_describe(&mut store).map(v3::description)
             }
         })
+        .and_then(|about| check_exception(&mut store).map(|()| about))
         .map_err(|error| {
             CheckError::Description(format!("describe failed: {}", Fault::new(&store, &error)))
         })?;

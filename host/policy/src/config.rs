@@ -6,6 +6,7 @@ use crate::context;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
+use crate::fuel::{Allowance, FuelBudget};
 use crate::program::{Instance, Linked};
 use crate::routing::check_headers;
 use headwater_metadata::Digest;
@@ -14,7 +15,8 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub(crate) const PREPARE_FUEL: u64 = 500_000_000;
+/// Enough for any language, so a budget does not raise it.
+pub(crate) const PREPARE: Allowance = Allowance { call: "prepare", fuel: 500_000_000, budget: None };
 const LOAD_FUEL: u64 = 500_000;
 /// Lets a simple policy parse its text in `load`.
 const LOAD_FUEL_PER_BYTE: u64 = 2000;
@@ -42,9 +44,10 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    pub(crate) fn load_fuel(&self) -> u64 {
+    pub(crate) fn load_allowance(&self, budget: FuelBudget) -> Allowance {
         // The cap keeps a policy from gaining fuel by padding its data.
-        LOAD_FUEL + LOAD_FUEL_PER_BYTE * self.data.len().min(MAX_CONFIG) as u64
+        let fuel = budget.scale(LOAD_FUEL) + LOAD_FUEL_PER_BYTE * self.data.len().min(MAX_CONFIG) as u64;
+        Allowance { call: "load", fuel, budget: Some(budget) }
     }
 }
 
@@ -93,9 +96,9 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     if !linked.is_configurable() && config.is_empty() {
         return Ok(Arc::default());
     }
-    let mut store = Guest::store(linked.engine(), Limits::STANDARD.memory, PREPARE_FUEL);
+    let mut store = Guest::store(linked.engine(), Limits::STANDARD.memory, PREPARE);
     let instance = linked.instantiate(&mut store);
-    let Instance::V3(policy) = check_call(&store, instance)? else {
+    let Instance::V3(policy) = check_call(&mut store, instance)? else {
         let message = "the policy implements headwater:policy@0.2.0, which takes no configuration";
         return Err(ConfigError::Invalid(message.to_owned()));
     };
@@ -103,7 +106,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let result = policy.headwater_policy_about().call_describe(&mut store).and_then(|about| {
         Ok((about.needs, policy.headwater_policy_configuration().call_prepare(&mut store, config.text())?))
     });
-    let (needs, result) = check_call(&store, result)?;
+    let (needs, result) = check_call(&mut store, result)?;
     let prepared = result.map_err(|message| rejection(config, &message))?;
     check_size("its prepared form", prepared.data.len(), MAX_PREPARED_BYTES)?;
     let needs_request = prepared.uses_request && needs.contains(v3::about::Needs::REQUEST);
@@ -118,7 +121,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let inputs = linked.extension(&mut store).and_then(|extension| {
         extension.map_or(Ok(Inputs::default()), |it| context::wanted(&mut store, &it, config.text()))
     });
-    let inputs = check_call(&store, inputs)?;
+    let inputs = check_call(&mut store, inputs)?;
     Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs }))
 }
 

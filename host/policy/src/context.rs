@@ -1,10 +1,11 @@
 //! Calls the optional interface `headwater:context/inputs`.
 
 use crate::bindings::extension::{Extension, inputs as wit};
-use crate::config::PREPARE_FUEL;
+use crate::config::PREPARE;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
+use crate::fuel::Allowance;
 use crate::program::Program;
 use headwater_metadata::Candidate;
 use headwater_metadata::decision::{self, Context, Inputs, MAX_REASON, Rates, Traffic, group_prefix};
@@ -32,13 +33,13 @@ pub(crate) fn group(program: &Program, limits: Limits, name: &str) -> Result<Opt
     if !program.inputs().groups {
         return Ok(None);
     }
-    let mut store = Guest::store(program.engine(), limits.memory, limits.place_fuel);
+    let mut store = program.linked().store("group-of", limits.memory, limits.place_fuel);
     program.instantiate(&mut store)?;
     let result = program.linked().extension(&mut store).and_then(|extension| match extension {
         Some(extension) => extension.headwater_context_inputs().call_group_of(&mut store, name),
         None => Ok(None),
     });
-    let group = check_call(&store, result)?.map(|group| group_prefix(name, &group));
+    let group = check_call(&mut store, result)?.map(|group| group_prefix(name, &group));
     group.transpose().map_err(|message| Fault { cause: Cause::Nonsense, message })
 }
 
@@ -47,14 +48,15 @@ pub(crate) fn warnings(program: &Program, candidates: &[Candidate]) -> Result<Ve
     let candidate =
         |it: &Candidate| wit::Candidate { id: it.id.0, slots: it.slots, labels: labels(&it.labels) };
     let candidates: Vec<_> = candidates.iter().map(candidate).collect();
-    let mut store = Guest::store(program.engine(), Limits::STANDARD.memory, PREPARE_FUEL);
+    let allowance = Allowance { call: "warnings", ..PREPARE };
+    let mut store = Guest::store(program.linked().engine(), Limits::STANDARD.memory, allowance);
     program.instantiate(&mut store)?;
     let result = program.linked().extension(&mut store).and_then(|extension| match extension {
         Some(extension) => extension.headwater_context_inputs().call_warnings(&mut store, &candidates),
         None => Ok(Vec::new()),
     });
     let line = |text: &String| text[..text.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ");
-    Ok(check_call(&store, result)?.iter().take(MAX_WARNINGS).map(line).collect())
+    Ok(check_call(&mut store, result)?.iter().take(MAX_WARNINGS).map(line).collect())
 }
 
 /// Hands the context to the instance in `store`.

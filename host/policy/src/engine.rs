@@ -6,6 +6,7 @@
 
 use crate::code;
 use crate::counters::Cause;
+use crate::fuel::Allowance;
 use headwater_metadata::Digest;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
@@ -13,7 +14,7 @@ use std::fs::File;
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read};
 use std::sync::OnceLock;
-use wasmtime::component::WasmList;
+use wasmtime::component::{TypedFunc, WasmList};
 use wasmtime::error::OutOfMemory;
 use wasmtime::{
     Config, Engine, InstanceAllocationStrategy, OperatorCost, PoolConcurrencyLimitError,
@@ -50,8 +51,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The production limits: ten times what the shipped policies need, and little more than QuickJS needs,
-    /// because fuel bounds time only roughly (`cargo bench -p headwater-policy -- worst`).
+    /// The production limits: ten times what the shipped policies need, because fuel bounds time only roughly
+    /// (`cargo bench -p headwater-policy -- worst`). A component may declare a multiple of the fuel.
     pub const STANDARD: Limits = Limits {
         place_fuel: 500_000,
         place_fuel_per_candidate: 50_000,
@@ -215,17 +216,35 @@ pub(crate) struct Guest {
     pub(crate) panic_buffer: Option<WasmList<u8>>,
     /// The instance, for looking up optional exports when they are needed.
     pub(crate) instance: Option<wasmtime::component::Instance>,
+    /// Fetches an uncaught exception, if the guest exports `wit/exceptions`.
+    pub(crate) take_exception: Option<TypedFunc<(), (Option<String>,)>>,
+    /// The fuel that the current call started with.
+    pub(crate) allowance: Allowance,
 }
 
 impl Guest {
-    pub(crate) fn store(engine: &Engine, memory: usize, fuel: u64) -> Store<Guest> {
+    pub(crate) fn store(engine: &Engine, memory: usize, allowance: Allowance) -> Store<Guest> {
         let mut store = Store::new(
             engine,
-            Guest { memory, taken: 0, host_failed: false, panic_buffer: None, instance: None },
+            Guest {
+                memory,
+                taken: 0,
+                host_failed: false,
+                panic_buffer: None,
+                instance: None,
+                take_exception: None,
+                allowance,
+            },
         );
         store.limiter(|guest| guest);
-        store.set_fuel(fuel).expect("the engine meters fuel");
+        Guest::refuel(&mut store, allowance);
         store
+    }
+
+    /// Sets the fuel of the next call.
+    pub(crate) fn refuel(store: &mut Store<Guest>, allowance: Allowance) {
+        store.data_mut().allowance = allowance;
+        store.set_fuel(allowance.fuel).expect("the engine meters fuel");
     }
 }
 
@@ -274,12 +293,6 @@ pub(crate) fn is_host_error(error: &wasmtime::Error) -> bool {
         cause.is::<io::Error>() || cause.is::<Errno>() || cause.is::<OutOfMemory>()
     };
     error.is::<PoolConcurrencyLimitError>() || error.chain().any(of_the_system)
-}
-
-/// Fails if the guest returned with no fuel left. The engine checks fuel only at calls and loops, so
-/// straight-line code runs to completion.
-pub(crate) fn check_fuel(store: &Store<Guest>) -> wasmtime::Result<()> {
-    if store.get_fuel()? == 0 { Err(Trap::OutOfFuel.into()) } else { Ok(()) }
 }
 
 /// Classifies a guest error.

@@ -8,6 +8,11 @@ use wasmtime::{Store, Trap};
 
 const MAX_PANIC_BYTES: usize = 1024;
 
+/// The message of an exception that the guest did not catch.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Exception(String);
+
 /// A failed call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -27,9 +32,11 @@ impl Fault {
             return Fault::host(format!("a free instance: {error:#}"));
         }
         let message = panic_message(store).unwrap_or_else(|| match error.downcast_ref::<Trap>() {
-            Some(Trap::OutOfFuel) => "out of fuel".to_owned(),
+            Some(Trap::OutOfFuel) => store.data().allowance.exceeded(),
             Some(trap) => trap.to_string(),
-            None => "invalid result or size limit exceeded".to_owned(),
+            None => error
+                .downcast_ref::<Exception>()
+                .map_or_else(|| "invalid result or size limit exceeded".to_owned(), Exception::to_string),
         });
         Fault { cause: cause_of(error), message: message.into() }
     }
@@ -54,12 +61,28 @@ impl From<Cause> for Fault {
 
 /// Checks a call whose result must be the same on every node. A guest can survive a failed host allocation
 /// and then return a different result.
-pub(crate) fn check_call<T>(store: &Store<Guest>, result: wasmtime::Result<T>) -> Result<T, Fault> {
+pub(crate) fn check_call<T>(store: &mut Store<Guest>, result: wasmtime::Result<T>) -> Result<T, Fault> {
     let result = result.and_then(|value| {
+        check_return(store)?;
         wasmtime::ensure!(!store.data().host_failed, "memory growth failed");
-        crate::engine::check_fuel(store).map(|()| value)
+        Ok(value)
     });
     result.map_err(|error| Fault::new(store, &error))
+}
+
+/// Fails if the guest reports an exception or returned with no fuel left. The engine checks fuel only at calls and
+/// loops, so straight-line code runs to completion.
+pub(crate) fn check_return(store: &mut Store<Guest>) -> wasmtime::Result<()> {
+    check_exception(store)?;
+    if store.get_fuel()? == 0 { Err(Trap::OutOfFuel.into()) } else { Ok(()) }
+}
+
+/// Fails if the guest reports an exception.
+pub(crate) fn check_exception(store: &mut Store<Guest>) -> wasmtime::Result<()> {
+    let Some(take) = store.data().take_exception else { return Ok(()) };
+    let (Some(message),) = take.call(store, ())? else { return Ok(()) };
+    Err(Exception(message[..message.floor_char_boundary(MAX_PANIC_BYTES)].replace(char::is_control, " "))
+        .into())
 }
 
 fn panic_message(store: &Store<Guest>) -> Option<String> {

@@ -7,6 +7,7 @@
 //! - `policies.rs`: the node's policy registry. Start here
 //! - `engine.rs`, `bindings.rs`: engines, limits, fingerprint and WIT bindings
 //! - `program.rs`, `config.rs`: instances of both interface versions, and their configuration
+//! - `fuel.rs`: the fuel budget that a component declares
 //! - `fault.rs`, `failures.rs`: panic messages and the log of failed calls
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
@@ -26,6 +27,7 @@ mod counters;
 mod engine;
 mod failures;
 mod fault;
+mod fuel;
 mod history;
 mod metering;
 mod placement;
@@ -63,6 +65,7 @@ pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
 pub use {
     check::{Checked, check_configured},
     failures::Failure,
+    fuel::FuelBudget,
     trial::{Decided, Loaded, TrialPlacement},
 };
 

@@ -70,17 +70,17 @@ pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) ->
     use v3::placement::Choice;
     let context = input.context.filter(|_| program.inputs().any());
     let fuel = limits.place_fuel(input.candidates.len() + context.map_or(0, context::size));
-    let mut store = Guest::store(program.engine(), limits.memory, fuel);
+    let mut store = program.linked().store("place", limits.memory, fuel);
     let instance = program.instantiate(&mut store)?;
     let result = context
         .map_or(Ok(()), |it| context::set(program, &mut store, it))
         .and_then(|()| call(&mut store, &instance, input));
-    let v3::placement::Verdict { choice, reason } = check_call(&store, result)?;
+    let v3::placement::Verdict { choice, reason } = check_call(&mut store, result)?;
     Ok(PlaceResult {
         node: if let Choice::Node(node) = choice { Some(NodeId(node)) } else { None },
         refused: matches!(choice, Choice::Refuse),
         reason: reason[..reason.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ").into(),
-        fuel: fuel - store.get_fuel().unwrap_or(0),
+        fuel: store.data().allowance.fuel - store.get_fuel().unwrap_or(0),
     })
 }
 

@@ -17,6 +17,7 @@ use crate::counters::{Cause, Counters, Counts};
 use crate::engine::{self, EngineError, Limits};
 use crate::failures::{Failure, FailureLog};
 use crate::fault::Fault;
+use crate::fuel::FuelBudget;
 use crate::history::{PlacementRecord, Recorder};
 use crate::program::Linked;
 use crate::shadow::{Findings, Shadow};
@@ -403,7 +404,7 @@ impl Policies {
             return Ok(compiled);
         }
         let compiled = match self.code(arrived, compile) {
-            Ok(code) => match self.load(&code) {
+            Ok(code) => match self.load(&code, &arrived.component) {
                 Err(error) if engine::is_host_error(&error) => {
                     return Err(format!("memory for compiled policy code: {error:#}"));
                 }
@@ -454,11 +455,12 @@ impl Policies {
         }
     }
 
-    fn load(&self, code: &Code) -> wasmtime::Result<Compiled> {
+    fn load(&self, code: &Code, component: &[u8]) -> wasmtime::Result<Compiled> {
+        let budget = FuelBudget::of(component)?;
         let link = |engine: &Engine| {
             let component = code.load(engine)?;
             // It was valid when it was pushed, but the nodes may have been upgraded since.
-            Linked::new(&component).map_err(|error| match other_version(engine, &component) {
+            Linked::new(&component, budget).map_err(|error| match other_version(engine, &component) {
                 Some(refused) => error.context(refused.to_string()),
                 None => error,
             })

@@ -136,7 +136,7 @@ fn placement_waits_for_a_free_instance() {
     // Exhaust the instance pool.
     let mut held = Vec::new();
     loop {
-        let mut store = engine::Guest::store(placement.engine(), Limits::STANDARD.memory, 1 << 30);
+        let mut store = placement.store("place", Limits::STANDARD.memory, 1 << 30);
         match placement.instantiate(&mut store) {
             Ok(_) => held.push(store),
             Err(_) => break,

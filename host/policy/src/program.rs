@@ -5,12 +5,14 @@ use crate::bindings::{v2, v3};
 use crate::config::{self, ConfigError, Prepared, RequestFields};
 use crate::engine::Guest;
 use crate::fault::{Fault, check_call};
+use crate::fuel::{Allowance, FuelBudget};
 use headwater_metadata::decision::{Config, Inputs};
 use std::sync::Arc;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker, WasmList};
 use wasmtime::{Engine, Store};
 
 const DIAGNOSTICS: &str = "headwater:policy/diagnostics@0.3.0";
+const EXCEPTIONS: &str = "headwater:exceptions/exceptions@0.1.0";
 /// Size limit of a call's result, because fuel does not meter copying it to the host.
 const MAX_RESULT_BYTES: usize = 256 << 10;
 
@@ -26,6 +28,7 @@ enum Exports {
         indices: Box<v3::PolicyIndices>,
         panic_buffer: ComponentExportIndex,
         extension: Option<ExtensionIndices>,
+        take_exception: Option<ComponentExportIndex>,
     },
 }
 
@@ -34,10 +37,11 @@ enum Exports {
 pub(crate) struct Linked {
     pre: InstancePre<Guest>,
     exports: Arc<Exports>,
+    pub(crate) budget: FuelBudget,
 }
 
 impl Linked {
-    pub(crate) fn new(component: &Component) -> wasmtime::Result<Linked> {
+    pub(crate) fn new(component: &Component, budget: FuelBudget) -> wasmtime::Result<Linked> {
         // The linker stays empty, so a policy can access only its arguments.
         let pre = Linker::new(component.engine()).instantiate_pre(component)?;
         let kind = component.component_type();
@@ -46,18 +50,19 @@ impl Linked {
         let exports = match v2::PolicyIndices::new(&pre) {
             Err(_) if has_v3 => {
                 let indices = Box::new(v3::PolicyIndices::new(&pre)?);
-                let panic_buffer = component
-                    .get_export_index(None, DIAGNOSTICS)
-                    .and_then(|interface| component.get_export_index(Some(&interface), "panic-buffer"))
+                let find = |interface: &str, function: &str| {
+                    component.get_export_index(Some(&component.get_export_index(None, interface)?), function)
+                };
+                let panic_buffer = find(DIAGNOSTICS, "panic-buffer")
                     .ok_or_else(|| wasmtime::Error::msg("no export `panic-buffer`"))?;
                 let is_extended =
                     kind.exports(component.engine()).any(|(name, _)| name.starts_with("headwater:context/"));
                 let extension = is_extended.then(|| ExtensionIndices::new(&pre)).transpose()?;
-                Exports::V3 { indices, panic_buffer, extension }
+                Exports::V3 { indices, panic_buffer, extension, take_exception: find(EXCEPTIONS, "take") }
             }
             indices => Exports::V2(indices?),
         };
-        Ok(Linked { pre, exports: Arc::new(exports) })
+        Ok(Linked { pre, exports: Arc::new(exports), budget })
     }
 
     pub(crate) fn engine(&self) -> &Engine {
@@ -73,12 +78,22 @@ impl Linked {
         matches!(*self.exports, Exports::V3 { .. })
     }
 
+    /// What `call` gets under this component's budget, if its standard amount is `fuel`.
+    pub(crate) fn allowance(&self, call: &'static str, fuel: u64) -> Allowance {
+        Allowance { call, fuel: self.budget.scale(fuel), budget: Some(self.budget) }
+    }
+
+    /// Creates a store for `call`, whose standard amount is `fuel`.
+    pub(crate) fn store(&self, call: &'static str, memory: usize, fuel: u64) -> Store<Guest> {
+        Guest::store(self.engine(), memory, self.allowance(call, fuel))
+    }
+
     /// Creates an instance without loading a configuration.
     pub(crate) fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Instance> {
         let instance = self.pre.instantiate(&mut *store)?;
         match &*self.exports {
             Exports::V2(indices) => Ok(Instance::V2(indices.load(store, &instance)?)),
-            Exports::V3 { indices, panic_buffer, .. } => {
+            Exports::V3 { indices, panic_buffer, take_exception, .. } => {
                 store.set_hostcall_fuel(MAX_RESULT_BYTES);
                 let policy = indices.load(&mut *store, &instance)?;
                 // The generated binding would copy the list instead of keeping its location.
@@ -86,6 +101,9 @@ impl Linked {
                 let (buffer,) = function.call(&mut *store, ())?;
                 store.data_mut().panic_buffer = Some(buffer);
                 store.data_mut().instance = Some(instance);
+                if let Some(take) = take_exception {
+                    store.data_mut().take_exception = Some(instance.get_typed_func(&mut *store, take)?);
+                }
                 Ok(Instance::V3(policy))
             }
         }
@@ -121,10 +139,6 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) fn engine(&self) -> &Engine {
-        self.linked.engine()
-    }
-
     pub(crate) fn linked(&self) -> &Linked {
         &self.linked
     }
@@ -152,9 +166,11 @@ impl Program {
         let instance = self.linked.instantiate(store).map_err(|error| Fault::new(store, &error))?;
         if let Instance::V3(policy) = &instance {
             let remaining = store.get_fuel().expect("the engine meters fuel");
-            store.set_fuel(self.prepared.load_fuel()).expect("the engine meters fuel");
+            let allowance = store.data().allowance;
+            Guest::refuel(store, self.prepared.load_allowance(self.linked.budget));
             let result = policy.headwater_policy_configuration().call_load(&mut *store, &self.prepared.data);
             check_call(store, result)?;
+            store.data_mut().allowance = allowance;
             store.set_fuel(remaining).expect("the engine meters fuel");
         }
         Ok(instance)

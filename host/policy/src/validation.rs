@@ -139,6 +139,7 @@ fn check_deadline(time: &dyn Fn() -> bool) -> Result<(), CheckError> {
 fn check_error(call: &str, fault: &Fault) -> CheckError {
     match fault.cause {
         Cause::Host => CheckError::Host(fault.to_string()),
+        Cause::Fuel => CheckError::Battery(format!("{call}, with half of the runtime limits: {fault}")),
         cause => CheckError::Battery(format!(
             "{call}: failed with half of the runtime limits: {} ({fault})",
             cause.as_str()
@@ -249,12 +250,13 @@ fn route(
     let (store, instance) = match instance {
         Some(instance) => instance,
         None => {
-            let mut store = Guest::store(program.engine(), limits.memory, limits.route_fuel);
+            let mut store = program.linked().store("route", limits.memory, limits.route_fuel);
             let created = program.instantiate(&mut store)?;
             instance.insert((store, created))
         }
     };
-    let result =
-        store.set_fuel(limits.route_fuel).and_then(|()| routing::call(store, instance, program, request));
-    Ok((check_call(store, result)?, limits.route_fuel - store.get_fuel().unwrap_or(0)))
+    let allowance = program.linked().allowance("route", limits.route_fuel);
+    Guest::refuel(store, allowance);
+    let result = routing::call(store, instance, program, request);
+    Ok((check_call(store, result)?, allowance.fuel - store.get_fuel().unwrap_or(0)))
 }

@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, run, until};
 use headwater_metadata::{Command, Needs, Outcome};
+use headwater_policy::FuelBudget;
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -203,5 +204,43 @@ fn the_new_interface_and_settings_need_a_finalized_cluster() {
         assert_eq!(cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "").await.status, 200);
         assert_eq!(push().await.status, 201);
         post(&cluster, "activate", refuse, 200).await;
+    });
+}
+
+#[test]
+fn a_fuel_budget_needs_cluster_version_16() {
+    run(async {
+        let mut cluster = Cluster::new(76);
+        cluster.fail_point(1, "raft.bootstrap.v15", "error");
+        cluster.bootstrap(1).await;
+        let (client, url) =
+            (cluster.client(), format!("{}/admin/policies/probe", crate::harness::admin_url(1)));
+        let push = async |component: Vec<u8>| {
+            client.request("PUT", url.clone()).body(component).send().await.unwrap()
+        };
+        let failure = async |stream: &str| {
+            cluster.request(1, Method::PUT, stream, "first").await;
+            let explained =
+                cluster.admin(1, Method::GET, &format!("/admin/explain?stream={stream}"), "").await;
+            explained.json()["chosen"].to_string()
+        };
+        let generous = "4".parse::<FuelBudget>().unwrap().apply_to(PROBE).unwrap();
+        let activation = json!({ "digest": "probe", "config": "spin /spin" });
+
+        let problem = push(generous.clone()).await.expect(409).unwrap().json().unwrap();
+        assert!(problem.to_string().contains("fuel budget requires cluster version 16"), "{problem}");
+        assert_eq!(push(PROBE.to_vec()).await.status, 201);
+        post(&cluster, "activate", activation.clone(), 200).await;
+        let reason = failure("/spin/1").await;
+        assert!(reason.contains("\"the policy failed: out of fuel\""), "the release's text: {reason}");
+
+        assert_eq!(cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "").await.status, 200);
+        assert_eq!(push(generous).await.status, 201);
+        post(&cluster, "activate", activation, 200).await;
+        let reason = failure("/spin/2").await;
+        assert!(
+            reason.contains("`place` needs more than") && reason.contains("now 4, at most 64"),
+            "{reason}"
+        );
     });
 }

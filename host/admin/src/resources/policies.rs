@@ -9,11 +9,12 @@ use crate::state::RouterState;
 use crate::{AdminState, Problem, policy_settings};
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
+use headwater_metadata::version::V16;
 use headwater_metadata::{Command, Digest, PolicyChange, View};
 use headwater_node_api::policies::{
     AuditAction, AuditEntry, Policy, PolicyInputs, PolicyList, PushQuery, PushedPolicy, RemovedPolicy,
 };
-use headwater_policy::{CheckError, Checked, Policies, Report};
+use headwater_policy::{CheckError, Checked, FuelBudget, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -127,6 +128,9 @@ pub async fn store(
     let checked = validate(state, &name, &component, trusted).await?;
     if checked.configurable {
         policy_settings::require_finalized(&*latest_view(state).await, "headwater:policy@0.3.0")?;
+    }
+    if FuelBudget::of(&component) != Ok(FuelBudget::STANDARD) {
+        policy_settings::require_version(&*latest_view(state).await, V16, "a policy with a fuel budget")?;
     }
     let Report { description, size, .. } = checked.report;
     let (digest, built_in) = (headwater_policy::digest_of(&component), headwater_policy::builtin().0);

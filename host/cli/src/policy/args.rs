@@ -27,9 +27,9 @@ pub enum PolicyCommand {
 /// Commands that do not need a cluster.
 #[derive(Subcommand, Clone, Debug)]
 pub enum OfflineCommand {
-    /// Create a policy crate from a template (offline).
+    /// Create a Rust or TypeScript policy from a template (offline).
     New(new::NewArgs),
-    /// Build a component from a policy crate or a core Wasm module (offline).
+    /// Build a component from Rust, TypeScript, JavaScript or a core Wasm module (offline).
     Build(build::BuildArgs),
     /// Validate a component as a cluster would, and describe it (offline).
     Check {
@@ -41,7 +41,8 @@ pub enum OfflineCommand {
         /// Size of the target cluster. The component is tested with ten times as many nodes.
         #[arg(long, default_value_t = 3)]
         nodes: usize,
-        /// Allow multi-module components, which fuel metering cannot bound. See `push`.
+        /// Allow a component with work that fuel does not meter, such as a JavaScript policy. `push --help` has
+        /// the risks.
         #[arg(long)]
         trusted: bool,
     },
@@ -62,8 +63,11 @@ pub enum ClusterCommand {
         /// Policy name.
         #[arg(long)]
         name: String,
-        /// Allow a component whose modules call each other, as JavaScript components do. Fuel metering does
-        /// not bound those calls, so a malicious component could stall every node.
+        /// Allow a component with work that fuel does not meter, such as a JavaScript policy.
+        ///
+        /// A malicious one could stall placement on every node for hours. No stream could be created or moved
+        /// meanwhile, and a rollback would wait too. It still could not read or lose stream data, or reach files or
+        /// the network. Use this only for components that you built or whose source you trust.
         #[arg(long)]
         trusted: bool,
     },

@@ -3,7 +3,7 @@
 use crate::output::{out, print_json};
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
-use headwater_policy::Checked;
+use headwater_policy::{Checked, FuelBudget};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -12,7 +12,9 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
         headwater_policy::check_configured(component, config, nodes)?;
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
-    let place_limit = limits.place_fuel(nodes.max(1) * 10);
+    let budget = FuelBudget::of(component)?;
+    let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
+    let route_limit = budget.scale(limits.route_fuel);
     let description = report.description;
     if as_json {
         print_json(&json!({
@@ -26,7 +28,8 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
             "exports": report.exports,
             "size": report.size,
             "place_fuel": { "used": report.place_fuel, "limit": place_limit },
-            "route_fuel": { "used": report.route_fuel, "limit": limits.route_fuel },
+            "route_fuel": { "used": report.route_fuel, "limit": route_limit },
+            "fuel_budget": budget.scale(1),
         }));
         return Ok(Exit::Done);
     }
@@ -43,12 +46,15 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
     if !headers.is_empty() {
         out!("headers      {}", headers.join(", "));
     }
+    if budget != FuelBudget::STANDARD {
+        out!("fuel budget  {budget} times the standard");
+    }
     if let Some(message) = missing_config {
         out!("placement and routing are untested without --config: {message}");
         return Ok(Exit::Done);
     }
     out!("place        {} fuel of {place_limit}", report.place_fuel);
-    out!("route        {} fuel of {}", report.route_fuel, limits.route_fuel);
+    out!("route        {} fuel of {route_limit}", report.route_fuel);
     out!("no imports; deterministic across fresh instances and two engines");
     Ok(Exit::Done)
 }

@@ -1,8 +1,8 @@
 //! Calls the active policy and interprets its verdict. Shared by apply, proposers and planners.
 
 use super::{
-    Cause, Context, Decision, DecisionExtension, Member, OnFailure, PlaceRequest, Trigger, Verdict,
-    clean_reason,
+    Cause, Context, Decision, DecisionExtension, Member, OUT_OF_FUEL, OnFailure, PlaceRequest, Trigger,
+    Verdict, clean_reason,
 };
 use crate::command::Command;
 use crate::least_ratio;
@@ -154,6 +154,9 @@ impl State {
             }
             Verdict::Refuse(_) => "the policy failed: it was activated without refusals".to_owned(),
             Verdict::Fault(message) if message.is_empty() => "the policy failed".to_owned(),
+            Verdict::Fault(message) if self.version() < V16 && message.starts_with(OUT_OF_FUEL) => {
+                format!("the policy failed: {OUT_OF_FUEL}")
+            }
             Verdict::Fault(message) => format!("the policy failed: {message}"),
         };
         match self.policy_settings().on_failure {

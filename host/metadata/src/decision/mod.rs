@@ -23,6 +23,9 @@ use std::sync::Arc;
 
 /// Size limit of a reason, in bytes.
 pub const MAX_REASON: usize = 200;
+/// How the message of a fuel fault starts. Below cluster version 16, a reason has nothing after it.
+#[doc(hidden)]
+pub const OUT_OF_FUEL: &str = "out of fuel";
 
 /// Why a stream needs a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -87,6 +87,24 @@ fn failure_messages_are_deterministic() {
 }
 
 #[test]
+fn a_budget_multiplies_the_fuel_and_errors_state_it() {
+    let failure = |component: &[u8], config: &str| {
+        check_configured(component, Some(&Config::new(config)), 1).unwrap_err().to_string()
+    };
+    let error = failure(PROBE, "spin /");
+    assert!(error.contains("`place` needs more than") && error.contains("(now 1, at most 64)"), "{error}");
+    assert!(error.ends_with("look for an endless loop"), "{error}");
+
+    let generous = "10".parse::<FuelBudget>().unwrap().apply_to(PROBE).unwrap();
+    let amount = |error: &str| {
+        error.split_once("more than ").unwrap().1.split_once(';').unwrap().0.parse::<u64>().unwrap()
+    };
+    assert_eq!(amount(&failure(&generous, "spin /")), 10 * amount(&error));
+    let error = failure(&generous, "prepare-spin");
+    assert!(error.ends_with("`prepare` needs more than 500000000; do less work in it"), "{error}");
+}
+
+#[test]
 fn planner_refuses_until_compiled() {
     let policies = policies();
     let plan = || decide(&Planner(&policies), "highest /a", "/a");

@@ -8,8 +8,8 @@ use super::cache::{Cache, Key};
 use super::request::header_bytes;
 use super::{Action, Memory, RouteRequest, call};
 use crate::counters::{Cause, Counters};
-use crate::engine::{Guest, Limits, check_fuel};
-use crate::fault::Fault;
+use crate::engine::{Guest, Limits};
+use crate::fault::{Fault, check_return};
 use crate::program::{Instance, Program};
 use crate::time_budget::TimeBudget;
 use crossbeam_queue::ArrayQueue;
@@ -143,14 +143,15 @@ impl Pool {
         let request = input.request.filter(|_| self.program.needs_request());
         let bytes =
             request.map_or(0, |request| request.path().len() + header_bytes(request, self.program.headers()));
-        warm.store.set_fuel(self.limits.route_fuel + FUEL_PER_REQUEST_BYTE * bytes as u64)?;
+        let fuel = self.limits.route_fuel + FUEL_PER_REQUEST_BYTE * bytes as u64;
+        Guest::refuel(&mut warm.store, self.program.linked().allowance("route", fuel));
         let action = call(&mut warm.store, &warm.instance, &self.program, input)?;
-        check_fuel(&warm.store)?;
+        check_return(&mut warm.store)?;
         Ok(action)
     }
 
     fn instantiate(&self, counters: &Counters) -> Result<Box<Warm>, Fault> {
-        let mut store = Guest::store(self.program.engine(), self.limits.memory, self.limits.route_fuel);
+        let mut store = self.program.linked().store("route", self.limits.memory, self.limits.route_fuel);
         let instance = self.program.instantiate(&mut store)?;
         count(&counters.routing_instances);
         Ok(Box::new(Warm { store, instance }))
