@@ -1,38 +1,38 @@
-// The default policy in JavaScript: chooses the node with the fewest streams per slot.
-// A u64 is a BigInt here, and a u32 is a Number.
+// The default policy in plain JavaScript, without the SDK: chooses the node with the fewest streams per slot.
+// It exports the interfaces of wit/0.3.0. Build it with `headwater policy build least-ratio.js`.
 
 export const about = {
   describe: () => ({
     name: "least-ratio-js",
-    version: "0.1.0",
+    version: "0.2.0",
     summary: "The node with the fewest streams for its slots takes the next one.",
     needs: {},
   }),
-};
+}
 
-// The QuickJS bindings pass a large u32 as a negative number.
-const slots = (node) => node.slots >>> 0;
+export const configuration = {
+  prepare(text) {
+    if (text.trim() !== "") throw new Error("this policy takes no configuration")
+    return { data: [], usesRequest: false, fields: {}, headers: [] }
+  },
+  load() {},
+}
 
-// Whether a has a lower ratio of streams to slots than b. Numbers are exact up to 2^53, which allows 2^21
-// streams on a node with the maximum number of slots.
-const lower = (a, b) => Number(a.assigned) * slots(b) < Number(b.assigned) * slots(a);
+// A u64 is a BigInt, and a u32 is a Number.
+const lower = (a, b) => a.assigned * BigInt(b.slots) < b.assigned * BigInt(a.slots)
 
 export const placement = {
   // Candidates are sorted by id, so the lowest id wins a tie.
   place(subject, candidates) {
-    let best;
-    for (const one of candidates) {
-      if (slots(one) > 0 && (best === undefined || lower(one, best))) best = one;
-    }
-    return best?.id;
+    const best = candidates.reduce((best, node) => (lower(node, best) ? node : best))
+    return { choice: { tag: "node", val: best.id }, reason: "fewest streams per slot" }
   },
-};
+}
 
-export const routing = {
-  route(here, operation, ownership) {
-    const { tag, val } = ownership;
-    const owned = tag === "placed" || tag === "opened" || tag === "transferring";
-    const owner = tag === "transferring" ? val.target : val;
-    return owned && owner !== here ? { tag: "redirect", val: owner } : { tag: "serve-here" };
-  },
-};
+function route(here, operation, { tag, val }) {
+  const owned = tag === "placed" || tag === "opened" || tag === "transferring"
+  const owner = tag === "transferring" ? val.target : val
+  return owned && owner !== here ? { tag: "redirect", val: owner } : { tag: "serve-here" }
+}
+
+export const routing = { route, routeRequest: route }

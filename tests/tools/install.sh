@@ -146,6 +146,7 @@ install_test_tools() {
     install_venv "$TOOLS/python" tests/requirements.txt
     install_node_modules tests
     install_node_modules docs/examples/chat
+    install_node_modules host/cli/typescript
     install_azurite
     unpack_program nginx /usr/sbin/nginx
     unpack_program prometheus /usr/bin/promtool
@@ -162,5 +163,6 @@ test_tools_installed() {
         cmp -s tests/tools/azurite/package-lock.json "$TOOLS/azurite/installed" &&
         cmp -s tests/requirements.txt "$TOOLS/python/installed" &&
         cmp -s docs/examples/chat/package-lock.json docs/examples/chat/node_modules/installed &&
+        cmp -s host/cli/typescript/{package-lock.json,node_modules/installed} &&
         cmp -s tests/package-lock.json tests/node_modules/installed
 }

@@ -2,8 +2,8 @@
 //!
 //! This is a build and test tool, so it may use the file system and start processes. `headwater policy build`
 //! uses it, but nodes do not. `workspace.rs` finds a policy's inputs, `build.rs` compiles and wraps it,
-//! `outside.rs` does the same for an external crate, `manifest.rs` records and compares inputs, and
-//! `hostile.rs` generates faulty policies for tests.
+//! `outside.rs` does the same for an external crate and `javascript.rs` for JavaScript, `manifest.rs` records
+//! and compares inputs, and `hostile.rs` generates faulty policies for tests.
 
 // The ban on direct file system and process calls applies to the server, not to this tool.
 #![allow(clippy::disallowed_methods)]
@@ -11,12 +11,15 @@
 mod build;
 #[cfg(feature = "hostile")]
 pub mod hostile;
+mod javascript;
 mod manifest;
 mod outside;
 mod rustflags;
 mod workspace;
 
 pub use build::{Toolchain, build, encode, wrap};
+#[doc(hidden)]
+pub use javascript::JavaScriptPolicy;
 pub use manifest::{Built, Manifest, differences};
 pub use outside::{Outside, build_outside};
 pub use workspace::{Workspace, sha256};

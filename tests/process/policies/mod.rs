@@ -13,3 +13,4 @@ mod routing;
 mod shadow;
 mod swap;
 mod tools;
+mod typescript;

@@ -1,41 +1,54 @@
-//! `headwater policy build`: builds a component from a crate or a core module.
+//! `headwater policy build`: builds a component from a crate, an npm package, a script or a core module.
 //!
-//! Building a crate requires cargo and the `wasm32-unknown-unknown` target.
+//! A crate requires cargo and the `wasm32-unknown-unknown` target. JavaScript requires Node and `jco`.
 
 use crate::output::{out, print_json};
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Args;
 use headwater_env::Env;
-use headwater_guest_build::{Toolchain, build_outside, wrap};
+use headwater_guest_build::{JavaScriptPolicy, Toolchain, build_outside, wrap};
 use headwater_node_api::Exit;
+use headwater_policy::FuelBudget;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+const COMPONENT_HEADER: &[u8] = b"\0asm\x0d\0\x01\0";
 
 /// Arguments of `headwater policy build`.
 #[derive(Args, Clone, Debug)]
 pub struct BuildArgs {
-    /// Directory of a policy crate, or a core Wasm module that exports the policy functions.
+    /// Directory of a crate or npm package, a .js or .ts file or core Wasm module that exports the policy's
+    /// functions, or a component whose --fuel to change.
     #[arg(default_value = ".")]
     source: PathBuf,
-    /// Output file. Defaults to CRATE.wasm in the crate directory, or MODULE.policy.wasm next to the module.
+    /// Output file. Defaults to NAME.wasm in the directory or next to the script, or to MODULE.policy.wasm.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Fuel budget as a multiple of the standard fuel, from 1 to 64. It is stored in the component.
+    ///
+    /// Defaults to `headwater.fuel` in package.json, else to 16 for JavaScript and 1 otherwise. More than 1 needs
+    /// cluster version 16.
+    #[arg(long, value_name = "MULTIPLE")]
+    fuel: Option<FuelBudget>,
 }
 
 /// Builds a component and writes it.
 pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
-    let source = &args.source;
-    let (component, file) = match env.disk.read(source) {
-        Ok(module) => {
-            let wrapped = wrap(&module);
-            let component =
-                wrapped.with_context(|| format!("{} is not a valid policy module", source.display()))?;
-            (component, source.with_extension("policy.wasm"))
+    let (component, file, budget) = match JavaScriptPolicy::find(&args.source)? {
+        Some(policy) => {
+            let declared = policy.fuel.as_deref().map(str::parse::<FuelBudget>).transpose();
+            let declared =
+                declared.map_err(|error| anyhow!("invalid headwater.fuel in package.json: {error}"))?;
+            (policy.build()?, policy.out, args.fuel.or(declared).or(Some(FuelBudget::JAVASCRIPT)))
         }
-        Err(_) => {
-            let built = build_outside(source, &Toolchain::detect()?)?;
-            (built.component, source.join(format!("{}.wasm", built.name)))
+        None => {
+            let (component, file) = build_wasm(&args.source, env)?;
+            (component, file, args.fuel)
         }
+    };
+    let component = match budget {
+        Some(budget) => budget.apply_to(&component)?,
+        None => component,
     };
     let file = args.out.as_ref().unwrap_or(&file);
     env.disk.write_atomic(file, &component).with_context(|| format!("cannot write {}", file.display()))?;
@@ -45,4 +58,19 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         false => out!("{}: {} bytes, {digest}", file.display(), component.len()),
     }
     Ok(Exit::Done)
+}
+
+/// Returns the component of a crate or a Wasm file, and its default location.
+fn build_wasm(source: &Path, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
+    let Ok(bytes) = env.disk.read(source) else {
+        let built = build_outside(source, &Toolchain::detect()?)?;
+        return Ok((built.component, source.join(format!("{}.wasm", built.name))));
+    };
+    let component = match bytes.starts_with(COMPONENT_HEADER) {
+        true => bytes,
+        false => {
+            wrap(&bytes).with_context(|| format!("{} is not a valid policy module", source.display()))?
+        }
+    };
+    Ok((component, source.with_extension("policy.wasm")))
 }

@@ -1,10 +1,10 @@
-//! `headwater policy new`: creates a policy crate from a template.
+//! `headwater policy new`: creates a policy crate or npm package from a template.
 //!
 //! The crate is a standalone workspace with its own copy of the SDK, unless `--sdk` names another source.
 
 use crate::output::{out, print_json};
 use anyhow::{Context, bail, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use serde_json::json;
@@ -20,17 +20,42 @@ const FILES: [(&str, &str); 6] = [
     ("scenarios/basic.toml", include_str!("template/scenarios/basic.toml.in")),
 ];
 
+/// The TypeScript template is a working package of this name.
+const TYPESCRIPT_NAME: &str = "my-policy";
+const TYPESCRIPT_FILES: [(&str, &str); 9] = [
+    // jco's own version ranges admit dependencies that break it.
+    ("package-lock.json", include_str!("../../typescript/package-lock.json")),
+    ("package.json", include_str!("../../typescript/package.json")),
+    ("tsconfig.json", include_str!("../../typescript/tsconfig.json")),
+    (".gitignore", include_str!("../../typescript/gitignore.in")),
+    ("README.md", include_str!("../../typescript/README.md.in")),
+    ("src/headwater.ts", include_str!("../../typescript/src/headwater.ts")),
+    ("src/policy.ts", include_str!("../../typescript/src/policy.ts")),
+    ("src/policy.test.ts", include_str!("../../typescript/src/policy.test.ts")),
+    ("scenarios/basic.toml", include_str!("../../typescript/scenarios/basic.toml")),
+];
+
 /// Arguments of `headwater policy new`.
 #[derive(Args, Clone, Debug)]
 pub struct NewArgs {
-    /// Policy and crate name: lowercase letters, digits and `-`.
+    /// Policy and package name: lowercase letters, digits and `-`.
     name: String,
     /// Output directory. Defaults to ./NAME.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// SDK source: a Headwater checkout or git URL. By default the SDK is copied into the crate.
+    /// Language of the policy.
+    #[arg(long, value_enum, default_value_t = Language::Rust)]
+    language: Language,
+    /// Source of the Rust SDK: a Headwater checkout or git URL. By default the SDK is copied into the crate.
     #[arg(long, env = "HEADWATER_SDK", value_name = "DIR|URL")]
     sdk: Option<String>,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Language {
+    Rust,
+    #[value(name = "typescript")]
+    TypeScript,
 }
 
 /// Where the SDK comes from.
@@ -41,7 +66,7 @@ enum Sdk {
     Git(String),
 }
 
-/// Writes the crate.
+/// Writes the project.
 pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     ensure!(
         is_valid_name(&args.name),
@@ -49,25 +74,18 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
          letter",
         args.name
     );
-    let sdk = match &args.sdk {
-        Some(text) if text.contains("://") || text.starts_with("git@") => Sdk::Git(text.clone()),
-        Some(dir) => {
-            let dir = std::path::absolute(dir)?;
-            ensure!(is_checkout(env, &dir), "{} is not a Headwater checkout", dir.display());
-            ensure!(
-                env.disk.read(&dir.join("wit/0.3.0/policy.wit")).is_ok(),
-                "the SDK in {} lacks interface 0.3.0: update the checkout or omit --sdk",
-                dir.display()
-            );
-            Sdk::Checkout(dir)
+    let (files, next) = match args.language {
+        Language::Rust => (render(&args.name, &find_sdk(env, args.sdk.as_deref())?), "cargo test"),
+        Language::TypeScript => {
+            let files =
+                TYPESCRIPT_FILES.map(|(path, text)| (path, text.replace(TYPESCRIPT_NAME, &args.name)));
+            (files.to_vec(), "npm install, npm test")
         }
-        None => Sdk::Embedded,
     };
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     if env.disk.list(&dir).is_ok_and(|entries| !entries.is_empty()) {
         bail!("{} already exists and is not empty", dir.display());
     }
-    let files = render(&args.name, &sdk);
     for (path, text) in &files {
         let path = dir.join(path);
         let parent = path.parent().unwrap_or(&dir);
@@ -82,11 +100,28 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     out!("{}", dir.display());
-    note!("Next: cd {}, cargo test, headwater policy build. See README.md for more.", dir.display());
+    note!("Next: cd {}, {next}, headwater policy build. See README.md for more.", dir.display());
     Ok(Exit::Done)
 }
 
-/// Renders the templates.
+fn find_sdk(env: &Env, source: Option<&str>) -> anyhow::Result<Sdk> {
+    Ok(match source {
+        Some(text) if text.contains("://") || text.starts_with("git@") => Sdk::Git(text.to_owned()),
+        Some(dir) => {
+            let dir = std::path::absolute(dir)?;
+            ensure!(is_checkout(env, &dir), "{} is not a Headwater checkout", dir.display());
+            ensure!(
+                env.disk.read(&dir.join("wit/0.3.0/policy.wit")).is_ok(),
+                "the SDK in {} lacks interface 0.3.0: update the checkout or omit --sdk",
+                dir.display()
+            );
+            Sdk::Checkout(dir)
+        }
+        None => Sdk::Embedded,
+    })
+}
+
+/// Renders the Rust templates.
 fn render(name: &str, sdk: &Sdk) -> Vec<(&'static str, String)> {
     let dependency = match sdk {
         Sdk::Embedded => "path = \"sdk\"".to_owned(),

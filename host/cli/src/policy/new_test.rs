@@ -41,6 +41,7 @@ async fn non_empty_directory_is_not_overwritten() {
     let args = NewArgs {
         name: "spread".to_owned(),
         dir: Some(dir.clone()),
+        language: Language::Rust,
         sdk: Some("https://example.org/headwater".to_owned()),
     };
     run(&args, &env, true).expect("written");

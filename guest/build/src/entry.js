@@ -1,0 +1,84 @@
+// Wraps the exports of a JavaScript policy, so that the host sees uncaught exceptions (wit/exceptions).
+
+import * as module from "POLICY"
+
+const policy = { ...module }.default ?? module
+let exception
+
+function unavailable(name) {
+  return () => {
+    throw new Error(`${name} is unavailable, because every node must make the same decision`)
+  }
+}
+
+// Math.random would return the same sequence in every call, and reading a clock would trap without a message.
+Math.random = unavailable("Math.random()")
+Date.now = unavailable("Date.now()")
+globalThis.performance = { now: unavailable("performance.now()") }
+globalThis.Date = new Proxy(Date, {
+  apply: unavailable("Date()"),
+  construct: (date, values, target) =>
+    values.length > 0 ? Reflect.construct(date, values, target) : unavailable("new Date()")(),
+})
+
+function find(exported, name) {
+  if (typeof policy[exported]?.[name] !== "function") {
+    throw new Error(`the policy does not export ${exported}.${name}, which headwater:policy@0.3.0 requires`)
+  }
+  return policy[exported][name].bind(policy[exported])
+}
+
+/** After an exception the function returns `placeholder`, which the host discards. */
+function guard(exported, name, placeholder) {
+  const call = find(exported, name)
+  return (a, b, c, d) => {
+    try {
+      return call(a, b, c, d)
+    } catch (error) {
+      // Line numbers refer to the bundle, so only the function's name is of use.
+      const thrower = /at ([\w$]+) \(/.exec(error?.stack ?? "")?.[1] ?? name
+      exception ??= `uncaught exception in ${thrower}: ${String(error)}`.toWellFormed()
+      return placeholder
+    }
+  }
+}
+
+function optional(name, placeholder) {
+  return policy.inputs?.[name] ? guard("inputs", name, placeholder) : () => placeholder
+}
+
+const prepare = find("configuration", "prepare")
+const here = { tag: "serve-here" }
+
+export const about = { describe: guard("about", "describe", { name: "", version: "", summary: "", needs: {} }) }
+export const configuration = {
+  prepare(text) {
+    try {
+      return prepare(text)
+    } catch (error) {
+      throw String(error?.message ?? error).toWellFormed()
+    }
+  },
+  load: guard("configuration", "load"),
+}
+export const placement = {
+  place: guard("placement", "place", { choice: { tag: "refuse" }, reason: "uncaught exception" }),
+}
+export const routing = {
+  route: guard("routing", "route", here),
+  routeRequest: guard("routing", "routeRequest", here),
+}
+export const inputs = {
+  wants: optional("wants", {}),
+  groupOf: optional("groupOf"),
+  setContext: optional("setContext"),
+  warnings: optional("warnings", []),
+}
+export const diagnostics = { panicBuffer: () => [] }
+export const exceptions = {
+  take() {
+    const message = exception
+    exception = undefined
+    return message
+  },
+}

@@ -1,0 +1,145 @@
+//! Builds a JavaScript or TypeScript policy with `jco`, which bundles it and embeds it in QuickJS.
+//!
+//! `entry.js` wraps the policy's exports. It is written to a scratch directory together with the WIT.
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::Deserialize;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const EXTENSIONS: [&str; 4] = ["js", "mjs", "ts", "mts"];
+const INSTALL_JCO: &str = "npm install --save-dev --save-exact @bytecodealliance/jco@1.42.0";
+const ENTRY: &str = include_str!("entry.js");
+/// The import in `entry.js` that stands for the policy.
+const PLACEHOLDER: &str = "\"POLICY\"";
+const WORLD: &str = "package headwater:javascript;
+world javascript {
+  include headwater:policy/policy@0.3.0;
+  export headwater:context/inputs@0.1.0;
+  export headwater:exceptions/exceptions@0.1.0;
+}";
+const WIT: [(&str, &str); 4] = [
+    ("world.wit", WORLD),
+    ("deps/policy.wit", include_str!("../wit/0.3.0/policy.wit")),
+    ("deps/context.wit", include_str!("../wit/context/context.wit")),
+    ("deps/exceptions.wit", include_str!("../wit/exceptions/exceptions.wit")),
+];
+
+/// An npm package or a single module that implements a policy.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct JavaScriptPolicy {
+    /// The default location of the component.
+    pub out: PathBuf,
+    /// `headwater.fuel` in its `package.json`, as JSON.
+    pub fuel: Option<String>,
+    module: PathBuf,
+    /// The directory of its `package.json`.
+    package: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    main: PathBuf,
+    #[serde(default)]
+    headwater: Settings,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    fuel: Option<serde_json::Value>,
+}
+
+impl JavaScriptPolicy {
+    /// Recognizes a source file, or a directory with a `package.json` and no `Cargo.toml`.
+    pub fn find(source: &Path) -> Result<Option<JavaScriptPolicy>> {
+        if !source.is_dir() {
+            let is_module = source.extension().is_some_and(|it| EXTENSIONS.iter().any(|known| it == *known));
+            let (out, module) = (source.with_extension("wasm"), source.to_owned());
+            return Ok(is_module.then_some(JavaScriptPolicy { out, fuel: None, module, package: None }));
+        }
+        let file = source.join("package.json");
+        if !file.exists() || source.join("Cargo.toml").exists() {
+            return Ok(None);
+        }
+        let text = fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+        let package: Package = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .with_context(|| format!("{} does not describe a policy", file.display()))?;
+        let name = package.name.rsplit('/').next().unwrap_or_default();
+        Ok(Some(JavaScriptPolicy {
+            out: source.join(format!("{name}.wasm")),
+            fuel: package.headwater.fuel.map(|fuel| fuel.to_string()),
+            module: source.join(package.main),
+            package: Some(source.to_owned()),
+        }))
+    }
+
+    /// Checks the types of a package that has a `tsconfig.json`, and returns the component.
+    pub fn build(&self) -> Result<Vec<u8>> {
+        let module =
+            self.module.canonicalize().with_context(|| format!("cannot read {}", self.module.display()))?;
+        let folder = module.parent().context("the module is not in a directory")?;
+        let name = module.file_name().and_then(|name| name.to_str()).context("the file name is not UTF-8")?;
+        Command::new("node").arg("--version").output().context(
+            "cannot run `node`: building a JavaScript policy needs Node.js 20.19 or later, with npm \
+             (https://nodejs.org)",
+        )?;
+        let Some(jco) = installed(folder, "jco") else {
+            match &self.package {
+                Some(package) => bail!(
+                    "jco is not installed: run `npm install` in {}. If package.json does not list jco, run \
+                     `{INSTALL_JCO}`",
+                    package.canonicalize()?.display()
+                ),
+                None => bail!("jco is not installed: run `{INSTALL_JCO}` in {}", folder.display()),
+            }
+        };
+        if let Some(package) = self.package.as_ref().filter(|package| package.join("tsconfig.json").exists())
+            && let Some(tsc) = installed(folder, "tsc")
+        {
+            run(Command::new(tsc).arg("--noEmit").current_dir(package)).context("the type check failed")?;
+        }
+        // Next to the module, so that the component contains no absolute path.
+        let scratch = folder.join(format!(".headwater-build-{}", std::process::id()));
+        let component = componentize(&jco, &scratch, name);
+        let _ = fs::remove_dir_all(&scratch);
+        component.with_context(|| format!("cannot build {}", self.module.display()))
+    }
+}
+
+/// Finds the program of an npm package, in the directories that Node searches for imports.
+fn installed(folder: &Path, program: &str) -> Option<PathBuf> {
+    folder.ancestors().map(|folder| folder.join("node_modules/.bin").join(program)).find(|path| path.exists())
+}
+
+/// Builds the file `module` in the parent of `scratch`.
+fn componentize(jco: &Path, scratch: &Path, module: &str) -> Result<Vec<u8>> {
+    fs::create_dir_all(scratch.join("wit/deps"))
+        .with_context(|| format!("cannot create {}", scratch.display()))?;
+    for (path, text) in WIT {
+        fs::write(scratch.join("wit").join(path), text)?;
+    }
+    let import = serde_json::to_string(&format!("../{module}"))?;
+    // As TypeScript, because jco then bundles it and honours tsconfig.json.
+    fs::write(scratch.join("entry.ts"), ENTRY.replace(PLACEHOLDER, &import))?;
+    run(Command::new(jco)
+        .args(["componentize", "entry.ts", "--wit", "wit", "--out", "policy.wasm", "--backend", "qjs"])
+        .args(["--backend-qjs-stub-wasi", "--backend-qjs-disable-async"])
+        .current_dir(scratch))?;
+    Ok(fs::read(scratch.join("policy.wasm"))?)
+}
+
+/// Runs a tool. The error is its output up to the stack trace.
+fn run(command: &mut Command) -> Result<()> {
+    let program = command.get_program().display().to_string();
+    let output = command.env("NO_COLOR", "1").output().with_context(|| format!("cannot run {program}"))?;
+    let text = [String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr)].concat();
+    let is_trace = |line: &str| line.starts_with("    at ") || line == "] {";
+    let message = Vec::from_iter(text.lines().take_while(|line| !is_trace(line))).join("\n");
+    let message = message.replace("(jco componentizeCommand) ", "").replace("[Error: : ", "");
+    ensure!(output.status.success(), "{program}: {}\n{}", output.status, message.trim());
+    Ok(())
+}

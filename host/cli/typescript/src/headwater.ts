@@ -1,0 +1,252 @@
+// The Headwater policy SDK. The types at the top are its reference. The rest adapts them to the WIT interfaces.
+
+/** A policy. Its functions must depend only on their arguments: there is no I/O, clock or randomness. */
+export interface Policy<Config> {
+  name: string
+  version: string
+  /** One sentence. */
+  summary: string
+  /** Optional inputs. Each one makes calls slower. */
+  needs?: { labels?: boolean; load?: boolean; traffic?: boolean; request?: boolean }
+  /** The request headers that `route` reads, in lower case. Requires `needs.request`. */
+  headers?: string[]
+  /** Parses the text of `--config`, which is empty by default. Throw to reject it. Runs before each placement. */
+  configure: (text: string) => Config
+  /** Names a stream's group: whole segments at the start of its name. The host keeps a group on one node. */
+  group?: (name: string, config: Config) => string | undefined
+  /** Chooses the owner of a stream, or of its whole group. */
+  place: (input: Placement, config: Config) => Verdict
+  /** Decides where a request goes. The default is `toOwner`. */
+  route?: (input: Routing, config: Config) => Decision
+  /** Says what the configuration cannot do on these nodes. The operator sees this when activating it. */
+  warnings?: (nodes: Pick<Candidate, "id" | "slots" | "labels">[], config: Config) => string[]
+}
+
+/** A stream that needs an owner. */
+export interface Placement {
+  /** The percent-encoded URL path. */
+  name: string
+  contentType: string
+  /** `check` asks whether the only candidate may serve the stream. Anything but a refusal permits that. */
+  trigger: "first-use" | "failover" | "revival" | "drain" | "shutdown" | "rebalance" | "check"
+  /** The node that asks. It need not be a candidate. */
+  proposer: { id: number; labels: Labels }
+  /** The current or last owner. */
+  previous?: number
+  /** The nodes that can take the stream, sorted by id. Never empty. */
+  candidates: Candidate[]
+  /** Present if the policy has `group` or `needs.traffic`. */
+  context?: Context
+}
+
+/** Empty without `needs.labels`. */
+export type Labels = Partial<Record<string, string>>
+
+export interface Candidate {
+  id: number
+  /** Capacity weight, at least 1. */
+  slots: number
+  /** Streams placed or open on the node. */
+  assigned: number
+  labels: Labels
+  /** The latest report, with `needs.load`. Appends and bytes are per second. */
+  load?: { appends: number; bytes: number; open: number; memory: number; placedSince: number }
+}
+
+export interface Context {
+  /** The request that causes a first use. */
+  cause: "read" | "write" | "unknown"
+  /** The stream's traffic, with `needs.traffic`, in a drain or rebalance. */
+  traffic?: Traffic
+  /** The stream's group. `home` is the node with most of its streams. */
+  group?: { prefix: string; streams: number; home?: number; traffic?: Traffic }
+  /** All live nodes. `groups` and `load` leave out this stream and its group. */
+  nodes: { id: number; labels: Labels; groups: number; load?: Rates }[]
+}
+
+export interface Traffic {
+  total: Rates
+  /** By the node that clients sent it to. */
+  via: { node: number; rates: Rates }[]
+}
+
+/** Appends and bytes per second, and live readers. */
+export interface Rates {
+  appends: number
+  bytes: number
+  readers: number
+}
+
+/**
+ * Without a `node`, the candidate with the fewest streams per slot is chosen. After a refusal, clients get 503 with
+ * its text. `headwater explain` shows the reason.
+ */
+export type Verdict = { node?: number; reason: string } | { refuse: string }
+
+/** A request, with this node's view of the stream, which may be stale. */
+export interface Routing {
+  here: number
+  operation: "create" | "append" | "read" | "tail" | "inspect" | "delete"
+  state: "unregistered" | "unplaced" | "placed" | "opened" | "transferring" | "closed"
+  /** The owner, or the target of a transfer. */
+  owner?: number
+  /** Present with `needs.request`. An IPv6 `client` is written in full, as in `fd00:0:0:0:0:0:0:1`. */
+  request?: { path: string; host: string; client?: string; headers: Partial<Record<string, string>> }
+}
+
+/** `address` is one of the node's named addresses. */
+export type Decision =
+  "here" | { redirect: number; address?: string } | { forward: number } | { reject: 403 | 429 | 503; reason: string }
+
+/** Redirects to the owner, and serves the request here if there is none. */
+export function toOwner({ here, owner }: Routing): Decision {
+  return owner === undefined || owner === here ? "here" : { redirect: owner }
+}
+
+/** A stable, well-mixed 32-bit hash. Use it in place of random numbers. */
+export function hash(text: string, seed = 0): number {
+  let state = seed ^ 0x811c9dc5
+  for (let i = 0; i < text.length; i++) state = Math.imul(state ^ text.charCodeAt(i), 0x01000193)
+  state = Math.imul(state ^ (state >>> 16), 0x85ebca6b)
+  state = Math.imul(state ^ (state >>> 13), 0xc2b2ae35)
+  return (state ^ (state >>> 16)) >>> 0
+}
+
+/** Returns the interfaces of the component. Make the result the default export of the package's `main`. */
+export function definePolicy<Config>(policy: Policy<Config>) {
+  const { name, version, summary, needs = {}, headers = [], configure, group, place, route = toOwner } = policy
+  let config: Config
+  let context: Context | undefined
+
+  function routeRequest(node: bigint, operation: Routing["operation"], ownership: WitOwnership, given?: WitRequest) {
+    const { tag: state, val } = ownership
+    const owner = state === "closed" ? undefined : maybe(typeof val === "object" ? val.target : val, Number)
+    const request = maybe(given, liftRequest)
+    return lowerDecision(route({ here: Number(node), operation, state, owner, request }, config))
+  }
+
+  return {
+    about: { describe: () => ({ name, version, summary, needs }) },
+    configuration: {
+      prepare(text: string) {
+        configure(text)
+        const fields = { path: true, host: true, client: true }
+        return { data: encode(text), usesRequest: needs.request ?? false, fields, headers }
+      },
+      load(data: Uint8Array) {
+        config = configure(decode(data))
+      },
+    },
+    inputs: {
+      wants: () => ({ traffic: needs.traffic ?? false, groups: group !== undefined }),
+      groupOf: (stream: string) => group?.(stream, config),
+      setContext(given: Wit<Context>) {
+        context = liftContext(given)
+      },
+      warnings(given: Wit<Candidate>[]) {
+        const nodes = given.map(({ id, slots, labels }) => ({ id: Number(id), slots, labels: liftLabels(labels) }))
+        return policy.warnings?.(nodes, config) ?? []
+      },
+    },
+    placement: {
+      place(subject: WitSubject, nodes: Wit<Candidate>[]) {
+        const { name, contentType, trigger } = subject
+        const proposer = { id: Number(subject.proposer), labels: liftLabels(subject.proposerLabels) }
+        const [previous, candidates] = [maybe(subject.previous, Number), nodes.map(liftCandidate)]
+        return lowerVerdict(place({ name, contentType, trigger, proposer, previous, candidates, context }, config))
+      },
+    },
+    routing: { route: routeRequest, routeRequest },
+  }
+}
+
+/** A record as the bindings pass it: labels are a list, and 64-bit integers are bigints. */
+type Wit<T> = { [K in keyof T]: K extends "labels" ? WitLabels : K extends Integer ? bigint : Wit<T[K]> }
+type Integer = "id" | "node" | "home" | "previous" | "assigned" | "streams" | "groups"
+type WitLabels = { key: string; value: string }[]
+type WitSubject = Wit<Omit<Placement, "proposer" | "candidates">> & { proposer: bigint; proposerLabels: WitLabels }
+
+interface WitOwnership {
+  tag: Routing["state"]
+  val?: bigint | { target: bigint }
+}
+
+interface WitRequest {
+  path: string
+  host: string
+  client?: { tag: "v4"; val: number } | { tag: "v6"; val: [bigint, bigint] }
+  headers: { name: string; value: string }[]
+}
+
+function maybe<T, U>(value: T | null | undefined, convert: (value: T) => U): U | undefined {
+  return value === null || value === undefined ? undefined : convert(value)
+}
+
+function liftLabels(list: WitLabels): Labels {
+  const labels = Object.create(null) as Labels
+  for (const { key, value } of list) labels[key] = value
+  return labels
+}
+
+function liftCandidate({ id, slots, assigned, labels, load }: Wit<Candidate>): Candidate {
+  return { id: Number(id), slots, assigned: Number(assigned), labels: liftLabels(labels), load: maybe(load, liftLoad) }
+}
+
+function liftLoad<T extends object>(load: T): T {
+  return Object.fromEntries(Object.entries(load).map(([key, value]) => [key, Number(value)])) as T
+}
+
+function liftContext({ cause, traffic, group, nodes }: Wit<Context>): Context {
+  return {
+    cause,
+    traffic: maybe(traffic, liftTraffic),
+    group: maybe(group, ({ prefix, streams, home, traffic }) => {
+      return { prefix, streams: Number(streams), home: maybe(home, Number), traffic: maybe(traffic, liftTraffic) }
+    }),
+    nodes: nodes.map(({ id, labels, groups, load }) => {
+      return { id: Number(id), labels: liftLabels(labels), groups: Number(groups), load: load ?? undefined }
+    }),
+  }
+}
+
+function liftTraffic({ total, via }: Wit<Traffic>): Traffic {
+  return { total, via: via.map(({ node, rates }) => ({ node: Number(node), rates })) }
+}
+
+function liftRequest({ path, host, client, headers }: WitRequest): Routing["request"] {
+  const address = maybe(client, ({ tag, val }) =>
+    tag === "v4"
+      ? [24, 16, 8, 0].map((bits) => (val >>> bits) & 255).join(".")
+      : val.flatMap((half) => [48n, 32n, 16n, 0n].map((bits) => ((half >> bits) & 0xffffn).toString(16))).join(":"),
+  )
+  return { path, host, client: address, headers: Object.fromEntries(headers.map(({ name, value }) => [name, value])) }
+}
+
+function lowerVerdict(verdict: Verdict) {
+  if ("refuse" in verdict) return { choice: { tag: "refuse" }, reason: verdict.refuse }
+  const { node, reason } = verdict
+  return { choice: node === undefined ? { tag: "no-preference" } : { tag: "node", val: BigInt(node) }, reason }
+}
+
+function lowerDecision(decision: Decision) {
+  if (decision === "here") return { tag: "serve-here" }
+  if ("forward" in decision) return { tag: "forward", val: BigInt(decision.forward) }
+  if ("reject" in decision) {
+    const status = { 403: "forbidden", 429: "too-many-requests", 503: "unavailable" }[decision.reject]
+    return { tag: "reject", val: { status, reason: decision.reason } }
+  }
+  const [node, name] = [BigInt(decision.redirect), decision.address]
+  return name === undefined ? { tag: "redirect", val: node } : { tag: "redirect-to", val: { node, name } }
+}
+
+// The configuration travels as UTF-16, because QuickJS has no TextDecoder.
+function encode(text: string): Uint8Array {
+  return new Uint8Array(Uint16Array.from({ length: text.length }, (_, i) => text.charCodeAt(i)).buffer)
+}
+
+function decode(data: Uint8Array): string {
+  const units = new Uint16Array(data.buffer, data.byteOffset, data.length / 2)
+  let text = ""
+  for (let i = 0; i < units.length; i += 1024) text += String.fromCharCode(...units.subarray(i, i + 1024))
+  return text
+}

@@ -1,0 +1,136 @@
+//! Builds policies with `jco`. Compiling one takes seconds, so a single component serves all cases.
+
+use anyhow::{Context, Result, ensure};
+use headwater_harness::{eventually, placed_stream, run};
+use headwater_policy::scenario::Suite;
+use headwater_policy::{Loaded, check};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
+/// What `npm install` creates from the template's lock file.
+const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/cli/typescript/node_modules");
+
+/// Replaces `place` in the template's definition.
+const ADDITIONS: &str = r#"
+  place(input, config) {
+    const { name, context } = input
+    if (name === "/throw") throw new RangeError("no room for café")
+    if (name === "/random") return { reason: String(Math.random()) }
+    if (name === "/date") return { reason: new Date().toISOString() }
+    while (name === "/loop") hash(name)
+    if (name === "/rooms/echo/1") {
+      return { reason: JSON.stringify([context?.cause, context?.group, context?.nodes.map((node) => node.labels)]) }
+    }
+    return place(input, config)
+  },
+})"#;
+
+/// Returns the output of a command that exits with `code`.
+fn output(command: &mut Command, code: i32) -> Result<String> {
+    let output = command.output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{command:?}: {text}");
+    Ok(text)
+}
+
+fn build(project: &Path) -> Command {
+    let mut command = Command::new(BINARY);
+    command.args(["policy", "build"]).current_dir(project);
+    command
+}
+
+fn new_project(parent: &Path) -> Result<PathBuf> {
+    let new = ["policy", "new", "rooms", "--language", "typescript"];
+    output(Command::new(BINARY).args(new).current_dir(parent), 0)?;
+    Ok(parent.join("rooms"))
+}
+
+fn replace(file: &Path, from: &str, to: &str) -> Result<()> {
+    let text = fs::read_to_string(file)?;
+    ensure!(text.contains(from), "{} lacks {from}", file.display());
+    Ok(fs::write(file, text.replace(from, to))?)
+}
+
+/// What `policy check --nodes 30` and `policy test` do. In this process they share one compilation.
+fn check_offline(project: &Path) -> Result<()> {
+    let component = fs::read(project.join("rooms.wasm"))?;
+    check(&component, 30)?;
+    let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
+    let outcomes = suite.run(&Loaded::new(&component)?.trial(&suite.config())?)?;
+    ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
+    Ok(())
+}
+
+#[test]
+fn the_template_builds_and_places_streams() -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    let project = new_project(temporary.path())?;
+    std::os::unix::fs::symlink(NODE_MODULES, project.join("node_modules"))?;
+    let unit_tests = output(Command::new("npm").arg("test").current_dir(&project), 0)?;
+    ensure!(unit_tests.contains("pass 4"), "{unit_tests}");
+    replace(&project.join("src/policy.ts"), "\n  place,\n})", ADDITIONS)?;
+    output(&mut build(&project), 0)?;
+    std::thread::scope(|scope| {
+        let offline = scope.spawn(|| check_offline(&project));
+        run(decide_on_nodes(&project));
+        offline.join().ok().context("the offline checks panicked")?
+    })
+}
+
+async fn decide_on_nodes(project: &Path) -> Result<()> {
+    let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
+    let node = cluster.node(1);
+    node.admin().set_node(2, &serde_json::json!({ "labels": { "zone": "eu" } })).await?;
+    let [component, config] =
+        ["rooms.wasm", "zone.json"].map(|name| project.join(name).display().to_string());
+    fs::write(&config, r#"{ "zone": "eu" }"#)?;
+
+    let untrusted = node.try_command(&["policy", "push", &component, "--name", "rooms"]).await?;
+    ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
+    node.command(&["policy", "push", &component, "--name", "rooms", "--trusted"]).await?;
+    eventually("the activation", || async {
+        node.command(&["policy", "activate", "rooms", "--config", &config]).await
+    })
+    .await?;
+
+    for stream in ["/rooms/a/chat", "/rooms/a/presence", "/rooms/b/chat", "/rooms/c/chat"] {
+        ensure!(placed_stream(&cluster, node, stream).await? == 2, "{stream} is outside the zone");
+    }
+    for (stream, reason) in [
+        ("/rooms/d/chat", "room /rooms/d in zone eu"),
+        ("/rooms/echo/1", r#"["write",{"prefix":"/rooms/echo","streams":0},[{},{"zone":"eu"}]]"#),
+        ("/throw", "uncaught exception in place: RangeError: no room for café"),
+        ("/random", "Math.random() is unavailable"),
+        ("/date", "new Date() is unavailable"),
+        ("/loop", "--fuel` (now 16, at most 64)"),
+    ] {
+        placed_stream(&cluster, node, stream).await?;
+        let explained = cluster.node(2).command(&["explain", stream]).await?;
+        ensure!(explained.contains(reason), "{explained}");
+    }
+    let log = node.command(&["policy", "log", "--failures"]).await?;
+    ensure!(log.contains("no room for café") && log.contains("`place` needs more than"), "{log}");
+    cluster.same_state().await?;
+    Ok(())
+}
+
+#[test]
+fn build_errors_name_the_remedy() -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    let project = new_project(temporary.path())?;
+    let fails = |command: &mut Command, expected: &str| -> Result<()> {
+        let error = output(command, 1)?;
+        ensure!(error.contains(expected), "{error}");
+        Ok(())
+    };
+    fails(build(&project).env("PATH", temporary.path()), "needs Node.js")?;
+    fails(&mut build(&project), "run `npm install` in")?;
+
+    std::os::unix::fs::symlink(NODE_MODULES, project.join("node_modules"))?;
+    fs::write(project.join("empty.js"), "export const other = 1")?;
+    fails(build(&project).arg("empty.js"), "does not export configuration.prepare")?;
+    replace(&project.join("package.json"), "\"fuel\": 16", "\"fuel\": 65")?;
+    fails(&mut build(&project), "from 1 to 64")
+}
