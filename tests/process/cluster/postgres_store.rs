@@ -12,6 +12,7 @@ use headwater_store::{Store, StoreError};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode};
 use std::fs;
+use std::sync::Arc;
 
 const CLIENTS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'headwater'";
 
@@ -148,7 +149,11 @@ fn access_errors_name_the_cause_and_the_remedy() {
         store.claim_cluster(7).await?;
         // A new database would not bring back the WALs of a recorded store.
         let lost = WalStore { id: 1, url: url.replace("/headwater?", "/absent?") };
-        let error = store.wal_store(Some(&lost)).await.err().context("the WAL store was opened")?.to_string();
+        let opener =
+            |url: &str| Store::open_with(url, Env::real(), [("PGPASSWORD".to_owned(), PASSWORD.to_owned())]);
+        let reader = store.with_opener(Arc::new(opener));
+        let error =
+            reader.wal_store(Some(&lost)).await.err().context("the WAL store was opened")?.to_string();
         ensure!(error.contains("does not exist") && !error.contains("create the database"), "{error}");
         ensure!(error.matches("the store failed to").count() == 1, "{error}");
 

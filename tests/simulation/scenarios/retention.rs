@@ -2,7 +2,7 @@
 
 use super::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
 use super::scenario;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, machine};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, Response, eventually};
 use headwater_metadata::Position;
@@ -130,6 +130,7 @@ fn an_application_trims_uncommitted_data_through_any_node() {
         retry(client.post(url(next(owner), &format!("{stream}/__ds/trim?before={end}"))))
             .await?
             .expect(204)?;
+        cluster.erase(&machine(owner));
         cluster.rebuild().await?;
         cluster.expect_content(stream, "").await?;
         cluster.expect_content("/fork", "first,").await
