@@ -28,7 +28,7 @@ async fn propose(controller: &Controller, load: Load) {
 pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
     streams.measure();
     loop {
-        controller.env.clock.sleep(INTERVAL).await;
+        controller.env.clock.sleep(streams.until_next_sample(INTERVAL)).await;
         let load = Load { memory: memory(&controller.env), ..streams.measure() };
         if controller.metadata.view().reported(me).is_some_and(|reported| !has_changed(reported, &load)) {
             continue;

@@ -128,6 +128,17 @@ impl Upload {
         }
     }
 
+    /// The length of an unread or buffered body, or 0 if it is unknown or above the limit.
+    pub fn announced_length(&self) -> u64 {
+        match &self.place {
+            State::Wire(incoming) => {
+                incoming.size_hint().exact().filter(|it| *it <= MAX_BODY as u64).unwrap_or(0)
+            }
+            State::Received(bytes) | State::Memory(bytes, _) => bytes.len() as u64,
+            State::Gone => 0,
+        }
+    }
+
     /// Rejects an announced length above `limit` without asking the client for the body.
     fn check_length(&self, limit: usize) -> Result<(), UploadError> {
         match &self.place {

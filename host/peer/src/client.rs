@@ -3,10 +3,12 @@
 use crate::page::{Page, PageError, PageRequest};
 use crate::rpc::{self, Rpc};
 use crate::{
-    BalanceReport, ClusterPeers, Excerpt, ExcerptRequest, ForwardBody, NodeReport, PeerService, Peers,
+    BalanceReport, ClusterPeers, ClusterTraffic, Excerpt, ExcerptRequest, ForwardBody, NodeReport,
+    PeerService, Peers, TrafficCounters,
 };
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, Env};
+use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, Interest, NodeId, Position, StreamId, Tails};
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
@@ -98,6 +100,23 @@ impl PeerClient {
             .flatten()
             .flatten()
             .collect()
+    }
+
+    /// The traffic of all streams. Below cluster version 16, no node is asked and all are missing.
+    pub fn traffic(&self) -> BoxFuture<'_, ClusterTraffic> {
+        Box::pin(async {
+            let mut reports = PerNode::new();
+            if self.metadata.view().version() >= V16 {
+                reports = self.broadcast(Rpc::Flows, || self.local.flows()).await;
+            }
+            let view = self.metadata.view();
+            self.env.blocking(move || ClusterTraffic::combine(&view, reports)).await
+        })
+    }
+
+    /// See [`PeerService::traffic_history`]. For other nodes only, from cluster version 16.
+    pub async fn traffic_history(&self, node: NodeId) -> Result<Vec<(Duration, TrafficCounters)>, RpcError> {
+        self.call(node, Rpc::TrafficHistory, async { None }).await
     }
 
     /// See [`PeerService::tail`].

@@ -13,6 +13,7 @@ mod report;
 mod rpc;
 mod service;
 mod store_check;
+mod traffic;
 mod watermark;
 
 pub use balance::{AutoReport, BalanceReport, StreamSample};
@@ -23,4 +24,5 @@ pub use peers::{ClusterPeers, ForwardBody, Peers};
 pub use report::{Finding, NodeReport, TrafficCounters};
 pub use service::{PeerService, register};
 pub use store_check::{StoreComparison, StoreMatch, compare_store};
+pub use traffic::{ClusterTraffic, forwarded_appends, owner_of};
 pub use watermark::Watermarks;

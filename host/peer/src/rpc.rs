@@ -27,6 +27,8 @@ const REPORT: &str = "/report";
 const EXCERPT: &str = "/excerpt";
 const PAGE: &str = "/page";
 const COMPARE_STORE: &str = "/compare-store";
+const FLOWS: &str = "/flows";
+const TRAFFIC_HISTORY: &str = "/traffic-history";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +65,10 @@ pub(crate) enum Rpc {
     Page,
     /// Looks for the store marker in the body.
     CompareStore,
+    /// Gets the node's part of each stream's traffic. From cluster version 16.
+    Flows,
+    /// Gets the node's recent request counters. From cluster version 16.
+    TrafficHistory,
 }
 
 impl Rpc {
@@ -91,6 +97,8 @@ impl Rpc {
             EXCERPT => Some(Rpc::Excerpt),
             PAGE => Some(Rpc::Page),
             COMPARE_STORE => Some(Rpc::CompareStore),
+            FLOWS => Some(Rpc::Flows),
+            TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
             _ => None,
         }
     }
@@ -113,6 +121,8 @@ impl Rpc {
             Rpc::Excerpt => EXCERPT.to_owned(),
             Rpc::Page => PAGE.to_owned(),
             Rpc::CompareStore => COMPARE_STORE.to_owned(),
+            Rpc::Flows => FLOWS.to_owned(),
+            Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
         }
     }
 }
@@ -180,6 +190,8 @@ mod tests {
             (Rpc::Excerpt, "/excerpt"),
             (Rpc::Page, "/page"),
             (Rpc::CompareStore, "/compare-store"),
+            (Rpc::Flows, "/flows"),
+            (Rpc::TrafficHistory, "/traffic-history"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

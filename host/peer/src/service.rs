@@ -2,17 +2,21 @@
 
 use crate::page::{Page, PageError, PageRequest};
 use crate::rpc::{Rpc, read_body, response, status, unsupported};
-use crate::{BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, StoreComparison, Watermarks};
+use crate::{
+    BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, StoreComparison, TrafficCounters,
+    Watermarks,
+};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
-use headwater_node_stream::StreamLoad;
+use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
 use headwater_policy::{Failure, Findings};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The local state that a node reports to its peers and to itself.
 pub trait PeerService: Send + Sync + 'static {
@@ -24,6 +28,10 @@ pub trait PeerService: Send + Sync + 'static {
     fn tail(&self, stream: StreamId) -> BoxFuture<'_, Option<Position>>;
     /// The busiest streams. `None` without a session.
     fn busiest(&self) -> Option<Vec<(StreamId, StreamLoad)>>;
+    /// This node's part of each stream's traffic. `None` without a session or with statistics off.
+    fn flows(&self) -> Option<Vec<(FlowKey, Flow)>>;
+    /// Recent request counters with their ages, oldest first. `None` while the node is starting.
+    fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>>;
     /// The shadow policy and its results.
     fn findings(&self) -> Option<(Digest, Findings)>;
     /// Recent failed policy calls.
@@ -67,6 +75,8 @@ async fn serve(
         Rpc::Settled => response(service.settled_since()),
         Rpc::Tail(stream) => response(service.tail(stream).await),
         Rpc::Busiest => response(service.busiest()),
+        Rpc::Flows => response(service.flows()),
+        Rpc::TrafficHistory => response(service.traffic_history()),
         Rpc::Findings => response(service.findings()),
         Rpc::Seen(index) => {
             watermarks.hear(index);

@@ -8,14 +8,15 @@ use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
 use headwater_node_peer::{
     BalanceReport, Excerpt, ExcerptRequest, NodeReport, Page, PageError, PageRequest, PeerService,
-    StoreComparison,
+    StoreComparison, TrafficCounters,
 };
-use headwater_node_stream::{StreamLoad, Streams};
+use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_policy::{Failure, Findings, Policies};
 use headwater_raft::Metadata;
 use headwater_store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub struct LocalService {
     pub policies: Arc<Policies>,
@@ -57,6 +58,14 @@ impl PeerService for LocalService {
 
     fn busiest(&self) -> Option<Vec<(StreamId, StreamLoad)>> {
         Some(self.streams.load_full()?.busiest())
+    }
+
+    fn flows(&self) -> Option<Vec<(FlowKey, Flow)>> {
+        self.streams.load_full()?.flows()
+    }
+
+    fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>> {
+        Some(self.diagnosis.as_ref()?.traffic_history())
     }
 
     fn findings(&self) -> Option<(Digest, Findings)> {

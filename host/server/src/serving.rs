@@ -173,6 +173,7 @@ async fn start_serving(
     let mut settings = crate::memory::stream_settings(parts.store.memory());
     settings.idle_close = parts.settings.storage.idle_close;
     settings.max_open = parts.settings.storage.max_open;
+    settings.traffic_stats = !parts.settings.telemetry.no_traffic_stats;
     let wal_store = parts.store.for_wal();
     settings.wal.interval = parts.settings.storage.wal_interval.unwrap_or(wal_store.default_wal_interval());
     if wal_store.is_database() || parts.store.own_wal_store().is_some() {

@@ -75,6 +75,7 @@ impl Options {
             run_bytes: self.run_bytes,
             uncommitted_bytes: self.uncommitted_bytes,
             tail_bytes: self.tail_bytes,
+            traffic_stats: true,
             wal: self.wal.into(),
         }
     }

@@ -11,6 +11,7 @@
 //! - `losses`: committed data that the store has lost
 //! - `age`: the timestamps that retention relies on
 //! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
+//! - `traffic`: rates per stream, for policies and `headwater top`
 //! - [`log`]: the interface to the replicated metadata
 
 mod age;
@@ -26,6 +27,7 @@ mod open;
 mod read;
 mod registry;
 mod settings;
+mod traffic;
 mod usage;
 mod write;
 
@@ -49,6 +51,8 @@ pub use read::freshness::Lease;
 pub use read::history::{HistoryError, Selection};
 #[doc(hidden)]
 pub use settings::Settings;
+#[doc(hidden)]
+pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
@@ -144,7 +148,8 @@ impl Streams {
     pub fn spawn(parts: Parts, settings: Settings) -> Streams {
         let Parts { log, store, cache, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
-        let registry = Arc::new(Registry::new(signal.clone()));
+        let traffic = traffic::Table::new(if settings.traffic_stats { traffic::TABLE_CAPACITY } else { 0 });
+        let registry = Arc::new(Registry::new(signal.clone(), traffic));
         let wal = Wal::spawn(store.for_wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
         let inner = Arc::new(Inner {

@@ -4,9 +4,10 @@
 //! requests them.
 
 use crate::Streams;
+use crate::traffic::Interval;
 use headwater_metadata::{Load, StreamId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// Number of busiest streams to track.
@@ -31,10 +32,9 @@ impl StreamLoad {
 /// The previous sample.
 #[derive(Default)]
 pub struct LoadSample {
-    at: Duration,
+    pub at: Duration,
     appends: u64,
     bytes: u64,
-    streams: BTreeMap<StreamId, (u64, u64)>,
     busiest: Vec<(StreamId, StreamLoad)>,
 }
 
@@ -42,38 +42,46 @@ impl Streams {
     /// Takes a sample and returns the rates since the previous one.
     pub fn measure(&self) -> Load {
         let inner = &self.inner;
-        let (now, counted) = (inner.env.clock.monotonic(), inner.counters.snapshot());
-        let open = inner.registry.all();
         let mut last = inner.load_sample.lock();
-        let millis = now.saturating_sub(last.at).as_millis().max(1);
-        let per_second = |new: u64, old: u64| {
-            u64::try_from(u128::from(new.saturating_sub(old)) * 1000 / millis).unwrap_or(u64::MAX)
-        };
-        let streams: BTreeMap<_, _> = open.iter().map(|it| (it.id, it.usage.totals())).collect();
-        let busy = streams.iter().map(|(id, (appends, bytes))| {
-            // Counters restart at zero when a stream is reopened.
-            let (old_appends, old_bytes) =
-                last.streams.get(id).filter(|old| old.0 <= *appends).copied().unwrap_or_default();
-            (
-                *id,
-                StreamLoad {
-                    appends: per_second(*appends, old_appends),
-                    bytes: per_second(*bytes, old_bytes),
-                },
-            )
-        });
-        let mut busiest: Vec<_> = busy.filter(|(_, busy)| busy.cost() > 0).collect();
-        busiest.sort_by_key(|(id, busy)| (std::cmp::Reverse(busy.cost()), *id));
-        busiest.truncate(MAX_TRACKED);
+        let (now, counted) = (inner.env.clock.monotonic(), inner.counters.snapshot());
+        let elapsed = now.saturating_sub(last.at);
+        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
+        let per_second = |count: u64| count.saturating_mul(1000) / millis;
+        let mut busiest = Vec::new();
+        if inner.settings.traffic_stats {
+            let interval = Interval::new(elapsed);
+            inner.registry.traffic.sample(interval);
+            inner.registry.for_each(|stream| {
+                let counts = stream.usage.meter.lock().sample(stream.usage.totals(), interval);
+                let load =
+                    StreamLoad { appends: per_second(counts.appends), bytes: per_second(counts.bytes) };
+                if load.cost() > 0 {
+                    busiest.push((stream.id, load));
+                }
+            });
+        }
+        let rank = |(id, load): &(StreamId, StreamLoad)| (Reverse(load.cost()), *id);
+        if busiest.len() > MAX_TRACKED {
+            busiest.select_nth_unstable_by_key(MAX_TRACKED, rank);
+            busiest = busiest[..MAX_TRACKED].to_vec();
+        }
+        busiest.sort_unstable_by_key(rank);
         let load = Load {
-            appends: per_second(counted.appends, last.appends),
-            bytes: per_second(counted.append_bytes, last.bytes),
-            open: open.len() as u64,
+            appends: per_second(counted.appends.saturating_sub(last.appends)),
+            bytes: per_second(counted.append_bytes.saturating_sub(last.bytes)),
+            open: inner.registry.len() as u64,
             memory: 0,
         };
-        *last =
-            LoadSample { at: now, appends: counted.appends, bytes: counted.append_bytes, streams, busiest };
+        *last = LoadSample { at: now, appends: counted.appends, bytes: counted.append_bytes, busiest };
         load
+    }
+
+    /// The time until the next multiple of `interval` in cluster time that is at least half of it away. Nodes
+    /// that sample together give a request the same weight, so that their rates can be subtracted.
+    #[doc(hidden)]
+    pub fn until_next_sample(&self, interval: Duration) -> Duration {
+        let late = Duration::from_millis((u128::from(self.inner.wall_ms()) % interval.as_millis()) as u64);
+        if late > interval / 2 { interval * 2 - late } else { interval - late }
     }
 
     /// The busiest streams of the last sample, in descending order.

@@ -5,6 +5,7 @@
 //! assign a position twice.
 
 use crate::open::{Ended, OpenStream, Phase};
+use crate::traffic::Table;
 use crate::write::schedule::CommitSignal;
 use crate::write::uncommitted::UncommittedEnds;
 use headwater_metadata::{StreamId, WalSeq};
@@ -27,11 +28,13 @@ pub struct Registry {
     signal: Arc<CommitSignal>,
     /// The streams with durable but uncommitted records.
     pub ahead: UncommittedEnds,
+    /// The traffic that the open streams do not count themselves.
+    pub traffic: Arc<Table>,
 }
 
 impl Registry {
     /// Creates an empty registry.
-    pub fn new(signal: Arc<CommitSignal>) -> Registry {
+    pub fn new(signal: Arc<CommitSignal>, traffic: Table) -> Registry {
         Registry {
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
             len: AtomicUsize::new(0),
@@ -39,6 +42,7 @@ impl Registry {
             dirty: Mutex::default(),
             signal,
             ahead: UncommittedEnds::default(),
+            traffic: Arc::new(traffic),
         }
     }
 
@@ -70,6 +74,11 @@ impl Registry {
             shard.remove(&stream.id);
             self.len.fetch_sub(1, Ordering::Relaxed);
             self.ahead.remove(stream);
+            // Its rates fade here while they rise on the next owner.
+            let (flow, counts) = stream.usage.meter.lock().read(stream.usage.totals());
+            if counts.appends > 0 || !flow.is_negligible() {
+                self.traffic.add((stream.id, None), flow, counts);
+            }
         }
     }
 
@@ -92,6 +101,13 @@ impl Registry {
             self.shards.iter().flat_map(|s| s.read().values().cloned().collect::<Vec<_>>()).collect();
         all.sort_by_key(|stream| stream.id);
         all
+    }
+
+    /// Visits all streams without copying the map. `visit` must be quick, and must not use the registry.
+    pub fn for_each(&self, mut visit: impl FnMut(&OpenStream)) {
+        for shard in &self.shards {
+            shard.read().values().for_each(|stream| visit(stream));
+        }
     }
 
     /// Notes that the stream has something to commit.
@@ -166,7 +182,7 @@ impl headwater_store::Sink for Registry {
             if stream.epoch == record.epoch {
                 stream.record_durable(record.end(), record.eof);
                 self.mark_dirty(&stream);
-                stream.usage.appended(record.size() as u64);
+                stream.usage.appended(record.bytes.len() as u64);
                 self.ahead.insert(&stream);
                 bytes += record.size() as u64;
             }

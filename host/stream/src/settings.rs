@@ -28,6 +28,8 @@ pub struct Settings {
     pub uncommitted_bytes: usize,
     /// Committed bytes that are kept in memory for readers near the tail.
     pub tail_bytes: u64,
+    /// Whether to keep rates per stream.
+    pub traffic_stats: bool,
     /// WAL settings.
     pub wal: WalSettings,
 }
@@ -45,6 +47,7 @@ impl Default for Settings {
             run_bytes: 4 << 20,
             uncommitted_bytes: MAX_UNCOMMITTED,
             tail_bytes: 64 << 20,
+            traffic_stats: true,
             wal: WalSettings::default(),
         }
     }

@@ -2,7 +2,9 @@
 //! touches renew the TTL.
 
 use crate::open::OpenStream;
+use crate::traffic::Meter;
 use headwater_env::Clock;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,6 +21,8 @@ pub struct Usage {
     undated: AtomicBool,
     appends: AtomicU64,
     bytes: AtomicU64,
+    /// The rates of `appends` and `bytes`. Appends do not lock it.
+    pub meter: Mutex<Meter>,
 }
 
 /// A guard that marks a stream as in use.
@@ -44,6 +48,7 @@ impl Usage {
             undated: AtomicBool::new(false),
             appends: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            meter: Mutex::default(),
         }
     }
 

@@ -6,12 +6,14 @@
 //! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `survey`: collects the reports of all nodes
 //! - `cluster_rules`: turns the reports and the metadata into problems. Pure
+//! - `history`: the node's recent request counters
 //! - `cached`: shares work between callers
 
 mod cached;
 mod cluster_rules;
 mod damage_rule;
 mod durations;
+pub mod history;
 mod node_rules;
 mod observe;
 mod survey;

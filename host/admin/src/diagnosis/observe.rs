@@ -3,6 +3,7 @@
 use super::cached::Cached;
 use super::damage_rule;
 use super::durations::{Condition, Durations, Onsets};
+use super::history::History;
 use super::node_rules::{self, Facts, PolicyFacts};
 use super::survey::{Revision, Survey};
 use super::wal_store_rule;
@@ -57,6 +58,7 @@ pub struct DiagnosisSources {
 pub struct Diagnosis {
     sources: DiagnosisSources,
     onsets: Mutex<Onsets>,
+    history: Mutex<History>,
     has_served: AtomicBool,
     policy_failure: Mutex<Option<PolicyFailure>>,
     store_test: Cached<(), ()>,
@@ -79,6 +81,7 @@ impl Diagnosis {
         Diagnosis {
             sources,
             onsets: Mutex::default(),
+            history: Mutex::default(),
             has_served: AtomicBool::new(false),
             policy_failure: Mutex::default(),
             store_test: Cached::new(STORE_TEST_INTERVAL),
@@ -111,6 +114,7 @@ impl Diagnosis {
         env.timeout(SAMPLE_INTERVAL, routing_switched).await;
         loop {
             self.durations();
+            self.history.lock().record(env.clock.monotonic(), || self.traffic());
             let (faults, since_ms) = (policies.faults(active.policy), env.now_ms());
             let replaced = metadata.wait_for(|view| view.active_policy().index != active.index);
             if env.timeout(SAMPLE_INTERVAL, replaced).await.is_some() {
@@ -233,6 +237,11 @@ impl Diagnosis {
                 || policies.routing_is_suspended()
                 || policies.activation_error(view).is_some(),
         }
+    }
+
+    /// The request counters of the last 15 minutes with their ages, oldest first.
+    pub fn traffic_history(&self) -> Vec<(Duration, TrafficCounters)> {
+        self.history.lock().by_age(self.sources.env.clock.monotonic())
     }
 
     fn traffic(&self) -> TrafficCounters {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use headwater_env::count;
 use headwater_metadata::{NodeId, Position, StreamId};
-use headwater_node_stream::{Body, Read, ReadFrom};
+use headwater_node_stream::{Body, CountedReader, Read, ReadFrom};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -124,6 +124,7 @@ pub struct Reader {
     feed: Option<watch::Receiver<Window>>,
     /// Whether it has reached a tail that was confirmed after it arrived.
     pub is_confirmed: bool,
+    _counted: Option<CountedReader>,
 }
 
 /// What follows a reader's position.
@@ -137,6 +138,7 @@ impl Reader {
     /// Adds a reader to a stream's audience.
     pub fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
         let (id, offsets) = (target.id, target.lineage.id());
+        let counted = shared.streams.load().as_deref().and_then(|streams| streams.count_reader(id));
         let mut streams = shared.audiences.streams.lock();
         let audience = streams.get(&(id, offsets)).and_then(Weak::upgrade).unwrap_or_else(|| {
             let audience = Arc::new(Audience {
@@ -152,7 +154,7 @@ impl Reader {
             audience
         });
         audience.readers.fetch_add(1, SeqCst);
-        Reader { audience, feed: None, is_confirmed: false }
+        Reader { audience, feed: None, is_confirmed: false, _counted: counted }
     }
 
     /// Reads what the stream has now, without waiting. `owner` is the node that routing chose.

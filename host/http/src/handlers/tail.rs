@@ -131,6 +131,8 @@ impl Handler<'_> {
     ) -> Result<Response<Body>, Failure> {
         count(&self.shared.counters.long_polls);
         let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
+        // A `Reader` counts itself.
+        let _counted = matches!(origin, Origin::Local).then(|| self.streams.count_reader(target.id));
         let mut read = self.first(&mut origin, from, READ, target).await?;
         if read.is_empty() && !read.eof {
             let mut stop = self.shared.stop.subscribe();

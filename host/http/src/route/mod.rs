@@ -55,11 +55,12 @@ impl Router<'_> {
             let view = self.input.view(self.upload.deadline()).await?;
             let stream = view.stream_by_name(self.head.uri.path());
             let target = stream.map(|stream| Target::of(&view, stream));
+            let id = stream.map(|stream| stream.id);
             let (route, facts) = self.inspect(&view, stream)?;
             match attempts.next_step(facts) {
                 Step::CatchUp => boxed(|| self.catch_up()).await?,
                 Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
-                Step::Send(node) => return boxed(|| self.send(&view, route, node)).await,
+                Step::Send(node) => return boxed(|| self.send(&view, route, id, node)).await,
                 Step::Serve => {
                     let owner = match self.serve(&view, facts.needs_placement, target.as_ref()).await {
                         Ok(response) => return self.release(Ok(response), target.as_ref()).await,
@@ -81,7 +82,7 @@ impl Router<'_> {
                             // The policy has not yet chosen how to reach this owner.
                             let view = self.input.view(self.upload.deadline()).await?;
                             let route = self.input.route(&view, facts.operation, Ownership::Opened(node))?;
-                            return boxed(|| self.send(&view, route, node)).await;
+                            return boxed(|| self.send(&view, route, id, node)).await;
                         }
                     }
                 }

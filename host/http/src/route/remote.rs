@@ -12,7 +12,7 @@ use crate::spelling;
 use crate::upload::Upload;
 use headwater_env::{add, boxed, count};
 use headwater_metadata::version::{V15, V16};
-use headwater_metadata::{NodeId, View};
+use headwater_metadata::{NodeId, StreamId, View};
 use headwater_node_protocol::headers;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
 use http::{HeaderMap, HeaderName, Response, header};
@@ -26,6 +26,7 @@ impl Router<'_> {
         &mut self,
         view: &View,
         route: Route,
+        stream: Option<StreamId>,
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
         let counters = &self.shared.counters;
@@ -50,6 +51,7 @@ impl Router<'_> {
         let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
         let announced = self.shared.watermarks.tell(env, peers, owner, view.index()).await;
         add(&counters.told_first, u64::from(announced));
+        let length = self.upload.announced_length();
         let policy = self.placed_by.or(route.policy);
         let address = self.redirect_address(view, &route.action, owner);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
@@ -66,16 +68,31 @@ impl Router<'_> {
             self.observation.handling = Handling::Forwarded;
             add(&counters.forwards_for_safety, u64::from(address.is_some()));
             let mut response = match is_live {
-                true => boxed(|| self.forward_live(view, owner)).await?,
+                true => boxed(|| self.forward_live(view, stream, owner)).await?,
                 false => self.forward(view, owner).await?,
             };
+            if !is_live && response.status().is_success() {
+                self.count_sent(stream, owner, length);
+            }
             redirect::explain(&mut response, owner, policy);
             return Ok(response);
         };
         count(&counters.redirects);
         self.observation.handling = Handling::Redirected;
+        self.count_sent(stream, owner, length);
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// The owner counts what it serves, but only this node knows that the client came here.
+    fn count_sent(&self, stream: Option<StreamId>, owner: NodeId, length: u64) {
+        let streams = self.shared.streams.load();
+        let (Some(stream), Some(streams)) = (stream, streams.as_deref()) else { return };
+        match self.request.operation {
+            Operation::Append => streams.count_sent_append(stream, owner, length),
+            Operation::Tail => streams.count_sent_read(stream, owner),
+            _ => {}
+        }
     }
 
     async fn forward(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
@@ -85,12 +102,18 @@ impl Router<'_> {
         forward::forward(self.shared, owner, self.head, self.upload, self.id, client, span).await
     }
 
-    async fn forward_live(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
+    async fn forward_live(
+        &mut self,
+        view: &View,
+        stream: Option<StreamId>,
+        owner: NodeId,
+    ) -> Result<Response<Body>, Problem> {
         let mut stop = self.shared.stop.subscribe();
         let response = async {
             if let Some(response) = self.relay(view, owner).await {
                 return response;
             }
+            self.count_sent(stream, owner, 0);
             // Counts a long-poll. An SSE response counts itself from its headers on.
             let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
             self.forward(view, owner).await

@@ -191,6 +191,9 @@ pub struct TelemetryFlags {
     /// Share of requests to trace, from 0 to 1. A request with a traceparent header follows its sampled flag.
     #[arg(long, env = "HEADWATER_OTLP_SAMPLE_RATIO", value_name = "RATIO", default_value = "1", value_parser = ratio)]
     pub otlp_sample_ratio: f64,
+    /// Keep no rates per stream. `headwater top` and policies then lack this node's part of the traffic.
+    #[arg(long, env = "HEADWATER_NO_TRAFFIC_STATS", value_parser = clap::builder::FalseyValueParser::new())]
+    pub no_traffic_stats: bool,
 }
 
 /// Memory and lifetime of the process.
