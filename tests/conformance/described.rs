@@ -532,6 +532,11 @@ fn admin_responses_match_the_document() {
         for name in ["subscriptions", "access", "problems", "traffic", "events", "shipped-policies"] {
             coverage.call(node, 200, "GET", &format!("/admin/{name}"), Value::Null).await?;
         }
+        for (status, path) in
+            [(200, "/admin/top"), (400, "/admin/top?limit=0"), (200, "/admin/traffic/history")]
+        {
+            coverage.call(node, status, "GET", path, Value::Null).await?;
+        }
         coverage.call(node, 400, "GET", "/admin/events?after=x", Value::Null).await?;
         coverage.call(node, 200, "GET", "/admin/upgrade", Value::Null).await?;
         coverage.call(node, 200, "POST", "/admin/upgrade/finalize", Value::Null).await?;
@@ -620,6 +625,9 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     ensure!(problem["detail"].to_string().contains("node 2 is unreachable"), "{problem}");
     let status = coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
     ensure!(status["cluster_version"] == 14 && status["nodes"][1]["error"].is_string(), "{status}");
+    for path in ["/admin/top", "/admin/traffic/history"] {
+        coverage.call(cluster.node(1), 409, "GET", path, Value::Null).await?;
+    }
     coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
     coverage.call(cluster.node(1), 409, "POST", "/admin/rebalance/auto", json!({ "enabled": true })).await?;
     let request = json!({ "prefixes": ["/"], "allow": ["read"] });

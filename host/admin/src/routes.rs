@@ -5,7 +5,7 @@ use crate::openapi::{self, NotFound};
 use crate::resources::{
     activation, balance, cluster, defaults, events, explain, health, metrics, nodes, pins, placements,
     policies, policy_failures, preview, problems, rebalance, removal, retention, role, shadow, shipped,
-    simulation, streams, subscriptions, tail, tokens, traffic, transfers, upgrade,
+    simulation, streams, subscriptions, tail, tokens, top, traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -23,6 +23,8 @@ pub fn table() -> RouteTable {
             routes!(role::get),
             routes!(problems::list),
             routes!(traffic::get),
+            routes!(traffic::history),
+            routes!(top::get),
             routes!(events::list),
             routes!(cluster::get),
             routes!(cluster::keep_state),

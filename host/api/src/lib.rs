@@ -36,6 +36,7 @@ mod string_enum;
 pub mod subscriptions;
 pub mod tail;
 pub mod tokens;
+pub mod top;
 pub mod traffic;
 pub mod transfers;
 pub mod upgrade;

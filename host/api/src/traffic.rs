@@ -32,3 +32,23 @@ pub struct NodeTraffic {
     /// Append requests that this node served, by latency bucket. The buckets are not cumulative.
     pub append_latency: Vec<u64>,
 }
+
+/// Earlier request counters of the nodes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TrafficHistory {
+    /// Upper bounds of the latency buckets in seconds, ascending. One more bucket has no bound.
+    pub latency_bounds: Vec<f64>,
+    /// One every 5 s for up to 15 minutes, oldest first.
+    pub readings: Vec<TrafficReading>,
+    /// The nodes that did not respond.
+    pub missing_nodes: Vec<u64>,
+}
+
+/// The counters of the nodes at about the same time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrafficReading {
+    /// How many seconds ago that was.
+    pub age: u64,
+    /// The nodes that were running. Their times are by the clock of the responding node.
+    pub nodes: Vec<NodeTraffic>,
+}

@@ -36,5 +36,6 @@ mod store;
 mod tls;
 mod tls_listeners;
 mod tls_peers;
+mod top;
 mod traces;
 mod wire;

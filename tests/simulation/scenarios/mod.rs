@@ -52,6 +52,7 @@ mod store_faults;
 mod store_identity;
 mod subscriptions;
 mod tls;
+mod traffic;
 mod transfers;
 mod uploads;
 mod versions;

@@ -28,6 +28,7 @@ pub mod streams;
 pub mod subscriptions;
 pub mod tail;
 pub mod tokens;
+pub mod top;
 pub mod traffic;
 pub mod transfers;
 pub mod upgrade;

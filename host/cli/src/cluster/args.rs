@@ -25,6 +25,12 @@ pub enum ClusterCommand {
         #[command(flatten)]
         admin: AdminFlags,
     },
+    /// Show the busiest streams and prefixes, with their rates, readers and owners.
+    ///
+    /// Refreshes every 2 s on a terminal. FORWARDED is the share of appends that clients sent to a node other
+    /// than the owner, which redirected or forwarded them, and VIA lists the nodes that clients use. --json
+    /// prints once, in the form that `headwater policy simulate` replays.
+    Top(super::top::TopArgs),
     /// Show a stream's owner, epoch and retained range.
     Stream {
         /// Stream name (its URL path).

@@ -8,6 +8,7 @@ mod rebalance;
 mod removal;
 mod status;
 mod streams;
+mod top;
 mod wait;
 
 pub use args::ClusterCommand;
@@ -26,6 +27,7 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
     match command {
         ClusterCommand::Cluster { admin } => status::cluster(&client(&admin)?, admin.json()).await?,
         ClusterCommand::Nodes { admin } => status::nodes(&client(&admin)?, admin.json()).await?,
+        ClusterCommand::Top(args) => top::run(args, &env).await?,
         ClusterCommand::Subscriptions { admin } => {
             status::subscriptions(&client(&admin)?, admin.json()).await?
         }

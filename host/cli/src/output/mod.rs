@@ -28,6 +28,13 @@ pub(crate) fn print_file(text: &str) {
     }
 }
 
+/// Replaces what the terminal shows.
+pub(crate) fn redraw(text: &str) {
+    // Erases line by line, because clearing the screen first would flicker.
+    let lines = format::escape(text).replace('\n', "\x1b[K\n");
+    write(&format!("\x1b[H{lines}\x1b[K\n\x1b[J"));
+}
+
 fn write(text: &str) {
     let mut stdout = std::io::stdout().lock();
     let Err(error) = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) else { return };
