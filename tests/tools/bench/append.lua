@@ -1,7 +1,8 @@
--- wrk script: appends 1 KiB to /s0, /s1 and so on in turn. The argument is the number of streams.
+-- wrk script: appends 1 KiB to /s0, /s1 and so on in turn. The arguments are the number of streams and the first.
 local requests, turn = {}, 0
 
 function init(args)
+  turn = tonumber(args[2] or 0)
   wrk.headers["Content-Type"] = "application/octet-stream"
   wrk.body = ("0123456789abcdef"):rep(64)
   for number = 1, tonumber(args[1]) do

@@ -53,6 +53,7 @@ async def compare(
     rows: list[Row] = []
     for variant, cpu, own in zip(variants, before, results):
         rate_ratio, standard_error = ratio(own, results[0], "rate")
+        cpu_ratio, cpu_standard_error = ratio(own, results[0], "cpu_us")
         requests = sum(row["requests"] for row in own)
         rows.append(
             {
@@ -61,7 +62,8 @@ async def compare(
                 "standard_error": standard_error,
                 # Includes the background work between the variant's rounds.
                 "cpu_us": (variant.cpu_seconds() - cpu) * 1e6 / requests,
-                "cpu_standard_error": ratio(own, results[0], "cpu_us")[1],
+                "cpu_ratio": cpu_ratio,
+                "cpu_standard_error": cpu_standard_error,
             }
         )
     return rows

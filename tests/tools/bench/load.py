@@ -41,10 +41,12 @@ async def wrk(
     streams: int,
     seconds: int,
     headers: dict[str, str] | None = None,
+    start: int = 0,
 ) -> Row:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s"]
     options += [f"-H{name}: {value}" for name, value in (headers or {}).items()]
-    row = await measure("wrk", *options, "-s", HERE / "append.lua", url, "--", streams)
+    script = "-s", HERE / "append.lua"
+    row = await measure("wrk", *options, *script, url, "--", streams, start)
     if errors := row.pop("errors"):
         raise RuntimeError(f"{errors} appends to {url} failed")
     return row

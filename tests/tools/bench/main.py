@@ -14,6 +14,7 @@ import history
 import monitoring
 import s3
 import security
+import traffic
 import wal_store
 from settings import RESULTS, TARGET, Row, Settings, show
 
@@ -33,6 +34,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "history-reads": history.reads,
     "history-cpu": history.cpu,
     "history-bytes": history.stored_bytes,
+    "traffic": traffic.costs,
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
@@ -60,14 +62,14 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="another build to compare with")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
-    parser.add_argument("--streams", type=int, help="for `streams` and `appends`")
+    parser.add_argument("--streams", type=int, help="for `streams`, `appends` and `traffic`")
     parser.add_argument(
         "--only",
         type=int,
         nargs="+",
         default=(),
         metavar="N",
-        help="only the rows with this many connections, readers or MiB",
+        help="only the rows with this many connections, readers, streams or MiB",
     )
     parser.add_argument("--quick", action="store_true", help="fewer and shorter runs")
     args = parser.parse_args()
