@@ -76,6 +76,11 @@ fn draining_by_keyboard_needs_confirmation() {
 }
 
 #[test]
+fn busy_streams_are_ranked_and_charts_start_with_the_past() {
+    run_script("traffic", 1);
+}
+
+#[test]
 fn other_origins_are_blocked() {
     run_script("foreign", 1);
 }

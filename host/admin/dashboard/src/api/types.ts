@@ -54,6 +54,38 @@ export interface Traffic {
   missing_nodes: number[]
 }
 
+export interface TrafficHistory {
+  latency_bounds: number[]
+  readings: { age: number; nodes: NodeTraffic[] }[]
+}
+
+export interface TrafficRates {
+  appends: number
+  bytes: number
+  readers: number
+}
+
+export interface TrafficSum {
+  streams: number
+  rates: TrafficRates
+  forwarded: number | null
+}
+
+export interface Top {
+  window_seconds: number
+  total: TrafficSum
+  nodes: { id: number; total: TrafficSum }[]
+  prefixes: { prefix: string; owners: number[]; total: TrafficSum }[]
+  streams: {
+    name: string
+    owner: number | null
+    rates: TrafficRates
+    forwarded: number | null
+    via: { node: number }[]
+  }[]
+  missing_nodes: number[]
+}
+
 export interface Events {
   since: number
   events: { id: number; time: number; kind: string; message: string }[]

@@ -6,6 +6,7 @@ const calendar = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeSty
 
 export const count = (value: number) => whole.format(value)
 export const compact = (value: number) => short.format(value)
+export const rate = (value: number) => compact(Math.round(value * 10) / 10)
 export const plural = (value: number, noun: string) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`
 export const percent = (fraction: number) => `${count(fraction * 100)}%`
 export const nodeList = (ids: number[]) => `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`

@@ -1,12 +1,12 @@
 import { query } from "../api/client"
 import { Store } from "./store"
 
-export type View = "overview" | "streams" | "policies"
+export type View = "overview" | "traffic" | "streams" | "policies"
 
 function parse(): { view: View; parameters: URLSearchParams } {
   const [, path, search] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? []
   return {
-    view: path === "streams" || path === "policies" ? path : "overview",
+    view: path === "traffic" || path === "streams" || path === "policies" ? path : "overview",
     parameters: new URLSearchParams(search),
   }
 }

@@ -1,13 +1,8 @@
-import { request } from "../api/client"
-import { FAST, useRepeated } from "../api/poll"
-import type { Traffic as Reading } from "../api/types"
-import { bytes, compact, latency, nodeList } from "../lib/format"
+import { bytes, compact, latency, nodeList, rate } from "../lib/format"
 import { Card } from "../ui/Card"
 import { Badge } from "../ui/status"
 import { Chart, type Series } from "./Chart"
-import { record, type History } from "./rates"
-
-const rate = (value: number) => compact(Math.round(value * 10) / 10)
+import { useHistory } from "./history"
 
 const THROUGHPUT: Series[] = [
   { metric: "appends", label: "Appends/s", format: rate, color: "#2f81f7" },
@@ -20,19 +15,10 @@ const LATENCY: Series[] = [
   { metric: "p99", label: "p99", format: latency, color: "#9868f0" },
 ]
 
-/** Outlives the view, so that the charts keep their past. */
-let history: History | undefined
-
-async function load(signal: AbortSignal): Promise<History> {
-  const reading = await request<Reading>("GET", "traffic", undefined, signal)
-  history = record(history, reading, Date.now() / 1000)
-  return history
-}
-
 export function Traffic() {
-  const traffic = useRepeated("traffic", load, FAST)
+  const traffic = useHistory()
   const samples = traffic.data?.samples ?? []
-  const missing = traffic.data?.reading.missing_nodes ?? []
+  const missing = traffic.data?.reading?.missing_nodes ?? []
   const partial = missing.length > 0 && (
     <Badge tone="warning" title={`No response from ${nodeList(missing)}`}>
       Without {missing.length > 3 ? `${missing.length} nodes` : nodeList(missing)}

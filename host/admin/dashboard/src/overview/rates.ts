@@ -1,18 +1,19 @@
 // Turns successive readings of the nodes' counters into rates and latency quantiles.
 
-import type { NodeTraffic, Traffic } from "../api/types"
+import type { NodeTraffic, Traffic, TrafficHistory } from "../api/types"
 import { sum } from "../lib/format"
 
 /** How much history is kept, in seconds. */
-const HISTORY = 300
+const HISTORY = 900
 /** Quantiles cover this many seconds, because a single interval has too few appends for a p99. */
 const LATENCY_WINDOW = 10
 /** After a longer pause, as in a hidden tab, the chart shows a gap instead of an average. */
-const MAX_INTERVAL = 20
+export const MAX_INTERVAL = 20
 
 const COUNTERS = ["requests", "errors", "appends", "appended_bytes"] as const
 
-export type Metric = (typeof COUNTERS)[number] | "p50" | "p99"
+/** `node1` is the append rate of node 1. */
+export type Metric = (typeof COUNTERS)[number] | "p50" | "p99" | `node${number}`
 
 /** The cluster's rates per second and its latencies in seconds. What is unknown is absent. */
 export interface Sample extends Partial<Record<Metric, number>> {
@@ -22,24 +23,28 @@ export interface Sample extends Partial<Record<Metric, number>> {
 }
 
 export interface History {
-  reading: Traffic
+  /** The latest counters, unless the samples come from elsewhere. */
+  reading?: Traffic
   samples: Sample[]
 }
 
-export function record(history: History | undefined, reading: Traffic, time: number): History {
+export function record(history: History, reading: Traffic, time: number): History {
   // The node caches a reading briefly, so it can return the same one twice.
-  if (history?.reading.nodes.some((node) => reading.nodes.some((it) => it.id === node.id && it.time === node.time)))
+  if (history.reading?.nodes.some((node) => reading.nodes.some((it) => it.id === node.id && it.time === node.time)))
     return history
-  const last = history?.samples.at(-1)
-  const samples = history?.samples.filter((sample) => sample.time > time - HISTORY && sample.time < time) ?? []
+  const last = history.samples.at(-1)
+  const samples = history.samples.filter((sample) => sample.time > time - HISTORY && sample.time < time)
+  const isContinuous = last !== undefined && time - last.time <= MAX_INTERVAL
+  if (isContinuous && !history.reading) return { reading, samples }
   const sample: Sample = { time, buckets: [] }
-  const earlier = history && last && time - last.time <= MAX_INTERVAL ? history.reading.nodes : []
+  const earlier = isContinuous ? (history.reading?.nodes ?? []) : []
 
   for (const after of reading.nodes) {
     const before = earlier.find((node) => node.id === after.id)
     if (!before || wasReset(before, after)) continue
     const seconds = (after.time - before.time) / 1000
     for (const name of COUNTERS) sample[name] = (sample[name] ?? 0) + (after[name] - before[name]) / seconds
+    sample[`node${after.id}`] = (after.appends - before.appends) / seconds
     addBuckets(sample.buckets, after.append_latency, 1)
     addBuckets(sample.buckets, before.append_latency, -1)
   }
@@ -52,6 +57,14 @@ export function record(history: History | undefined, reading: Traffic, time: num
     sample.p99 = quantile(0.99, recent, reading.latency_bounds)
   }
   return { reading, samples }
+}
+
+/** The samples of the nodes' own history, which was requested at `now`. */
+export function replay({ latency_bounds, readings }: TrafficHistory, now: number): Sample[] {
+  let history: History = { samples: [] }
+  for (const { age, nodes } of readings)
+    history = record(history, { latency_bounds, nodes, missing_nodes: [] }, now - age)
+  return history.samples
 }
 
 function wasReset(before: NodeTraffic, after: NodeTraffic): boolean {

@@ -8,6 +8,7 @@ import { useStore } from "../lib/store"
 import { Overview } from "../overview/Overview"
 import { Policies } from "../policies/Policies"
 import { Streams } from "../streams/Streams"
+import { Top } from "../traffic/Top"
 import { DialogHost } from "../ui/dialog"
 import { Toast } from "../ui/toast"
 import { Header } from "./Header"
@@ -15,7 +16,7 @@ import { SessionContext } from "./session"
 import { SignIn } from "./SignIn"
 import { StaleBanner } from "./StaleBanner"
 
-const VIEWS = { overview: Overview, streams: Streams, policies: Policies }
+const VIEWS = { overview: Overview, traffic: Top, streams: Streams, policies: Policies }
 
 export function App() {
   const [reason, bearer] = [useStore(rejection), useStore(token)]

@@ -6,7 +6,7 @@ import { Badge, type Tone } from "../ui/status"
 import { useSession } from "./session"
 import { ThemeToggle } from "./ThemeToggle"
 
-const VIEWS: View[] = ["overview", "streams", "policies"]
+const VIEWS: View[] = ["overview", "traffic", "streams", "policies"]
 
 export function Header({ view, isReader }: { view: View; isReader: boolean }) {
   const cluster = useSession().cluster.data

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact"
 
 /** A heading, and the class of the column's cells. */
-type Column = string | [heading: string, className: string]
+export type Column = string | [heading: string, className: string]
 
 /** A table that scrolls within its container, also by keyboard. */
 export function Table({ label, columns, children }: { label: string; columns: Column[]; children: ComponentChildren }) {
