@@ -2,6 +2,7 @@
 
 use crate::planner::{self, Options};
 use headwater_metadata::{Command, Digest, NodeId, Placement, Stream, StreamEpoch, StreamId, View};
+use headwater_node_peer::ClusterTraffic;
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl Move {
 /// policy on behalf of `node` and skips the streams that it refuses.
 pub fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) -> Vec<Move> {
     let streams = planner::open_streams(view, node).map(|it| it.id);
-    planner::drain(view, node, placement, streams, limit).into_moves()
+    planner::drain(view, node, placement, &ClusterTraffic::default(), streams, limit).into_moves()
 }
 
 /// Plans the fewest transfers that restore each node's share.
@@ -52,7 +53,8 @@ pub fn rebalance(
     built_in: Digest,
     busy: &BTreeMap<StreamId, StreamLoad>,
 ) -> Vec<Move> {
-    let options = Options { built_in, busy, damping: None, has_time: &|| true };
+    let options =
+        Options { built_in, busy, traffic: &ClusterTraffic::default(), damping: None, has_time: &|| true };
     planner::rebalance(view, placement, &options).into_moves()
 }
 

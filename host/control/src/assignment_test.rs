@@ -212,7 +212,7 @@ fn released_and_least_opened_streams_move_first() {
     let here = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(1) };
     applied(cluster.propose(one, here));
     let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
-    assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [placed, StreamId(2)]);
+    assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [StreamId(2), placed]);
 }
 
 #[test]

@@ -77,13 +77,15 @@ fn is_stopping(view: &View, node: NodeId) -> bool {
 
 /// Proposes transfers up to the concurrency limit. Returns false if it made no progress.
 pub(crate) async fn round(controller: &Arc<Controller>, node: NodeId) -> bool {
+    let Ok(traffic) = controller.traffic(&controller.metadata.view()).await else { return false };
+    let _exclusive = controller.movement.draining.write().await;
     let (view, refusals, clock) =
         (controller.metadata.view(), &controller.movement.refusals, &controller.env.clock);
     let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(node).count());
     let mut streams = Vec::new();
     refusals.send_modify(|refusals| streams = refusals.next_round(&view, node, clock.monotonic()));
     let planning = controller.evaluate_concurrently(&view, move |view, placement| {
-        planner::drain(view, node, placement, streams.into_iter(), capacity)
+        planner::drain(view, node, placement, &traffic, streams.into_iter(), capacity)
     });
     let Ok(plan) = planning.await else { return false };
     // The drain may have been cancelled during planning.

@@ -1,7 +1,9 @@
 //! Calls the active policy outside the state machine.
 
 use crate::Controller;
+use headwater_metadata::version::V16;
 use headwater_metadata::{Placement, Session, View};
+use headwater_node_peer::ClusterTraffic;
 use headwater_policy::Planner;
 use std::sync::Arc;
 
@@ -30,6 +32,13 @@ impl Controller {
             work(view, placement)
         };
         self.evaluate_concurrently(view, work).await
+    }
+
+    /// Collects the cluster's traffic if the view's policy uses it.
+    pub async fn traffic(&self, view: &Arc<View>) -> Result<ClusterTraffic, EvaluateError> {
+        let may_use = view.version() >= V16 && view.policy_settings().can_refuse;
+        let is_used = may_use && self.evaluate_concurrently(view, |view, it| view.inputs(it).traffic).await?;
+        Ok(if is_used { self.peers.traffic().await } else { ClusterTraffic::default() })
     }
 
     /// Like [`Controller::evaluate`], for callers that bound their own concurrency.

@@ -177,6 +177,7 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
         }
         Action::Empty => drain::round(controller, streams.session().node).await,
         Action::PlaceAgain(stream) => {
+            let _shared = controller.movement.draining.read().await;
             let proposed = controller.metadata.propose(Command::Place { stream }).await;
             if matches!(proposed, Ok(Outcome::Applied(_))) {
                 count(&controller.movement.counters.placed_again);

@@ -46,6 +46,8 @@ pub struct Movement {
     pub(crate) refusals: watch::Sender<Refusals>,
     pub(crate) balance: Mutex<BalanceReport>,
     pub(crate) automatic: AtomicU64,
+    /// Keeps a drain's transfers and its placements of unopened streams from giving a group two homes.
+    pub(crate) draining: tokio::sync::RwLock<()>,
     /// Held during [`Controller::evaluate`].
     pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
 }

@@ -43,7 +43,13 @@ pub async fn plan(
         let streams = view.totals().placed + view.totals().opened;
         let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams));
         let (built_in, _) = headwater_policy::builtin();
-        let options = Options { built_in, busy: &busy, damping: None, has_time: &has_time };
+        let options = Options {
+            built_in,
+            busy: &busy,
+            traffic: &Default::default(),
+            damping: None,
+            has_time: &has_time,
+        };
         let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
         let plan = planner::rebalance(&view, &recorder, &options);
         Preview { view, plan, is_sample: streams > SAMPLE_SIZE, failures: recorder.failures.into_inner() }

@@ -95,9 +95,16 @@ pub(crate) async fn plan_with(
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
         _ => BTreeMap::new(),
     };
+    let traffic = controller.traffic(view).await?;
     let (built_in, _) = headwater_policy::builtin();
     let planning = controller.evaluate_concurrently(view, move |view, placement| {
-        let options = Options { built_in, busy: &busy, damping: damping.as_ref(), has_time: &has_time };
+        let options = Options {
+            built_in,
+            busy: &busy,
+            traffic: &traffic,
+            damping: damping.as_ref(),
+            has_time: &has_time,
+        };
         planner::rebalance(view, placement, &options)
     });
     planning.await

@@ -13,6 +13,8 @@ use headwater_node_api::explain::{
     Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger, StreamGroup,
 };
 use headwater_node_api::transfers::StreamQuery;
+use headwater_node_control::planner;
+use headwater_node_peer::ClusterTraffic;
 
 /// Explain a stream's owner
 ///
@@ -31,8 +33,9 @@ pub async fn get(
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;
     let (subject, here) = (stream.clone(), state.node);
+    let traffic = state.controller.traffic(&view).await.unwrap_or_default();
     let evaluation = state.controller.evaluate(&view, move |view, placement| {
-        (evaluate(view, placement, &subject, here), group(view, placement, &subject))
+        (evaluate(view, placement, &subject, here, &traffic), group(view, placement, &subject))
     });
     let (evaluation, group) = evaluation.await.ok().unzip();
     let (now, violation) = evaluation.unzip();
@@ -52,16 +55,13 @@ fn evaluate(
     placement: &dyn Placement,
     stream: &Stream,
     here: NodeId,
+    traffic: &ClusterTraffic,
 ) -> (PlacementDecision, Option<String>) {
     let is_assigned = matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_));
     let owner = stream.ownership.last_node().filter(|_| is_assigned);
-    // As in a rebalance, the owner proposes and the stream does not count against it.
-    let mut candidates = view.choices();
-    for candidate in candidates.iter_mut().filter(|it| Some(it.id) == owner) {
-        candidate.assigned = candidate.assigned.saturating_sub(1);
-    }
     let (trigger, active) = (view.trigger_for(stream), view.active_policy());
-    let decision = view.decide(placement, owner.unwrap_or(here), stream, &candidates, trigger);
+    let decision = planner::explain(view, placement, stream, traffic)
+        .unwrap_or_else(|| view.decide(placement, here, stream, &view.choices(), trigger));
     let violation = owner.and_then(|owner| view.permits(placement, stream, owner).err());
     (describe(view, &decision, trigger, active.policy, active.index), violation.map(|it| it.to_string()))
 }

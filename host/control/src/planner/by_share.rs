@@ -1,9 +1,10 @@
 //! Rebalancing under the default policy, where shares are proportional to slots.
 
 use super::damping::{Damping, discount};
+use super::spread::{Queue, Tenants};
 use super::{Plan, Step, fuller, movable, projected_candidates, projected_count, without_slots};
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::{Candidate, View, least_ratio};
+use headwater_metadata::decision::{Decision, Trigger};
+use headwater_metadata::{Candidate, Stream, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,26 +21,59 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
     if damping.is_some() && is_within_tolerance(&nodes) {
         return plan;
     }
-    let reason = Arc::<str>::from("the previous owner had more than its share");
-    let (mut above, mut below) = (Vec::new(), Vec::new());
-    for (node, share) in nodes.iter().zip(shares(&nodes)) {
-        match node.assigned.checked_sub(share) {
-            Some(surplus) => above.push((node.id, surplus)),
-            None => below.push((node.clone(), share)),
+    let shares = shares(&nodes);
+    if nodes.iter().zip(&shares).all(|(node, share)| node.assigned <= *share) {
+        return plan;
+    }
+    let needs: Vec<u64> =
+        nodes.iter().zip(&shares).map(|(it, share)| share.saturating_sub(it.assigned)).collect();
+    let (mut tenants, mut sources) = (Tenants::default(), Vec::new());
+    for (at, node) in nodes.iter().enumerate() {
+        let mut streams = movable(view, node.id);
+        let coming = view.coming(node.id).filter_map(|id| view.stream(id));
+        streams.iter().copied().chain(coming).for_each(|stream| tenants.add(&stream.name, node.id, 1));
+        if node.assigned > shares[at] {
+            streams.retain(|stream| !damping.is_some_and(|it| it.holds(view, stream.id, false, &mut plan)));
+            let mut queue = Queue::default();
+            streams.iter().copied().enumerate().for_each(|(item, stream)| queue.push(&stream.name, item));
+            sources.push(Source { at, streams, queue, given: vec![0; nodes.len()] });
         }
     }
-    for (source, surplus) in above.into_iter().filter(|(_, surplus)| *surplus > 0) {
-        let mut streams = movable(view, source);
-        streams.retain(|stream| !damping.is_some_and(|it| it.holds(view, stream.id, false, &mut plan)));
-        for stream in streams.into_iter().take(usize::try_from(surplus).unwrap_or(usize::MAX)) {
-            below.retain(|(node, share)| node.assigned < *share);
-            let wanting: Vec<Candidate> = below.iter().map(|(node, _)| node.clone()).collect();
-            let Some(target) = least_ratio::choose(&wanting) else { return plan };
-            below.iter_mut().filter(|(it, _)| it.id == target).for_each(|(it, _)| it.assigned += 1);
-            plan.steps.push(Step::new(view, stream, source, target, Trigger::Rebalance, reason.clone()));
+    let reason = "the previous owner had more than its share".into();
+    let decision = Decision { node: None, by: view.active_policy().policy, failed: false, reason };
+    // Sources take turns, so that none uses up a target's room for a tenant.
+    while let Some(source) =
+        sources.iter_mut().reduce(|a, b| if fuller(&nodes[b.at], &nodes[a.at]) { b } else { a })
+    {
+        // Each source supplies all targets in proportion, because a tenant may have no other source.
+        let wanting = (0..nodes.len()).filter(|at| nodes[*at].assigned < shares[*at]);
+        let supplied = |at: usize, other: usize| (source.given[at] + 1) * needs[other];
+        let Some(to) = wanting.min_by(|a, b| supplied(*a, *b).cmp(&supplied(*b, *a))) else { break };
+        let from = source.at;
+        let item = source.queue.pop(&tenants, &nodes[from], &nodes[to]);
+        if let Some(stream) = item.map(|item| source.streams[item]) {
+            source.given[to] += 1;
+            nodes[from].assigned -= 1;
+            nodes[to].assigned += 1;
+            let (from, to) = (nodes[from].id, nodes[to].id);
+            tenants.transfer(&stream.name, from, to);
+            plan.steps.push(Step::new(view, stream, from, to, Trigger::Rebalance, &decision, None));
+        }
+        if item.is_none() || nodes[from].assigned == shares[from] {
+            sources.retain(|it| it.at != from);
         }
     }
     plan
+}
+
+/// A node above its share.
+struct Source<'a> {
+    /// Its position in the list of nodes.
+    at: usize,
+    streams: Vec<&'a Arc<Stream>>,
+    queue: Queue<'a>,
+    /// The number of streams that it gives to each node.
+    given: Vec<u64>,
 }
 
 fn is_within_tolerance(nodes: &[Candidate]) -> bool {

@@ -1,6 +1,6 @@
 //! Keeps automatic rebalancing from moving streams too often or for too little gain.
 
-use super::Plan;
+use super::{Plan, Settling};
 use headwater_metadata::decision::Trigger;
 use headwater_metadata::{StreamId, View};
 use std::collections::BTreeSet;
@@ -18,11 +18,19 @@ pub(super) fn discount(assigned: u64) -> u64 {
     assigned - assigned.div_ceil(TOLERANCE)
 }
 
+/// The same for groups, which are too few to round up.
+pub(super) fn discount_groups(groups: u64) -> u64 {
+    groups - groups / TOLERANCE
+}
+
 /// Cool-downs come from the replicated history, so they survive a change of leader.
+#[derive(Default)]
 pub(crate) struct Damping {
     pub now_ms: u64,
     /// Streams that this leader moved within the cool-down. The bounded history may have dropped them.
     pub recent: BTreeSet<StreamId>,
+    /// What the last plan would have moved.
+    pub settling: BTreeSet<Settling>,
 }
 
 impl Damping {

@@ -3,15 +3,26 @@
 mod by_policy;
 mod by_share;
 mod damping;
+mod projection;
+mod rebalancer;
+mod single;
+mod spread;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod workload_tests;
 
 pub(crate) use damping::Damping;
+pub(crate) use rebalancer::Next;
+pub use rebalancer::Rebalancer;
+pub(crate) use single::drain;
+pub use single::explain;
 
+use crate::EvaluateError;
 use crate::assignment::Move;
-use headwater_metadata::decision::Trigger;
+use headwater_metadata::decision::{Decision, Rates, Trigger};
 use headwater_metadata::{Candidate, Command, Digest, NodeId, Placement, Stream, StreamId, View};
-use headwater_node_peer::StreamSample;
+use headwater_node_peer::{ClusterTraffic, StreamSample};
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +30,7 @@ use std::sync::Arc;
 /// The result of planning a drain or rebalance.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// The transfers, most urgent first.
+    /// The transfers, most urgent first. Those of a group are adjacent.
     pub steps: Vec<Step>,
     /// Streams that must leave their node but have no permitted target, with the reason.
     pub blocked: Vec<(StreamId, Arc<str>)>,
@@ -27,6 +38,11 @@ pub struct Plan {
     pub(crate) unstable: StreamSample,
     /// Some streams were not considered.
     pub(crate) timed_out: bool,
+    /// Why there is no plan.
+    pub(crate) error: Option<EvaluateError>,
+    pub(crate) uses_traffic: bool,
+    /// The nodes whose traffic the policy needs and did not get.
+    pub(crate) missing: Vec<NodeId>,
 }
 
 impl Plan {
@@ -44,9 +60,21 @@ pub struct Step {
     /// Why the target was chosen. May be empty.
     pub reason: Arc<str>,
     /// Built from the planning view, so that apply rejects it after a policy or label change.
-    pub(crate) command: Command,
+    pub command: Command,
     /// The policy forbids the source.
     pub(crate) fixes_violation: bool,
+    pub(crate) settling: Settling,
+}
+
+/// What successive plans must agree on before an automatic transfer starts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Settling {
+    /// That this node gives up streams.
+    Node(NodeId),
+    /// That this stream moves.
+    Stream(StreamId),
+    /// That this group moves.
+    Group(Arc<str>),
 }
 
 impl Step {
@@ -56,24 +84,29 @@ impl Step {
         source: NodeId,
         target: NodeId,
         trigger: Trigger,
-        reason: Arc<str>,
+        decision: &Decision,
+        group: Option<Arc<str>>,
     ) -> Step {
-        let command = view.transfer_command(stream, target, trigger, &reason);
-        Step { transfer: Move::of(stream, source, target), reason, command, fixes_violation: false }
+        let command = view.decided_transfer(stream, target, trigger, decision, group);
+        Step { command, reason: decision.reason.clone(), ..Step::from(Move::of(stream, source, target)) }
     }
 }
 
 /// An unchecked transfer. The policy is called before the target opens the stream.
 impl From<Move> for Step {
     fn from(transfer: Move) -> Step {
-        Step { command: transfer.command(), transfer, reason: Arc::default(), fixes_violation: false }
+        let (command, settling) = (transfer.command(), Settling::Node(transfer.source));
+        Step { command, transfer, reason: Arc::default(), fixes_violation: false, settling }
     }
 }
 
 pub(crate) struct Options<'a> {
     /// The digest of the default policy, whose shares are computed without calling it.
     pub built_in: Digest,
+    /// For a policy that uses load reports.
     pub busy: &'a BTreeMap<StreamId, StreamLoad>,
+    /// For a policy that uses traffic.
+    pub traffic: &'a ClusterTraffic,
     /// `None` for a rebalance that an operator requested.
     pub damping: Option<&'a Damping>,
     pub has_time: &'a dyn Fn() -> bool,
@@ -87,32 +120,36 @@ pub(crate) fn rebalance(view: &View, placement: &dyn Placement, options: &Option
     }
 }
 
-/// Plans up to `limit` transfers of `streams` away from `node`.
-pub(crate) fn drain(
+/// Plans without a cluster. Load reports of streams are derived from their traffic.
+fn with_traffic(
     view: &View,
-    node: NodeId,
     placement: &dyn Placement,
-    streams: impl Iterator<Item = StreamId>,
-    limit: usize,
+    traffic: &ClusterTraffic,
+    damping: Option<&Damping>,
+    has_time: &dyn Fn() -> bool,
 ) -> Plan {
-    let mut candidates = projected_candidates(view);
-    candidates.retain(|it| it.id != node);
-    let mut plan = Plan::default();
-    for stream in streams.filter_map(|id| view.stream(id)) {
-        if plan.steps.len() >= limit || candidates.is_empty() {
-            break;
-        }
-        let trigger = view.trigger_for(stream);
-        let decision = view.decide(placement, node, stream, &candidates, trigger);
-        match decision.node {
-            Some(target) => {
-                candidates.iter_mut().filter(|it| it.id == target).for_each(Candidate::take);
-                plan.steps.push(Step::new(view, stream, node, target, trigger, decision.reason));
-            }
-            None => plan.blocked.push((stream.id, decision.reason)),
+    let uses_load = view.asked_policy().is_some_and(|policy| policy.needs.load);
+    let loads =
+        traffic.streams.iter().filter(|_| uses_load).map(|(id, it)| {
+            (*id, StreamLoad { appends: it.total.appends as u64, bytes: it.total.bytes as u64 })
+        });
+    let (busy, none) = (&BTreeMap::from_iter(loads), ClusterTraffic::default());
+    let traffic = if view.inputs(placement).traffic { traffic } else { &none };
+    let (built_in, _) = headwater_policy::builtin();
+    rebalance(view, placement, &Options { built_in, busy, traffic, damping, has_time })
+}
+
+/// The load of each node that reported its traffic, once pending transfers complete.
+fn measured_loads(view: &View, traffic: &ClusterTraffic) -> BTreeMap<NodeId, Rates> {
+    let reporters = view.sessions().map(|live| live.session.node).filter(|it| !traffic.missing.contains(it));
+    let mut loads: BTreeMap<_, _> = reporters.map(|node| (node, Rates::default())).collect();
+    for (id, stream) in &traffic.streams {
+        if let Some(load) = view.stream(*id).and_then(|it| it.destination()).and_then(|it| loads.get_mut(&it))
+        {
+            *load += stream.total;
         }
     }
-    plan
+    loads
 }
 
 /// The streams that are open in a node's live session and have no pending transfer.

@@ -4,8 +4,10 @@ use super::*;
 use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_metadata::testing::{Cluster, Native, session, slots, three};
 use headwater_metadata::{Choice, Entry, Needs, Outcome, Position, Rejection, Subject, sha256, version};
+use std::sync::LazyLock;
 
 const COOLDOWN_MS: u64 = 300_000;
+static NO_TRAFFIC: LazyLock<ClusterTraffic> = LazyLock::new(ClusterTraffic::default);
 
 struct Policy(fn(&PlaceRequest<'_>) -> Verdict);
 
@@ -70,7 +72,13 @@ fn transfer(cluster: &mut Cluster, target: u64, trigger: Trigger) {
 
 fn options() -> Options<'static> {
     static IDLE: BTreeMap<StreamId, StreamLoad> = BTreeMap::new();
-    Options { built_in: Digest::BUILTIN, busy: &IDLE, damping: None, has_time: &|| true }
+    Options {
+        built_in: Digest::BUILTIN,
+        busy: &IDLE,
+        traffic: &NO_TRAFFIC,
+        damping: None,
+        has_time: &|| true,
+    }
 }
 
 fn manual(cluster: &Cluster, policy: &dyn Placement) -> Plan {
@@ -78,7 +86,7 @@ fn manual(cluster: &Cluster, policy: &dyn Placement) -> Plan {
 }
 
 fn automatic(cluster: &Cluster, policy: &dyn Placement, now_ms: u64) -> Plan {
-    let damping = Damping { now_ms, recent: [].into() };
+    let damping = Damping { now_ms, ..Damping::default() };
     rebalance(&cluster.state.view(), policy, &Options { damping: Some(&damping), ..options() })
 }
 
@@ -103,7 +111,7 @@ fn only_a_custom_policy_can_time_out() {
 fn refusals_do_not_count_towards_the_drain_limit() {
     let view = cluster([5, 0, 0]).state.view();
     let policy = Policy(|request| first(request, |_| request.subject.id.0 > 3));
-    let plan = drain(&view, NodeId(1), &policy, (1..=5).map(StreamId), 1);
+    let plan = drain(&view, NodeId(1), &policy, &NO_TRAFFIC, (1..=5).map(StreamId), 1);
     assert_eq!((plan.blocked.len(), targets(&plan)), (3, vec![2]));
 }
 
@@ -135,7 +143,7 @@ fn a_label_change_invalidates_the_plan() {
 
 #[test]
 fn small_differences_move_nothing_automatically() {
-    let damping = Damping { now_ms: 0, recent: [].into() };
+    let damping = Damping::default();
     for (counts, moves) in [([3, 3, 4], false), ([98, 100, 103], false), ([90, 100, 110], true)] {
         let view = cluster(counts).state.view();
         for built_in in [Digest::BUILTIN, sha256(b"p")] {
