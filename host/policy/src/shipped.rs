@@ -10,6 +10,7 @@ static POLICIES: &[(&str, &[u8])] = embed![
     "highest-id",
     "least-loaded",
     "least-ratio",
+    "locality",
     "rendezvous",
     "reserved",
     "rules",

@@ -231,7 +231,7 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
         let verdict = v3::Verdict { choice, reason: decided.reason.to_string() };
         assert_eq!(
             verdict,
-            native.place(&subject, &sdk_candidates(&candidates)),
+            native.place_with(&subject, &sdk_candidates(&candidates), &v3::Context::default()),
             "{subject:?} {candidates:?}"
         );
     }
@@ -292,6 +292,7 @@ fn decides_as_native(name: &str, component: &[u8]) {
         "probe" => {
             place_alike::<probe::Probe>(component, "refuse /billing/eu\nalternate /billing\nabstain //")
         }
+        "locality" => place_alike::<locality::Locality>(component, "max-imbalance = 20"),
         "rules" => place_alike::<rules::Rules>(component, RULES),
         "tenant-shuffle" => decide_alike::<TenantShuffle>(component),
         "zone-affinity" => decide_alike::<ZoneAffinity>(component),
@@ -321,7 +322,7 @@ fn components_match_their_native_builds() {
         let report = check(&component, 10).expect("accepted");
         assert_eq!(report.description.name, name);
         let (version, interfaces) = match name.as_str() {
-            "probe" | "rules" => ("0.3.0", "about configuration diagnostics placement routing"),
+            "locality" | "probe" | "rules" => ("0.3.0", "about configuration diagnostics placement routing"),
             _ => ("0.2.0", "about placement routing"),
         };
         let ours = interfaces.split(' ').map(|it| format!("headwater:policy/{it}@{version}"));
