@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod history;
 pub mod http;
 pub mod load;
+pub mod locality;
 pub mod minio;
 pub mod nginx;
 pub mod node;

@@ -6,6 +6,7 @@ mod constraints;
 mod hostile_policy;
 mod hot_swap;
 mod load;
+mod locality;
 mod newcomer;
 mod placing;
 mod rollback;

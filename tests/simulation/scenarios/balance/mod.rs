@@ -3,6 +3,7 @@
 mod automatic;
 mod constrained;
 mod groups;
+mod locality;
 
 use super::helpers::url;
 use crate::harness::{Cluster, until};
