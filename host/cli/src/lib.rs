@@ -33,6 +33,8 @@ mod nesting;
 mod output;
 mod paths;
 mod policy;
+#[cfg(test)]
+mod reference;
 mod remedy;
 mod restore;
 mod secrets;
