@@ -80,13 +80,16 @@ fn render() -> String {
     uses.retain(|_, count| *count >= COMMON_FROM);
 
     let mut page = format!("{INTRODUCTION}\n| Command | Purpose |\n| --- | --- |\n");
-    for command in root.get_subcommands().filter(|it| commands.iter().any(|shown| std::ptr::eq(*shown, *it))) {
+    for command in root.get_subcommands().filter(|it| commands.iter().any(|shown| std::ptr::eq(*shown, *it)))
+    {
         let (name, about) = (command.get_name(), command.get_about().map(ToString::to_string));
         writeln!(page, "| [`{name}`](#headwater-{name}) | {} |", escape(&about.unwrap_or_default())).unwrap();
     }
     write!(page, "\n## Common options\n{}", table(uses.keys().cloned())).unwrap();
     for command in commands {
-        let text = |text: Option<&clap::builder::StyledStr>| paragraphs(&text.cloned().unwrap_or_default().to_string());
+        let text = |text: Option<&clap::builder::StyledStr>| {
+            paragraphs(&text.cloned().unwrap_or_default().to_string())
+        };
         let (common, own): (Vec<_>, Vec<_>) = arguments(command).partition(|it| uses.contains_key(&row(it)));
         writeln!(page, "\n## {}", command.get_bin_name().unwrap()).unwrap();
         page += &text(command.get_long_about().or(command.get_about()));

@@ -1,4 +1,4 @@
-//! Moves a cluster between two MinIO servers, as `docs/backup.md` describes.
+//! Moves a cluster between two MinIO servers, as `docs/recovery.md` describes.
 
 use super::backup::headwater;
 use anyhow::{Context, Result, ensure};
