@@ -79,6 +79,19 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
     Ok(())
 }
 
+/// A compiled policy's warnings about a configuration on the nodes that accept streams.
+pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Vec<String> {
+    if !state.policies.is_configurable(policy) {
+        return Vec::new();
+    }
+    let (view, policies, config) = (state.metadata.view(), state.policies.clone(), config.clone());
+    let evaluation = state.controller.evaluate(&view, move |view, _| {
+        let trial = policies.trial_configured(policy, &config).ok()?;
+        Some(trial.warnings(&view.candidates(trial.description().needs)))
+    });
+    evaluation.await.ok().flatten().unwrap_or_default()
+}
+
 /// The settings of the active policy.
 pub fn describe(view: &View) -> PolicySettings {
     let settings = view.policy_settings();

@@ -269,6 +269,9 @@ pub struct ActivePolicy {
     /// Why the policy is not in effect.
     #[schema(value_type = WithoutEffect)]
     pub without_effect: Option<String>,
+    /// The policy's warnings about its configuration on the current nodes. Empty after a rollback.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// A policy that was removed.

@@ -14,7 +14,7 @@ pub struct PreviewRequest {
 }
 
 /// Where the existing streams are, and where a rebalance with the policy would put them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Preview {
     /// Policy digest.
     pub digest: String,
@@ -34,8 +34,27 @@ pub struct Preview {
     pub blocked: u64,
     /// Streams on which the policy failed.
     pub failures: u64,
-    /// The reason of the first refusal and the message of the first failure, if any.
+    /// The reason of the first refusal, the message of the first failure and a node whose traffic is missing, if any.
     pub problems: Vec<String>,
+    /// The policy's warnings about its configuration on the current nodes.
+    pub warnings: Vec<String>,
+    /// The figures now.
+    pub before: Figures,
+    /// The figures after the rebalance, under the same traffic.
+    pub after: Figures,
+}
+
+/// How good a placement is, and what it took.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = PlacementFigures)]
+pub struct Figures {
+    /// How far the highest load per slot is above the mean of the nodes that accept streams: 0 is even, and 1 is
+    /// twice the mean. Without appends, the load is the number of streams.
+    pub imbalance: f64,
+    /// The share of appends that clients send to a node other than the owner. Null without appends.
+    pub forwarded: Option<f64>,
+    /// The changes of owner that lead to this placement.
+    pub moves: u64,
 }
 
 /// One node's streams in a preview.

@@ -5,7 +5,7 @@
 //! - `plan`, `planner`, `assignment`: pure decisions
 //! - `execute`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
-//! - `preview`: plans with a policy that is not active
+//! - `preview`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
@@ -18,6 +18,7 @@ mod compat;
 mod drain;
 mod evaluate;
 mod execute;
+pub mod figures;
 mod gc;
 mod health;
 mod maintenance;

@@ -5,13 +5,16 @@ use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
+use headwater_node_peer::ClusterTraffic;
 use headwater_policy::Planner;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Larger clusters are sampled, because every stream costs up to two policy calls.
 const SAMPLE_SIZE: u64 = 10_000;
+/// A sample includes this many of the busiest streams, because a few of them can decide the balance.
+const ALWAYS_SAMPLED: usize = 1000;
 
 /// A plan that will not run.
 pub struct Preview {
@@ -23,6 +26,8 @@ pub struct Preview {
     pub is_sample: bool,
     /// The message for each stream on which the policy failed.
     pub failures: BTreeMap<StreamId, Arc<str>>,
+    /// The cluster's traffic, even if the policy does not use it.
+    pub traffic: ClusterTraffic,
 }
 
 /// Plans with `policy`, which must be compiled. Gives up when `has_time` returns false.
@@ -33,6 +38,7 @@ pub async fn plan(
     has_time: impl Fn() -> bool + Send + 'static,
 ) -> Result<Preview, PlanError> {
     let lock = ONE_AT_A_TIME.lock().await;
+    let traffic = controller.peers.traffic().await;
     let (view, policies) = (controller.metadata.view(), controller.policies.clone());
     let busy = match view.policy(policy) {
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
@@ -41,24 +47,38 @@ pub async fn plan(
     let task = controller.env.spawn_blocking(move || {
         let _lock = lock;
         let streams = view.totals().placed + view.totals().opened;
-        let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams));
+        let busiest = busiest(&traffic);
+        let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams) || busiest.contains(&id));
+        let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
+        let none = ClusterTraffic::default();
         let (built_in, _) = headwater_policy::builtin();
         let options = Options {
             built_in,
             busy: &busy,
-            traffic: &Default::default(),
+            traffic: if view.inputs(&recorder).traffic { &traffic } else { &none },
             damping: None,
             has_time: &has_time,
         };
-        let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
         let plan = planner::rebalance(&view, &recorder, &options);
-        Preview { view, plan, is_sample: streams > SAMPLE_SIZE, failures: recorder.failures.into_inner() }
+        Preview {
+            view,
+            plan,
+            is_sample: streams > SAMPLE_SIZE,
+            failures: recorder.failures.into_inner(),
+            traffic,
+        }
     });
     match task.await {
         Ok(preview) if preview.plan.timed_out => Err(PlanError::TooSlow),
         Ok(preview) => Ok(preview),
         Err(_) => Err(PlanError::BrokeOff),
     }
+}
+
+fn busiest(traffic: &ClusterTraffic) -> BTreeSet<StreamId> {
+    let mut costs: Vec<_> = traffic.streams.iter().map(|(id, it)| (it.total.cost(), *id)).collect();
+    costs.sort_by(|a, b| b.0.total_cmp(&a.0));
+    costs.into_iter().take(ALWAYS_SAMPLED).map(|(_, id)| id).collect()
 }
 
 /// Hashes the id, because streams are often placed in turn and every nth one would be on the same node.

@@ -26,7 +26,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("auth", "outbound protocol raft"),
     ("peer", "policy raft stream transport"),
     ("subscriptions", "outbound peer protocol raft stream transport"),
-    ("control", "peer policy raft store stream"),
+    ("control", "api peer policy raft store stream"),
     ("http", "auth peer policy protocol raft stream subscriptions traces transport"),
     ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls transport"),
     (

@@ -74,9 +74,13 @@ pub async fn activate(
         true => Command::ActivatePolicy { policy, after },
         false => Command::ActivateConfigured { policy, settings: settings.clone(), after },
     };
-    let response = switch(&state, policy, &settings, command).await?;
+    let mut response = switch(&state, policy, &settings, command).await?;
     if limit_last {
         propose(&state, Command::LimitFaults { policy, faults }).await?;
+    }
+    response.0.warnings = policy_settings::warnings(&state, policy, &settings.config).await;
+    for warning in &response.0.warnings {
+        tracing::warn!(%policy, %warning, "the active policy warns about its configuration");
     }
     Ok(response)
 }
@@ -165,6 +169,7 @@ fn describe(state: &AdminState, policy: Digest) -> ActivePolicy {
         activated_index: view.active_policy().index,
         settings: policy_settings::describe(&view),
         without_effect: without_effect(state, &view),
+        warnings: Vec::new(),
     }
 }
 

@@ -7,10 +7,11 @@ use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
 use crate::{Problem, deadline, policy_settings};
+use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, NodeId, Stream, View};
 use headwater_node_api::preview::{Preview, PreviewNode, PreviewRequest};
-use headwater_node_control::preview;
 use headwater_node_control::rebalance::PlanError;
+use headwater_node_control::{figures, preview};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const MAX_EXAMPLES: usize = 20;
 
 /// Preview activating a policy and rebalancing
 ///
-/// Above 10,000 assigned streams, a sample of about that size is evaluated.
+/// Above 10,000 assigned streams, a sample of about that size is evaluated, with the 1,000 busiest streams.
 #[utoipa::path(
     post,
     path = "/admin/policies/{policy}/preview",
@@ -47,6 +48,7 @@ pub async fn run(
     }
     policy_settings::validate(&state, policy, &settings.config).await?;
     settings.can_refuse = state.policies.is_configurable(policy);
+    let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
     let (_guard, has_time) = deadline::start(&state.env);
     let preview =
         preview::plan(&state.controller, policy, settings, has_time).await.map_err(|error| match error {
@@ -56,11 +58,11 @@ pub async fn run(
             }
         })?;
     let totals = view.totals();
-    Ok(Json(describe(policy, totals.placed + totals.opened, &preview)))
+    Ok(Json(describe(policy, totals.placed + totals.opened, &preview, warnings)))
 }
 
-fn describe(policy: Digest, streams: u64, preview: &preview::Preview) -> Preview {
-    let preview::Preview { view, plan, is_sample, failures } = preview;
+fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: Vec<String>) -> Preview {
+    let preview::Preview { view, plan, is_sample, failures, traffic } = preview;
     let registered = || view.nodes().filter(|node| node.live.is_some());
     let assigned: Vec<(NodeId, &Stream)> =
         registered().flat_map(|node| streams_on(view, node.id).map(|stream| (node.id, stream))).collect();
@@ -71,14 +73,21 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview) -> Preview
     let mut nodes: BTreeMap<_, _> = registered().map(|it| (it.id, node(it.id, it.slots))).collect();
     let planned: BTreeMap<_, _> =
         plan.steps.iter().map(|it| (it.transfer.stream, it.transfer.target)).collect();
+    let target = |owner: NodeId, stream: &Stream| {
+        let pending = stream.transfer.map(|transfer| transfer.target);
+        planned.get(&stream.id).copied().or(pending).unwrap_or(owner)
+    };
     for (owner, stream) in &assigned {
         let column = groups.iter().position(|it| Some(*it) == group(&stream.name)).unwrap_or(groups.len());
-        let pending = stream.transfer.map(|transfer| transfer.target);
-        let target = planned.get(&stream.id).copied().or(pending).unwrap_or(*owner);
         nodes.entry(*owner).and_modify(|node| node.before[column] += 1);
-        nodes.entry(target).and_modify(|node| node.after[column] += 1);
+        nodes.entry(target(*owner, stream)).and_modify(|node| node.after[column] += 1);
     }
-    let evaluated = assigned.len() as u64;
+    let (evaluated, moves) = (assigned.len() as u64, plan.steps.len() as u64);
+    let before = assigned.iter().map(|(owner, stream)| (stream.id, *owner));
+    let after = assigned.iter().map(|(owner, stream)| (stream.id, target(*owner, stream)));
+    let missing = traffic.missing.first().filter(|_| view.version() >= V16);
+    let missing =
+        missing.map(|node| format!("node {node} did not report its traffic, so the figures are incomplete"));
     let first = |what, id, reason: &str| Some(format!("first {what}: {}: {reason}", view.stream(id)?.name));
     let refusal = plan.blocked.first().and_then(|(id, reason)| first("refusal", *id, reason));
     let failure = failures.first_key_value().and_then(|(id, message)| first("failure", *id, message));
@@ -88,11 +97,14 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview) -> Preview
         evaluated,
         groups: groups.into_iter().map(str::to_owned).collect(),
         nodes: nodes.into_values().collect(),
-        moves: plan.steps.len() as u64,
+        moves,
         examples: plan.steps.iter().take(MAX_EXAMPLES).map(describe_transfer).collect(),
         blocked: plan.blocked.len() as u64,
         failures: failures.len() as u64,
-        problems: refusal.into_iter().chain(failure).collect(),
+        problems: refusal.into_iter().chain(failure).chain(missing).collect(),
+        warnings,
+        before: figures::measure(view, traffic, before, 0),
+        after: figures::measure(view, traffic, after, moves),
     }
 }
 

@@ -48,11 +48,12 @@ pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow
 }
 
 fn print_active(body: &Value, as_json: bool) -> anyhow::Result<()> {
-    let ActivePolicy { digest, name, activated_index, settings, without_effect } = decode(body)?;
+    let ActivePolicy { digest, name, activated_index, settings, without_effect, warnings } = decode(body)?;
     let message = without_effect
         .unwrap_or_else(|| format!("{name} is active on every node from log index {activated_index}"));
     print_result(body, &digest, &message, as_json);
     if !as_json {
+        warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
         super::config::print_summary(&settings);
         if settings.enforced {
             note!(
