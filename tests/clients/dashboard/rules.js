@@ -35,6 +35,18 @@ await inBrowser(async (page) => {
     /prefix = "\/globex\/"\nprefer = \{ disk = "nvme" \}/,
   )
 
+  assert.match(await page.locator(".result .figures").textContent(), /^Imbalance by \w+\d+%Forwarded.+Moves\d$/)
+
+  step("a rule that no node satisfies")
+  const editor = page.getByLabel("Configuration text")
+  const example = await editor.inputValue()
+  await editor.fill('[[place]]\nprefix = "/gpu/"\nrequire = { kind = "gpu" }')
+  await sees(page, "requires kind=gpu: no node matches")
+  await button(page, "Activate…").click()
+  await sees(page.getByRole("dialog"), "requires kind=gpu: no node matches")
+  await button(page, "Cancel").click()
+  await editor.fill(example)
+
   step("activate")
   await button(page, "Activate…").click()
   await confirm(page, "Activate")

@@ -231,6 +231,15 @@ export interface Preview {
   blocked: number
   failures: number
   problems: string[]
+  warnings: string[]
+  before: PlacementFigures
+  after: PlacementFigures
+}
+
+export interface PlacementFigures {
+  imbalance: number
+  forwarded: number | null
+  moves: number
 }
 
 export interface Tally {

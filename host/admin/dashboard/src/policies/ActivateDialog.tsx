@@ -5,6 +5,7 @@ import { count, plural } from "../lib/format"
 import { Blocked } from "../placement/Rebalance"
 import { Confirm } from "../ui/dialog"
 import { inheritsSettings, nameOf, NATIVE, type Entry } from "./catalog"
+import { Warnings } from "./Warnings"
 
 interface Props {
   list: PolicyList
@@ -38,6 +39,7 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
         </p>
       )}
       <Blocked streams={preview?.blocked ?? 0} />
+      <Warnings texts={preview?.warnings ?? []} />
       {canFail && (
         <label class="field">
           If the policy fails

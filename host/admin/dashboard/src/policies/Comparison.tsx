@@ -3,6 +3,7 @@ import type { Node, Preview } from "../api/types"
 import { Columns, Legend, tallest, type Column, type Group } from "../placement/Columns"
 import { Icon } from "../ui/Icon"
 import { Empty } from "../ui/status"
+import { Figures } from "./Figures"
 import type { PreviewState } from "./preview"
 
 interface Props {
@@ -23,6 +24,7 @@ export function Comparison({ nodes, preview: { data, error, isCurrent }, title, 
         <figure>
           <figcaption>Now</figcaption>
           <Columns label="Present placement" columns={before} groups={groups} top={top} />
+          {data && <Figures figures={data.before} />}
         </figure>
         <Icon name="arrow" />
         <figure class="result">
@@ -32,6 +34,7 @@ export function Comparison({ nodes, preview: { data, error, isCurrent }, title, 
           ) : (
             <div class={isCurrent && !error ? undefined : "outdated"}>
               <Columns label="Resulting placement" columns={after} groups={groups} top={top} />
+              <Figures figures={data.after} />
             </div>
           )}
         </figure>

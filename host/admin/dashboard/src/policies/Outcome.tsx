@@ -1,8 +1,8 @@
 import { count, plural } from "../lib/format"
 import { Blocked, RebalanceButton } from "../placement/Rebalance"
 import { Failure, Notice } from "../ui/status"
-import { Message } from "../ui/Text"
 import type { PreviewState } from "./preview"
+import { Warnings } from "./Warnings"
 
 interface Props {
   preview: PreviewState
@@ -46,11 +46,7 @@ export function Outcome({ preview: { data, error, isCurrent }, isActive, onRefre
       )}
       <Blocked streams={data.blocked} />
       {data.failures > 0 && <Notice tone="warning">The policy failed for {plural(data.failures, "stream")}.</Notice>}
-      {data.problems.map((problem) => (
-        <Notice tone="warning">
-          <Message>{problem}</Message>
-        </Notice>
-      ))}
+      <Warnings texts={[...data.warnings, ...data.problems]} />
     </>
   )
 }
