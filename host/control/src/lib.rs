@@ -5,7 +5,7 @@
 //! - `plan`, `planner`, `assignment`: pure decisions
 //! - `execute`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
-//! - `preview`, `figures`: try a policy that is not active, and measure the result
+//! - `preview`, `simulation`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
@@ -33,6 +33,7 @@ mod recheck;
 mod report;
 mod rollback;
 mod shadow;
+pub mod simulation;
 mod violations;
 
 pub use evaluate::EvaluateError;

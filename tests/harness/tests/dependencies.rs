@@ -33,7 +33,7 @@ const LAYERS: &[(&str, &str)] = &[
         "server",
         "admin api archive auth control http peer policy protocol raft store stream subscriptions tls traces transport",
     ),
-    ("cli", "api client policy protocol recovery server store tls"),
+    ("cli", "api client control policy protocol recovery server store tls"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
 

@@ -12,6 +12,7 @@ mod placing;
 mod rollback;
 mod routing;
 mod shadow;
+mod simulated;
 mod swap;
 mod tools;
 mod typescript;

@@ -48,7 +48,7 @@ pub enum OfflineCommand {
     },
     /// Run scenario files against a component and report mismatches (offline).
     Test(test::TestArgs),
-    /// Simulate stream placement, and the transfers caused by membership changes (offline).
+    /// Simulate placement under membership changes, or rebalancing under a workload (offline).
     Simulate(simulate::SimulateArgs),
 }
 

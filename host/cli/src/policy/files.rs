@@ -38,10 +38,11 @@ pub fn read_config(env: &Env, file: Option<&Path>) -> anyhow::Result<Config> {
     Ok(Config::new(&text))
 }
 
-/// Reads, compiles and configures a component.
-pub fn load_policy(env: &Env, file: &Path, config: &Config) -> anyhow::Result<Trial> {
-    Trial::load_configured(&read_component(env, file)?, config)
-        .with_context(|| format!("cannot load policy {}", file.display()))
+/// Reads, compiles and configures a component, and also returns the component.
+pub fn load_policy(env: &Env, file: &Path, config: &Config) -> anyhow::Result<(Trial, Vec<u8>)> {
+    let component = read_component(env, file)?;
+    let trial = Trial::load_configured(&component, config);
+    Ok((trial.with_context(|| format!("cannot load policy {}", file.display()))?, component))
 }
 
 pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Suite> {

@@ -3,6 +3,7 @@
 mod args;
 mod bars;
 mod build;
+mod chart;
 mod check;
 mod config;
 mod deploy;
@@ -17,6 +18,8 @@ mod sdk;
 mod shadow;
 mod simulate;
 mod test;
+mod timeline;
+mod timeline_report;
 
 pub use args::PolicyArgs;
 

@@ -1,16 +1,21 @@
 //! Renders a placement simulation as text.
 
 use super::bars::bar;
-use crate::output::format::plural;
+use crate::output::format::{plural, sanitize};
 use crate::output::table::render;
-use headwater_policy::simulate::{NAMES, Setup, Share, Simulated, Step, agreement};
+use headwater_policy::simulate::{NAMES, Setup, Share, Simulated, Split, Step, agreement};
 use std::fmt::Write;
 
 /// Width of a full bar, in characters.
 pub const BAR_WIDTH: usize = 32;
 
-/// Renders every step, side by side with `other` if given.
-pub fn report(setup: &Setup, simulated: &Simulated, other: Option<&Simulated>) -> String {
+/// Renders every step, side by side with `other` if given. `groups` has the groups of each run at each step.
+pub fn report(
+    setup: &Setup,
+    simulated: &Simulated,
+    other: Option<&Simulated>,
+    groups: &[Vec<Split>],
+) -> String {
     let mut text = String::new();
     let runs: Vec<_> = std::iter::once(simulated).chain(other).collect();
     let mut names: Vec<&str> = runs.iter().map(|run| run.policy.name.as_str()).collect();
@@ -29,9 +34,10 @@ pub fn report(setup: &Setup, simulated: &Simulated, other: Option<&Simulated>) -
         );
         let steps: Vec<&Step> = runs.iter().filter_map(|run| run.steps.get(index)).collect();
         text.push_str(&indented(&nodes(&steps, &names[..steps.len()])));
-        for ((step, name), run) in steps.iter().zip(&names).zip(&runs) {
+        for (at, ((step, name), run)) in steps.iter().zip(&names).zip(&runs).enumerate() {
             let label = if steps.len() > 1 { format!("{name}: ") } else { String::new() };
-            for line in summary(step, run.steps[..index].last(), setup) {
+            let split = groups.get(at).and_then(|steps| steps.get(index)).and_then(describe_split);
+            for line in summary(step, run.steps[..index].last(), setup).into_iter().chain(split) {
                 let _ = writeln!(text, "  {label}{line}");
             }
         }
@@ -122,6 +128,15 @@ pub fn warnings<'a>(unplaced: u64, fallbacks: impl Iterator<Item = (&'a str, u64
     (unplaced > 0).then(unplaced_line).into_iter().chain(fallbacks.map(fallback_line)).collect()
 }
 
+/// Says how many groups are on several nodes, if there are any groups.
+pub fn describe_split(Split { by_policy, total, split, examples }: &Split) -> Option<String> {
+    let what = if *by_policy { "groups" } else { "prefixes" };
+    let more = if *split > examples.len() as u64 { ", ..." } else { "" };
+    let names =
+        if *split > 0 { format!(" ({}{more})", sanitize(&examples.join(", "))) } else { String::new() };
+    (*total > 0).then(|| format!("{what} split across nodes: {split} of {total}{names}"))
+}
+
 fn fraction(count: u64, total: u64) -> String {
     format!("{count} of {total} ({:.1} %)", count as f64 * 100.0 / total.max(1) as f64)
 }
@@ -147,7 +162,7 @@ mod tests {
             ["leave:a", "join:c:1:kind=gpu"].map(|event| parse_event(event, &nodes, &[]).unwrap()).into();
         let setup =
             Setup { nodes, streams: 20, names: None, tenants: 1, proposer: None, events, rebalance: false };
-        let text = report(&setup, &simulate(&rules, &setup).unwrap(), None);
+        let text = report(&setup, &simulate(&rules, &setup).unwrap(), None, &[]);
         let (left, joined) = text.split_once("a leaves").unwrap().1.split_once("c joins").unwrap();
         assert!(left.contains("moved 0 of") && left.contains("20 streams unplaced"), "{left}");
         assert!(!left.contains("its share"), "{left}");
@@ -162,7 +177,7 @@ mod tests {
         let setup =
             Setup { nodes, streams: 100, names: None, tenants: 10, proposer: None, events, rebalance: false };
         let simulated = simulate(&Trial::load(builtin().1).expect("loads"), &setup).expect("runs");
-        let text = report(&setup, &simulated, None);
+        let text = report(&setup, &simulated, None, &[]);
         let expected = "
 100 streams placed
   NODE  SLOTS  STREAMS  OF ITS SHARE
@@ -189,8 +204,8 @@ c joins with slots 5
             ..setup.clone()
         };
         let drained = simulate(&Trial::load(builtin().1).expect("loads"), &drained).expect("runs");
-        assert!(report(&setup, &drained, None).contains("no node is above"), "{drained:?}");
-        let both = report(&setup, &simulated, Some(&simulated));
+        assert!(report(&setup, &drained, None, &[]).contains("no node is above"), "{drained:?}");
+        let both = report(&setup, &simulated, Some(&simulated), &[]);
         assert!(both.contains("least-ratio: every node has its share"), "{both}");
         assert!(both.contains("--against: every node has its share"), "{both}");
         assert!(both.contains("  100 of 100 (100.0 %) on the same node"), "{both}");

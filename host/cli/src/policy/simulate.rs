@@ -1,17 +1,21 @@
-//! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots.
+//! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots, step by step
+//! or over time.
 
 use super::files::{load_policy, read_config, read_scenario, read_text};
-use super::report;
+use super::timeline::TimelineArgs;
+use super::{report, timeline_report};
 use crate::output::{out, print_json};
 use crate::paths;
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_policy::History;
+use headwater_node_api::values;
+use headwater_node_control::simulation;
 use headwater_policy::simulate::{
-    Event, Named, Setup, Simulated, agreement, parse_event, parse_nodes, recorded, replay, simulate,
+    Grouping, Named, Setup, Simulated, Split, agreement, parse_event, parse_nodes, recorded, replay, simulate,
 };
+use headwater_policy::{History, Trial};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -41,11 +45,12 @@ pub struct SimulateArgs {
     /// Number of tenants to spread the streams across.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     tenants: u64,
-    /// Node that receives every request. By default, requests are spread across all nodes.
+    /// Node that receives every request. By default, the clients of each stream connect to one random node.
     #[arg(long, value_name = "NAME")]
     proposer: Option<String>,
     /// Event to apply after placement: join:NODE, leave:NAME, drain:NAME or slots:NAME:SLOTS. Can be
-    /// repeated; events apply in order.
+    /// repeated; events apply in order. Over time there is also undrain:NAME, and a suffix such as @90s sets the
+    /// time; other events are spaced evenly.
     #[arg(long = "event", value_name = "EVENT")]
     events: Vec<String>,
     /// Reassign every stream after each event.
@@ -67,40 +72,112 @@ pub struct SimulateArgs {
         ]
     )]
     replay: Option<PathBuf>,
+    #[command(flatten)]
+    timeline: TimelineArgs,
 }
+
+/// A configured policy and its component.
+type Policy = (Trial, Vec<u8>);
 
 /// Runs the simulation, or two of them side by side.
 pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
-    let mut setup = setup(args, env)?;
-    let policy = load_policy(env, &args.file, &read_config(env, args.config.as_deref())?)?;
-    let against_config = read_config(env, args.against_config.as_deref())?;
-    let against = args.against.as_ref().map(|file| load_policy(env, file, &against_config)).transpose()?;
-    let (simulated, other) = match &args.replay {
-        Some(file) => {
-            let history: History = serde_json::from_str(&read_text(env, file)?)
-                .with_context(|| format!("invalid placement history {}", file.display()))?;
-            setup.streams = history.placements.len() as u64;
-            let baseline =
-                against.as_ref().map_or_else(|| Ok(recorded(&history)), |other| replay(other, &history))?;
-            (replay(&policy, &history)?, Some(baseline))
-        }
-        None => {
-            let baseline = against.as_ref().map(|other| simulate(other, &setup)).transpose()?;
-            (simulate(&policy, &setup)?, baseline)
-        }
+    let setup = setup(args, env)?;
+    let mut policies = vec![load_policy(env, &args.file, &read_config(env, args.config.as_deref())?)?];
+    if let Some(file) = &args.against {
+        policies.push(load_policy(env, file, &read_config(env, args.against_config.as_deref())?)?);
+    }
+    let nodes = match args.timeline.is_selected() {
+        true => over_time(args, env, &setup, &policies, as_json)?,
+        false => step_by_step(args, env, setup, &policies, as_json)?,
     };
-    match as_json {
-        true => print_json(&to_json(&simulated, other.as_ref())),
-        false => {
-            out!("{}", report::report(&setup, &simulated, other.as_ref()).trim_end());
-            if args.replay.is_none() {
-                report::print_names_hint(args.names.as_deref());
-            }
+    if !as_json && args.replay.is_none() && !args.timeline.is_replay() {
+        report::print_names_hint(args.names.as_deref());
+    }
+    let nodes: Vec<_> = nodes.into_iter().map(|named| named.node).collect();
+    for ((policy, _), label) in policies.iter().zip(["", "--against: "]) {
+        let warnings =
+            if args.replay.is_none() { policy.warnings(&policy.candidates(&nodes)) } else { Vec::new() };
+        warnings.iter().for_each(|warning| note!("{label}warning: {warning}"));
+        policy.problems().iter().for_each(|problem| note!("{label}{problem}"));
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns the initial nodes.
+fn over_time(
+    args: &SimulateArgs,
+    env: &Env,
+    setup: &Setup,
+    policies: &[Policy],
+    as_json: bool,
+) -> anyhow::Result<Vec<Named>> {
+    let script = args.timeline.script(env, setup, args.nodes_from.is_some(), &args.events)?;
+    let mut runs = Vec::new();
+    for (policy, component) in policies {
+        runs.push((policy.description(), simulation::run(policy, component, &script)?));
+    }
+    if as_json {
+        let runs: Vec<_> =
+            runs.iter().map(|(policy, run)| timeline_report::json(&script, policy, run)).collect();
+        match &runs[..] {
+            [policy, against] => print_json(&json!({ "policy": policy, "against": against })),
+            runs => print_json(&runs[0]),
+        }
+    } else {
+        out!("{}", timeline_report::text(&script, &runs).trim_end());
+    }
+    Ok(script.workload.nodes)
+}
+
+/// Returns the initial nodes.
+fn step_by_step(
+    args: &SimulateArgs,
+    env: &Env,
+    mut setup: Setup,
+    policies: &[Policy],
+    as_json: bool,
+) -> anyhow::Result<Vec<Named>> {
+    for text in &args.events {
+        let has_time = text
+            .rsplit_once('@')
+            .is_some_and(|(event, time)| !event.contains('=') && values::duration(time).is_ok());
+        ensure!(
+            !has_time && !text.starts_with("undrain:"),
+            "event {text:?} needs a simulation over time: add --duration"
+        );
+        let event = parse_event(text, &setup.nodes, &setup.events)?;
+        setup.events.push(event);
+    }
+    let (mut runs, mut groups) = (Vec::new(), Vec::new());
+    if let Some(file) = &args.replay {
+        let history: History = serde_json::from_str(&read_text(env, file)?)
+            .with_context(|| format!("invalid placement history {}", file.display()))?;
+        setup.streams = history.placements.len() as u64;
+        for (policy, _) in policies {
+            runs.push(replay(policy, &history)?);
+        }
+        runs.extend((runs.len() == 1).then(|| recorded(&history)));
+    } else {
+        for (policy, _) in policies {
+            let run = simulate(policy, &setup)?;
+            groups.push(named_groups(policy, &setup, &run)?);
+            runs.push(run);
         }
     }
-    policy.problems().iter().for_each(|problem| note!("{problem}"));
-    against.iter().flat_map(|other| other.problems()).for_each(|problem| note!("--against: {problem}"));
-    Ok(Exit::Done)
+    match as_json {
+        true => print_json(&to_json(&runs, &groups)),
+        false => out!("{}", report::report(&setup, &runs[0], runs.get(1), &groups).trim_end()),
+    }
+    Ok(setup.nodes)
+}
+
+/// The policy's groups at each step. Empty if it has none.
+fn named_groups(policy: &Trial, setup: &Setup, run: &Simulated) -> anyhow::Result<Vec<Split>> {
+    if !policy.inputs().groups {
+        return Ok(Vec::new());
+    }
+    let grouping = Grouping::new(policy, setup.new_streams()?.map(|stream| stream.name));
+    Ok(run.steps.iter().map(|step| grouping.split(step.owners.iter().copied())).collect())
 }
 
 fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
@@ -108,18 +185,13 @@ fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
         Some(file) => read_nodes(env, file)?,
         None => parse_nodes(&args.nodes)?,
     };
-    let mut events: Vec<Event> = Vec::new();
-    for text in &args.events {
-        let event = parse_event(text, &nodes, &events)?;
-        events.push(event);
-    }
     Ok(Setup {
         nodes,
         streams: args.streams,
         names: args.names.as_deref().map(paths::stream),
         tenants: args.tenants,
         proposer: args.proposer.clone(),
-        events,
+        events: Vec::new(),
         rebalance: args.rebalance,
     })
 }
@@ -134,15 +206,16 @@ fn read_nodes(env: &Env, file: &Path) -> anyhow::Result<Vec<Named>> {
     Ok(named.collect())
 }
 
-fn to_json(simulated: &Simulated, other: Option<&Simulated>) -> Value {
-    let one =
-        |s: &Simulated| json!({ "policy": s.policy.name, "version": s.policy.version, "steps": s.steps });
-    match other {
-        None => one(simulated),
-        Some(other) => {
-            let pairs = simulated.steps.iter().zip(&other.steps);
-            let agree: Vec<u64> = pairs.map(|(a, b)| agreement(a, b)).collect();
-            json!({ "policy": one(simulated), "against": one(other), "on_the_same_node": agree })
+fn to_json(runs: &[Simulated], groups: &[Vec<Split>]) -> Value {
+    let one = |index: usize| {
+        let Simulated { policy, steps } = &runs[index];
+        let mut run = json!({ "policy": policy.name, "version": policy.version, "steps": steps });
+        for (step, split) in groups.get(index).into_iter().flatten().enumerate() {
+            run["steps"][step]["groups"] = json!(split);
         }
-    }
+        run
+    };
+    let [simulated, other] = runs else { return one(0) };
+    let agree: Vec<u64> = simulated.steps.iter().zip(&other.steps).map(|(a, b)| agreement(a, b)).collect();
+    json!({ "policy": one(0), "against": one(1), "on_the_same_node": agree })
 }

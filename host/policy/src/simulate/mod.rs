@@ -2,14 +2,17 @@
 //! changes. Reports the distribution, what moved, and what a full rebalance would move.
 //!
 //! Results are deterministic. `parse.rs` reads the command-line syntax, `replay.rs` replays recorded
-//! placements, and `spread.rs` measures a distribution.
+//! placements, and `spread.rs` and `split.rs` measure a distribution.
 
 mod parse;
 mod replay;
+mod split;
 mod spread;
 
 pub use parse::{ParseError, parse_event, parse_nodes};
 pub use replay::{recorded, replay};
+#[doc(hidden)]
+pub use split::{Grouping, Split};
 pub use spread::{Share, Spread};
 
 pub use crate::compat::Unclear;
