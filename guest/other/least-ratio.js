@@ -18,8 +18,9 @@ export const configuration = {
   load() {},
 }
 
-// A u64 is a BigInt, and a u32 is a Number.
-const lower = (a, b) => a.assigned * BigInt(b.slots) < b.assigned * BigInt(a.slots)
+// A u64 is a BigInt, and a u32 is a Number. The bindings pass a large u32 as a negative one.
+const slots = (node) => BigInt(node.slots >>> 0)
+const lower = (a, b) => a.assigned * slots(b) < b.assigned * slots(a)
 
 export const placement = {
   // Candidates are sorted by id, so the lowest id wins a tie.

@@ -143,10 +143,7 @@ export function definePolicy<Config>(policy: Policy<Config>) {
       setContext(given: Wit<Context>) {
         context = liftContext(given)
       },
-      warnings(given: Wit<Candidate>[]) {
-        const nodes = given.map(({ id, slots, labels }) => ({ id: Number(id), slots, labels: liftLabels(labels) }))
-        return policy.warnings?.(nodes, config) ?? []
-      },
+      warnings: (nodes: Wit<Candidate>[]) => policy.warnings?.(nodes.map(liftNode), config) ?? [],
     },
     placement: {
       place(subject: WitSubject, nodes: Wit<Candidate>[]) {
@@ -188,8 +185,14 @@ function liftLabels(list: WitLabels): Labels {
   return labels
 }
 
-function liftCandidate({ id, slots, assigned, labels, load }: Wit<Candidate>): Candidate {
-  return { id: Number(id), slots, assigned: Number(assigned), labels: liftLabels(labels), load: maybe(load, liftLoad) }
+function liftNode({ id, slots, labels }: Wit<Candidate>) {
+  // The bindings pass a large u32 as a negative number.
+  return { id: Number(id), slots: slots >>> 0, labels: liftLabels(labels) }
+}
+
+function liftCandidate(candidate: Wit<Candidate>): Candidate {
+  const { id, slots, labels } = liftNode(candidate)
+  return { id, slots, labels, assigned: Number(candidate.assigned), load: maybe(candidate.load, liftLoad) }
 }
 
 function liftLoad<T extends object>(load: T): T {
@@ -214,10 +217,11 @@ function liftTraffic({ total, via }: Wit<Traffic>): Traffic {
 }
 
 function liftRequest({ path, host, client, headers }: WitRequest): Routing["request"] {
+  const hex = (value: bigint) => BigInt.asUintN(16, value).toString(16)
   const address = maybe(client, ({ tag, val }) =>
     tag === "v4"
       ? [24, 16, 8, 0].map((bits) => (val >>> bits) & 255).join(".")
-      : val.flatMap((half) => [48n, 32n, 16n, 0n].map((bits) => ((half >> bits) & 0xffffn).toString(16))).join(":"),
+      : val.flatMap((half) => [48, 32, 16, 0].map((bits) => hex(half >> BigInt(bits)))).join(":"),
   )
   return { path, host, client: address, headers: Object.fromEntries(headers.map(({ name, value }) => [name, value])) }
 }
@@ -239,7 +243,7 @@ function lowerDecision(decision: Decision) {
   return name === undefined ? { tag: "redirect", val: node } : { tag: "redirect-to", val: { node, name } }
 }
 
-// The configuration travels as UTF-16, because QuickJS has no TextDecoder.
+// The configuration travels as UTF-16, because TextDecoder would be a large polyfill.
 function encode(text: string): Uint8Array {
   return new Uint8Array(Uint16Array.from({ length: text.length }, (_, i) => text.charCodeAt(i)).buffer)
 }
