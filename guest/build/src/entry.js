@@ -29,8 +29,7 @@ function find(exported, name) {
 }
 
 /** After an exception the function returns `placeholder`, which the host discards. */
-function guard(exported, name, placeholder) {
-  const call = find(exported, name)
+function guard(exported, name, placeholder, call = find(exported, name)) {
   return (a, b, c, d) => {
     try {
       return call(a, b, c, d)
@@ -48,7 +47,17 @@ function optional(name, placeholder) {
 }
 
 const prepare = find("configuration", "prepare")
+const choose = find("placement", "place")
 const here = { tag: "serve-here" }
+
+// The bindings trap without a message on a value of the wrong type.
+function place(subject, candidates) {
+  const verdict = choose(subject, candidates)
+  if (typeof verdict?.reason !== "string") throw new TypeError("the verdict's reason is not a string")
+  const { tag, val } = verdict.choice
+  if (tag === "node" && typeof val !== "bigint") throw new TypeError(`the node id ${val} is not a BigInt`)
+  return verdict
+}
 
 export const about = { describe: guard("about", "describe", { name: "", version: "", summary: "", needs: {} }) }
 export const configuration = {
@@ -62,7 +71,7 @@ export const configuration = {
   load: guard("configuration", "load"),
 }
 export const placement = {
-  place: guard("placement", "place", { choice: { tag: "refuse" }, reason: "uncaught exception" }),
+  place: guard("placement", "place", { choice: { tag: "refuse" }, reason: "uncaught exception" }, place),
 }
 export const routing = {
   route: guard("routing", "route", here),

@@ -125,9 +125,10 @@ fn componentize(jco: &Path, scratch: &Path, module: &str) -> Result<Vec<u8>> {
     let import = serde_json::to_string(&format!("../{module}"))?;
     // As TypeScript, because jco then bundles it and honours tsconfig.json.
     fs::write(scratch.join("entry.ts"), ENTRY.replace(PLACEHOLDER, &import))?;
+    fs::write(scratch.join("bundle.mjs"), include_str!("bundle.js"))?;
     run(Command::new(jco)
         .args(["componentize", "entry.ts", "--wit", "wit", "--out", "policy.wasm", "--backend", "qjs"])
-        .args(["--backend-qjs-stub-wasi", "--backend-qjs-disable-async"])
+        .args(["--backend-qjs-stub-wasi", "--backend-qjs-disable-async", "--bundle-config", "bundle.mjs"])
         .current_dir(scratch))?;
     Ok(fs::read(scratch.join("policy.wasm"))?)
 }

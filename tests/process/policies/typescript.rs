@@ -16,6 +16,8 @@ const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/cli/typesc
 const ADDITIONS: &str = r#"
   place(input, config) {
     const { name, context } = input
+    console.log(name)
+    if (name === "/untyped") return JSON.parse("{}") as Verdict
     if (name === "/throw") throw new RangeError("no room for café")
     if (name === "/random") return { reason: String(Math.random()) }
     if (name === "/date") return { reason: new Date().toISOString() }
@@ -102,6 +104,7 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
         ("/rooms/d/chat", "room /rooms/d in zone eu"),
         ("/rooms/echo/1", r#"["write",{"prefix":"/rooms/echo","streams":0},[{},{"zone":"eu"}]]"#),
         ("/throw", "uncaught exception in place: RangeError: no room for café"),
+        ("/untyped", "reason is not a string"),
         ("/random", "Math.random() is unavailable"),
         ("/date", "new Date() is unavailable"),
         ("/loop", "--fuel` (now 16, at most 64)"),
