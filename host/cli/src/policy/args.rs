@@ -49,7 +49,7 @@ pub enum OfflineCommand {
     /// Run scenario files against a component and report mismatches (offline).
     Test(test::TestArgs),
     /// Simulate placement under membership changes, or rebalancing under a workload (offline).
-    Simulate(simulate::SimulateArgs),
+    Simulate(Box<simulate::SimulateArgs>),
 }
 
 #[derive(Subcommand, Clone, Debug)]
