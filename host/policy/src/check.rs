@@ -148,18 +148,19 @@ pub(crate) fn validate(
 ) -> Result<Checked, CheckError> {
     let budget = FuelBudget::of(component)?;
     let attempt = |budget| validate_with(budget, component.len(), code, config, nodes, time);
-    let is_out_of_fuel = |error: &CheckError| error.to_string().contains(OUT_OF_FUEL);
-    attempt(budget).map_err(|error| {
-        // A fixed amount, or the largest budget, is not worth another attempt.
-        if !is_out_of_fuel(&error) || !error.to_string().contains("--fuel") {
-            return error;
+    let is_out_of_fuel = |error: CheckError| error.to_string().contains(OUT_OF_FUEL);
+    attempt(budget).map_err(|mut error| {
+        // The error offers `--fuel` only if a larger budget gives the call more.
+        if let CheckError::Battery(why) | CheckError::Description(why) = &mut error
+            && why.contains(OUT_OF_FUEL)
+            && why.contains("--fuel")
+        {
+            *why += &match budget.larger().find(|more| !attempt(*more).is_err_and(is_out_of_fuel)) {
+                Some(enough) => format!(". `headwater policy build FILE --fuel {enough}` is enough"),
+                None => ". No budget is enough: look for an endless loop".to_owned(),
+            };
         }
-        CheckError::Battery(
-            match budget.larger().find(|more| !attempt(*more).is_err_and(|it| is_out_of_fuel(&it))) {
-                Some(enough) => format!("{error}. `headwater policy build FILE --fuel {enough}` is enough"),
-                None => format!("{error}. No budget is enough: look for an endless loop"),
-            },
-        )
+        error
     })
 }
 
