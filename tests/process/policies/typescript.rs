@@ -1,12 +1,13 @@
 //! Builds policies with `jco`. Compiling one takes seconds, so a single component serves all cases.
 
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{eventually, placed_stream, run};
+use headwater_harness::{placed_stream, run, wait_until};
 use headwater_policy::scenario::Suite;
 use headwater_policy::{Loaded, check};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
 /// What `npm install` creates from the template's lock file.
@@ -92,7 +93,8 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     let untrusted = node.try_command(&["policy", "push", &component, "--name", "rooms"]).await?;
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
     node.command(&["policy", "push", &component, "--name", "rooms", "--trusted"]).await?;
-    eventually("the activation", || async {
+    // An activation times out while the other node is compiling.
+    wait_until("the activation", Duration::from_secs(180), || async {
         node.command(&["policy", "activate", "rooms", "--config", &config]).await
     })
     .await?;

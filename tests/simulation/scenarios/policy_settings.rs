@@ -219,10 +219,8 @@ fn a_fuel_budget_needs_cluster_version_16() {
             client.request("PUT", url.clone()).body(component).send().await.unwrap()
         };
         let failure = async |stream: &str| {
-            cluster.request(1, Method::PUT, stream, "first").await;
-            let explained =
-                cluster.admin(1, Method::GET, &format!("/admin/explain?stream={stream}"), "").await;
-            explained.json()["chosen"].to_string()
+            place(&cluster, stream).await;
+            get(&cluster, &format!("/admin/explain?stream={stream}")).await["chosen"].to_string()
         };
         let generous = "4".parse::<FuelBudget>().unwrap().apply_to(PROBE).unwrap();
         let activation = json!({ "digest": "probe", "config": "spin /spin" });
