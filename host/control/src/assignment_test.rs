@@ -208,11 +208,11 @@ fn released_and_least_opened_streams_move_first() {
         Command::Close { stream: StreamId(1), epoch: StreamEpoch(1), end: Position(0), touched_ms: 0 };
     applied(cluster.propose(one, close));
     applied(cluster.propose(one, Command::Open { stream: StreamId(1), epoch: StreamEpoch(1) }));
-    let placed = cluster.create(one, "/placed");
+    let placed = cluster.create(one, "/1/placed");
     let here = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(1) };
     applied(cluster.propose(one, here));
     let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
-    assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [StreamId(2), placed]);
+    assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [placed, StreamId(2)]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Plan, Step, measured_loads, projected_candidates};
 use headwater_metadata::decision::{Context, Decision, Rates, Traffic, Trigger};
-use headwater_metadata::{Candidate, NodeId, Ownership, Placement, Stream, StreamId, View};
+use headwater_metadata::{Candidate, NodeId, Placement, Stream, StreamId, View};
 use headwater_node_peer::ClusterTraffic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -15,6 +15,9 @@ fn tenant(name: &str, level: usize) -> &str {
     &name[..name.match_indices('/').take(level + 2).last().map_or(0, |(at, _)| at)]
 }
 
+/// How much a move evens out a tenant, and then how many of its streams the source has.
+type Gain = (i64, i64);
+
 /// The number of streams by level, tenant and node.
 #[derive(Default)]
 pub(super) struct Tenants<'a>(BTreeMap<(usize, &'a str, NodeId), i64>);
@@ -31,13 +34,17 @@ impl<'a> Tenants<'a> {
         self.add(name, target, 1);
     }
 
-    /// How much moving one stream lowers the sum of `streams² / slots`, scaled by the slots of both nodes.
-    fn gain(&self, level: usize, tenant: &'a str, source: &Candidate, target: &Candidate) -> i64 {
+    /// Measures how much moving one stream lowers the sum of `streams² / slots`, scaled by the slots of both nodes.
+    fn gain(&self, level: usize, tenant: &'a str, source: &Candidate, target: &Candidate) -> Gain {
         let twice = |node: &Candidate| 2 * self.0.get(&(level, tenant, node.id)).copied().unwrap_or(0);
         let slots = |node: &Candidate| i64::from(node.slots.max(1));
-        (twice(source) - 1) * slots(target) - (twice(target) + 1) * slots(source)
+        let (here, there) = (twice(source), twice(target));
+        ((here - 1) * slots(target) - (there + 1) * slots(source), here / 2)
     }
 }
+
+/// Tenants by their gain and their first item.
+type Ranking<'a> = BinaryHeap<(Gain, Reverse<usize>, &'a str)>;
 
 /// One node's streams, as indexes into the caller's list. A lower index wins a tie.
 #[derive(Default)]
@@ -46,8 +53,8 @@ pub(super) struct Queue<'a> {
     items: VecDeque<usize>,
     /// Each with its first item.
     tenants: BTreeMap<&'a str, (usize, Queue<'a>)>,
-    /// The tenants by their gain, for each target. Moves lower gains, so only the top entry needs an update.
-    rankings: BTreeMap<NodeId, BinaryHeap<(i64, Reverse<usize>, &'a str)>>,
+    /// One for each target. Moves lower gains, so only the top entry needs an update.
+    rankings: BTreeMap<NodeId, Ranking<'a>>,
 }
 
 impl<'a> Queue<'a> {
@@ -69,7 +76,7 @@ impl<'a> Queue<'a> {
         &mut self,
         level: usize,
         target: NodeId,
-        gain: &dyn Fn(usize, &'a str) -> i64,
+        gain: &dyn Fn(usize, &'a str) -> Gain,
     ) -> Option<usize> {
         let Queue { items, tenants, rankings } = self;
         if level == LEVELS {
