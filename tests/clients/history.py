@@ -20,7 +20,7 @@ def catch_up(**params: str) -> tuple[list[object], str]:
         URL, live=False, params=params | {"max-bytes": "1"}, client=CLIENT
     ) as response:
         start = response.headers["stream-offset"]
-        return response.read_json(), start
+        return list(response.iter_json()), start
 
 
 newest, before = catch_up(tail="3")
