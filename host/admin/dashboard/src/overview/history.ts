@@ -1,6 +1,6 @@
 // The samples behind the charts. The nodes supply what this page did not see.
 
-import { request } from "../api/client"
+import { request, token } from "../api/client"
 import { FAST, useRepeated, type Resource } from "../api/poll"
 import type { Traffic, TrafficHistory } from "../api/types"
 import { recall, remember } from "../lib/storage"
@@ -11,7 +11,17 @@ const KEY = `samples.${location.pathname}`
 
 /** Outlives the view and a reload, because the past of a node ends with its process. */
 let history: History = { samples: restore() }
-addEventListener("pagehide", () => remember("sessionStorage", KEY, JSON.stringify(history.samples)))
+addEventListener("pagehide", save)
+// Signing out leaves nothing behind.
+token.listeners.add(() => {
+  if (token.value !== null) return
+  history = { samples: [] }
+  save()
+})
+
+function save() {
+  remember("sessionStorage", KEY, history.samples.length > 0 ? JSON.stringify(history.samples) : null)
+}
 
 function restore(): Sample[] {
   try {
