@@ -28,11 +28,14 @@ pub(crate) fn print_file(text: &str) {
     }
 }
 
-/// Replaces what the terminal shows.
+/// Replaces what the terminal shows, and cuts off what does not fit.
 pub(crate) fn redraw(text: &str) {
-    // Erases line by line, because clearing the screen first would flicker.
-    let lines = format::escape(text).replace('\n', "\x1b[K\n");
-    write(&format!("\x1b[H{lines}\x1b[K\n\x1b[J"));
+    // Clearing the screen first would flicker. Unlike a newline, moving the cursor down never scrolls.
+    const NEXT_LINE: &str = "\x1b[K\r\x1b[B";
+    const WRAP_OFF: &str = "\x1b[?7l";
+    const WRAP_ON: &str = "\x1b[?7h";
+    let lines = format::escape(text).replace('\n', NEXT_LINE);
+    write(&format!("\x1b[H{WRAP_OFF}{lines}{NEXT_LINE}\x1b[J{WRAP_ON}"));
 }
 
 fn write(text: &str) {
