@@ -132,7 +132,7 @@ pub struct TopStream {
     pub rates: TrafficRates,
     /// The share of its appends that clients sent to a node other than the owner. Null without appends.
     pub forwarded: Option<f64>,
-    /// Its traffic by the node that clients sent it to, ascending by id.
+    /// Its traffic by the node that clients sent it to, ascending by id. Negligible shares are left out.
     pub via: Vec<Arrivals>,
 }
 

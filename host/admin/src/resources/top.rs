@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Prefixes have at most this many segments below the one in the query.
 const MAX_DEPTH: usize = 4;
+/// Hides the fading trace of a client's first redirect.
+const MIN_VIA_SHARE: f64 = 0.005;
 
 /// List the busiest streams and prefixes
 ///
@@ -153,8 +155,14 @@ fn next_prefix(name: &str, start: usize) -> Option<&str> {
 
 fn describe_stream(stream: &Active<'_>) -> TopStream {
     let TrafficSum { rates, forwarded, .. } = Sum::default().with(stream).describe();
-    let via =
-        stream.traffic.via.iter().map(|(node, rates)| Arrivals { node: node.0, rates: describe(*rates) });
+    let least = stream.traffic.total.cost() * MIN_VIA_SHARE;
+    let is_notable = |rates: &Rates| rates.cost() >= least || rates.readers >= 0.5;
+    let via = stream
+        .traffic
+        .via
+        .iter()
+        .filter(|(_, rates)| is_notable(rates))
+        .map(|(node, rates)| Arrivals { node: node.0, rates: describe(*rates) });
     let (name, owner) = (stream.name.to_owned(), stream.owner.map(|owner| owner.0));
     TopStream { name, owner, rates, forwarded, via: via.collect() }
 }
