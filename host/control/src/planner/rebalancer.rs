@@ -14,6 +14,8 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(10);
 const TRAFFIC_PLAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a plan is at least this many times as long as planning took.
 const PAUSE_FACTOR: u32 = 10;
+/// The same under a policy that uses traffic. It is 1 while transfers are settling.
+const TRAFFIC_PAUSE_FACTOR: u32 = 3;
 /// How long all plans must agree before a transfer starts.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// The same under a policy that uses load, so that bursts move nothing.
@@ -128,7 +130,12 @@ impl Rebalancer {
             (false, true) => (PLAN_INTERVAL, LOAD_SETTLE_TIME),
             (false, false) => (PLAN_INTERVAL, SETTLE_TIME),
         };
-        self.next_plan = now + interval.max(now.saturating_sub(began) * PAUSE_FACTOR);
+        let factor = match (uses_traffic, steps.is_empty()) {
+            (false, _) => PAUSE_FACTOR,
+            (true, true) => TRAFFIC_PAUSE_FACTOR,
+            (true, false) => 1,
+        };
+        self.next_plan = now + interval.max(now.saturating_sub(began) * factor);
 
         let since = |step: &Step| (step.settling.clone(), *self.settling.get(&step.settling).unwrap_or(&now));
         self.settling = steps.iter().map(since).collect();
