@@ -165,7 +165,7 @@ impl Locality {
         }
     }
 
-    /// Lets the planned transfers finish, and expects no others.
+    /// Waits until nothing moves. Only streams that had not reached their writers may move until then.
     async fn expect_no_moves(
         &self,
         streams: &[Stream],
@@ -178,9 +178,20 @@ impl Locality {
         })
         .await?;
         sleep(Duration::from_secs(2)).await;
-        let before = self.placement(streams).await?;
-        sleep(QUIET).await;
-        ensure!(self.placement(streams).await? == before, "streams kept moving");
+        let mut before = self.placement(streams).await?;
+        loop {
+            sleep(QUIET).await;
+            let after = self.placement(streams).await?;
+            if after == before {
+                break;
+            }
+            for (stream, (old, new)) in streams.iter().zip(before.iter().zip(&after)) {
+                let is_arrival = new.0 == stream.via && new.1 == old.1 + 1;
+                ensure!(old == new || is_arrival, "{} moved from {old:?} to {new:?}", stream.name);
+            }
+            println!("more streams reached their writers");
+            before = after;
+        }
         let owners: Vec<_> = before.into_iter().map(|(owner, _)| owner).collect();
         println!("nothing moved for {QUIET:?}, and {}", describe(&owners).1);
         Ok(())
