@@ -162,6 +162,10 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     }
     coverage.request(node, 200, "PUT", trimmed, &[BYTES], "").await?;
     coverage.request(node, 200, "HEAD", trimmed, &[], "").await?;
+    let history = format!("{trimmed}?offset=-1&since=2000-01-01T00:00:00Z");
+    coverage.request(node, 200, "GET", &history, &[], "").await?;
+    coverage.request(node, 304, "GET", &history, &[("if-none-match", "*")], "").await?;
+    coverage.request(node, 204, "GET", &format!("{history}&live=long-poll"), &[], "").await?;
     coverage.request(node, 410, "GET", &format!("{trimmed}?offset={first}"), &[], "").await?;
     let fork = [("stream-forked-from", trimmed), ("stream-fork-offset", first)];
     coverage.request(node, 410, "PUT", "/described/late", &fork, "").await?;
