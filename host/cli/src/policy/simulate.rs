@@ -2,7 +2,7 @@
 //! or over time.
 
 use super::files::{load_policy, read_config, read_scenario, read_text};
-use super::timeline::TimelineArgs;
+use super::timeline::{TimelineArgs, split_time};
 use super::{report, timeline_report};
 use crate::output::{out, print_json};
 use crate::paths;
@@ -10,7 +10,6 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_node_api::values;
 use headwater_node_control::simulation;
 use headwater_policy::simulate::{
     Grouping, Named, Setup, Simulated, Split, agreement, parse_event, parse_nodes, recorded, replay, simulate,
@@ -138,13 +137,10 @@ fn step_by_step(
     as_json: bool,
 ) -> anyhow::Result<Vec<Named>> {
     for text in &args.events {
-        let has_time = text
-            .rsplit_once('@')
-            .is_some_and(|(event, time)| !event.contains('=') && values::duration(time).is_ok());
-        ensure!(
-            !has_time && !text.starts_with("undrain:"),
-            "event {text:?} needs a simulation over time: add --duration"
-        );
+        let (event, time) = split_time(text);
+        // Here, everything after `=` is a label's value.
+        let is_timed = (time.is_some() && !event.contains('=')) || event.starts_with("undrain:");
+        ensure!(!is_timed, "event {event:?} needs a simulation over time: add --duration");
         let event = parse_event(text, &setup.nodes, &setup.events)?;
         setup.events.push(event);
     }

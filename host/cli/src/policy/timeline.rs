@@ -106,7 +106,7 @@ impl TimelineArgs {
 }
 
 /// Separates an event from its time. Other text after `@` belongs to a label.
-fn split_time(event: &str) -> (&str, Option<&str>) {
+pub fn split_time(event: &str) -> (&str, Option<&str>) {
     let parts = event.rsplit_once('@').filter(|(_, time)| time.starts_with(|c: char| c.is_ascii_digit()));
     parts.map_or((event, None), |(event, time)| (event, Some(time)))
 }
@@ -115,17 +115,18 @@ fn split_time(event: &str) -> (&str, Option<&str>) {
 fn changes(events: &[String], nodes: &[Named], seconds: u64) -> anyhow::Result<Vec<(u64, Change)>> {
     let (mut changes, mut earlier) = (Vec::<(u64, Change)>::new(), Vec::new());
     for (index, text) in events.iter().enumerate() {
+        // Errors quote only `event`, because the whole text would be masked like a URL's password.
         let (event, time) = split_time(text);
         let last = changes.last().map_or(0, |(second, _)| *second);
         let second = match time {
-            Some(time) => {
-                values::duration(time).map_err(|error| anyhow!("invalid event {text:?}: {error}"))?.as_secs()
-            }
+            Some(time) => values::duration(time)
+                .map_err(|error| anyhow!("invalid time of event {event:?}: {error}"))?
+                .as_secs(),
             None => last + (seconds - last) / (events.len() - index + 1) as u64,
         };
         let end = show_duration(Duration::from_secs(seconds));
-        ensure!(second < seconds, "event {text:?} is not before the end at {end}: raise --duration");
-        ensure!(second >= last, "event {text:?} is earlier than the one before it: list events in order");
+        ensure!(second < seconds, "event {event:?} is not before the end at {end}: raise --duration");
+        ensure!(second >= last, "event {event:?} is earlier than the one before it: list events in order");
         let change = match event.strip_prefix("undrain:") {
             Some(name) => Change::Undrain(name.to_owned()),
             None => {
