@@ -20,7 +20,8 @@ impl Policy for Locality {
     // A TOML parser for two keys would be most of the component.
     fn configure(text: &str) -> Result<Self, String> {
         let (mut limits, mut seen) = (Limits::default(), Vec::new());
-        for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1u32..) {
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        for (line, number) in text.split(['\r', '\n']).zip(1u32..) {
             let line = line.split_once('#').map_or(line, |(before, _)| before).trim();
             if line.is_empty() {
                 continue;
@@ -74,7 +75,7 @@ mod tests {
     #[test]
     fn both_keys_are_optional() {
         assert_eq!(Locality::configure("").unwrap().0, Limits::default());
-        let text = "\u{feff}# Limits\r\nmax-imbalance=25 # percent\r\n\r\n zone-label = 'rack'";
+        let text = "\u{feff}# Limits\rmax-imbalance=25 # percent\r\n\r\n zone-label = 'rack'";
         let limits = Locality::configure(text).unwrap().0;
         assert_eq!((limits.max_imbalance, &*limits.zone_label), (25, "rack"));
     }
