@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("stream", "protocol raft store"),
     ("recovery", "archive raft store stream"),
     ("auth", "outbound protocol raft"),
-    ("peer", "policy raft stream transport"),
+    ("peer", "policy protocol raft stream transport"),
     ("subscriptions", "outbound peer protocol raft stream transport"),
     ("control", "api peer policy raft store stream"),
     ("http", "auth peer policy protocol raft stream subscriptions traces transport"),
