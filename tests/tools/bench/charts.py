@@ -41,7 +41,7 @@ def draw() -> None:
     rate.set_yticks(range(len(rows)), labels)
     rate.set_ylabel("Connections / streams")
     rate.invert_yaxis()
-    rate.legend(frameon=False)
+    latency.legend(frameon=False, loc="upper right")
     save(figure, "appends")
 
     rows = results("s3-interval")
