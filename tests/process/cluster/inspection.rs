@@ -101,6 +101,8 @@ fn a_preview_predicts_the_rebalance_and_events_report_it() {
         ensure!(plan["planned"] == preview["moves"] && plan["moves"] == preview["examples"], "{plan}");
         eventually("the rebalance", || async {
             ensure!(placement(&cluster).await? == side("after"));
+            // An open in flight would overtake the transfer below.
+            ensure!(admin.stream("/c").await?["ownership"] == "opened");
             Ok(())
         })
         .await?;
