@@ -79,6 +79,23 @@ install_minio() {
     install_from_conda_forge minio minio-server=2025.01.20.14.49.07
 }
 
+# Building it takes minutes, so prefer conda-forge's build.
+install_cargo_deny() {
+    local version=0.19.0
+    if has micromamba || has mamba || has conda; then
+        install_from_conda_forge cargo-deny "cargo-deny=$version"
+        mkdir -p "$TOOLS/bin"
+        ln -sf ../cargo-deny/bin/cargo-deny "$TOOLS/bin"
+    else
+        install_cargo_tool cargo-deny "$version"
+    fi
+}
+
+# What host/deploy/package needs besides the build tools.
+install_packaging_tools() {
+    has dh || install_package debhelper
+}
+
 # Takes one program from a system package, because installing the package would start a server.
 # Arguments: package, path of the program.
 unpack_program() {
