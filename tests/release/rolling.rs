@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
+use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
 use headwater_metadata::version::{LATEST, V14};
@@ -50,7 +51,8 @@ impl Rollout {
 
     fn install(&self, node: &Node, build: Build) {
         node.configure(|settings| {
-            settings.binary = (build == Build::Previous).then(|| self.previous.clone())
+            settings.binary =
+                if build == Build::Previous { Some(self.previous.clone()) } else { release_binary() };
         });
     }
 

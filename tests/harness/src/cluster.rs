@@ -32,6 +32,7 @@ pub struct Builder {
     store: Store,
     peer_proxies: bool,
     tls: bool,
+    admin_token: Option<&'static str>,
     change: Vec<Change>,
 }
 
@@ -59,6 +60,14 @@ impl Builder {
     pub fn tls(mut self) -> Self {
         self.tls = true;
         self
+    }
+
+    /// Protects the admin API with `token`, which [`Cluster::client`] sends. [`Node::command`] does not.
+    pub fn admin_token(mut self, token: &'static str) -> Self {
+        self.admin_token = Some(token);
+        self.each(move |settings| {
+            settings.set_file("HEADWATER_ADMIN_TOKEN_FILE", token).expect("cannot write the admin token");
+        })
     }
 
     /// Raises the eviction timeout so that a busy machine evicts no node. For tests that need no failover.
@@ -126,6 +135,10 @@ impl Builder {
             }
             None => Client::new(),
         };
+        let client = match self.admin_token {
+            Some(token) => client.with_token(token)?,
+            None => client,
+        };
         let mut cluster = Cluster {
             binary: self.binary,
             dir,
@@ -174,6 +187,7 @@ impl Cluster {
             store: Store::File,
             peer_proxies: false,
             tls: false,
+            admin_token: None,
             change: Vec::new(),
         }
     }

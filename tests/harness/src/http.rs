@@ -4,7 +4,8 @@
 use crate::wait::WAIT_TIMEOUT;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_rustls::HttpsConnector;
@@ -82,6 +83,15 @@ impl Client {
         exchange: impl Fn(http::Request<Full<Bytes>>) -> PendingResponse + Send + Sync + 'static,
     ) -> Client {
         Client { exchange: Arc::new(exchange) }
+    }
+
+    /// The same client, with a bearer token in every request that has no `Authorization` header.
+    pub fn with_token(self, token: &str) -> Result<Client> {
+        let value = HeaderValue::try_from(format!("Bearer {token}"))?;
+        Ok(Client::over(move |mut request| {
+            request.headers_mut().entry(AUTHORIZATION).or_insert(value.clone());
+            (self.exchange)(request)
+        }))
     }
 
     /// Starts building a request.
@@ -255,13 +265,22 @@ impl Request<'_> {
         }
     }
 
-    async fn send_to(&self, url: &str) -> Result<Response> {
+    /// Sends the request and returns as soon as the response has begun. It has no timeout.
+    pub async fn open(self) -> Result<http::Response<Incoming>> {
+        (self.client.exchange)(self.build(&self.url)?).await
+    }
+
+    fn build(&self, url: &str) -> Result<http::Request<Full<Bytes>>> {
         let mut builder =
             http::Request::builder().method(Method::from_bytes(self.method.as_bytes())?).uri(url);
         for (name, value) in &self.headers {
             builder = builder.header(name, value);
         }
-        let request = builder.body(Full::new(self.body.clone()))?;
+        Ok(builder.body(Full::new(self.body.clone()))?)
+    }
+
+    async fn send_to(&self, url: &str) -> Result<Response> {
+        let request = self.build(url)?;
         let exchange = async {
             let response = (self.client.exchange)(request).await?;
             let (parts, body) = response.into_parts();

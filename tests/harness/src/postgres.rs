@@ -104,6 +104,24 @@ impl Postgres {
         eventually("PostgreSQL", || self.psql("postgres", &["SELECT"])).await.map(drop)
     }
 
+    /// Suspends all of the server's processes until the result is dropped.
+    pub fn pause(&self) -> Result<Paused> {
+        let server =
+            Pid::from_child(&held(&self.process).as_ref().context("PostgreSQL is not running")?.child);
+        let mut paused = Paused(vec![server]);
+        kill_process(server, Signal::STOP)?;
+        // Each backend has its own process group.
+        let parent = format!("\nPPid:\t{}\n", server.as_raw_nonzero());
+        for entry in fs::read_dir("/proc")?.flatten() {
+            if fs::read_to_string(entry.path().join("status")).is_ok_and(|status| status.contains(&parent)) {
+                let pid =
+                    Pid::from_raw(entry.file_name().to_string_lossy().parse()?).context("no process id")?;
+                paused.0.extend(kill_process(pid, Signal::STOP).is_ok().then_some(pid));
+            }
+        }
+        Ok(paused)
+    }
+
     /// Runs a statement as a superuser in the clients' database. Returns one line per row.
     pub async fn sql(&self, statement: &str) -> Result<String> {
         self.psql(NAME, &[statement]).await
@@ -183,6 +201,17 @@ impl Postgres {
             command.uid(NOBODY).gid(NOBODY);
         }
         Ok(command)
+    }
+}
+
+/// Resumes a paused server when it is dropped.
+pub struct Paused(Vec<Pid>);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        for pid in self.0.iter().rev() {
+            let _ = kill_process(*pid, Signal::CONT);
+        }
     }
 }
 

@@ -62,12 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
     pub async fn next(&mut self) -> Result<Option<Event>> {
         ensure!(self.head.status == 200, "the response is not an event stream: {:?}", self.head);
         loop {
-            if let Some(end) = end_of_event(&self.text) {
-                let lines: Vec<u8> = self.text.drain(..end).collect();
-                match parse(&String::from_utf8(lines).context("an event is not UTF-8")?) {
-                    Some(event) => return Ok(Some(event)),
-                    None => continue,
-                }
+            if let Some(event) = take_event(&mut self.text)? {
+                return Ok(Some(event));
             }
             if self.ended {
                 ensure!(self.text.is_empty(), "the response ends within an event: {:?}", self.text);
@@ -101,6 +97,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
     pub async fn up_to_date(&mut self) -> Result<Read> {
         self.until(|control| control["upToDate"] == true).await
     }
+}
+
+/// Removes the first event from the received `text`, if it is complete.
+pub fn take_event(text: &mut Vec<u8>) -> Result<Option<Event>> {
+    while let Some(end) = end_of_event(text) {
+        let lines = String::from_utf8(text.drain(..end).collect()).context("an event is not UTF-8")?;
+        if let Some(event) = parse(&lines) {
+            return Ok(Some(event));
+        }
+    }
+    Ok(None)
 }
 
 /// The length of the first event, including its final empty line. A line may end in CR, LF or both.

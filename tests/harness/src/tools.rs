@@ -46,3 +46,8 @@ fn installed(path: &str) -> Result<PathBuf> {
     ensure!(program.exists(), "{} is missing: run `tests/run install`", program.display());
     Ok(program)
 }
+
+/// The shipped binary, if a long stage tests it instead of the debug build.
+pub fn release_binary() -> Option<PathBuf> {
+    std::env::var_os("HEADWATER_TEST_RELEASE_BINARY").map(PathBuf::from)
+}

@@ -1,6 +1,7 @@
 //! The README's quick start: `headwater dev`, the stream commands and a clean shutdown.
 
 use anyhow::{Context, Result, bail, ensure};
+use headwater_harness::tools::release_binary;
 use headwater_harness::{Client, eventually, ports, run};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -8,11 +9,6 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-
-/// The shipped binary, which the long stages `release` and `packages` smoke-test with these tests.
-fn release_binary() -> Option<PathBuf> {
-    std::env::var_os("HEADWATER_TEST_RELEASE_BINARY").map(PathBuf::from)
-}
 
 fn binary() -> PathBuf {
     release_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_headwater").into())
