@@ -426,3 +426,11 @@ fn released_components_keep_their_digests() {
         assert!(sha256(shipped::get(name).expect(name)).starts_with(digest), "{name}");
     }
 }
+
+#[test]
+fn the_sdk_and_the_host_weigh_traffic_equally() {
+    for [appends, bytes, readers] in [[1.0, 0.0, 0.0], [0.0, 1.0, 0.0], [0.0, 0.0, 1.0]] {
+        let host = headwater_metadata::decision::Rates { appends, bytes, readers };
+        assert_eq!(v3::Rates { appends, bytes, readers }.cost(), host.cost());
+    }
+}
