@@ -187,6 +187,7 @@ async fn pause_owner(cluster: &mut Cluster, stage: Stage) -> Result<()> {
 #[test]
 fn resumed_owner_acknowledges_only_stored_appends() {
     scenario(async |cluster| {
+        cluster.flags = vec!["--wal-interval=0s"];
         cluster.start_three(3).await?;
         for stage in [Stage::BeforePut, Stage::AfterPut, Stage::AfterCommit] {
             pause_owner(cluster, stage).await.with_context(|| format!("{stage:?}"))?;
