@@ -228,7 +228,7 @@ async fn cover_subscriptions(coverage: &mut Coverage, node: &Node) -> Result<()>
     for (status, body) in [(201, spec("a")), (200, spec("a")), (409, spec("b")), (400, "{}".to_owned())] {
         coverage.request(node, status, "PUT", &hook, &[], &body).await?;
     }
-    coverage.request(node, 200, "GET", "/described/__ds/jwks.json", &[], "").await?;
+    coverage.request(node, 200, "GET", "/described/__ds/jwks.json", &[("cookie", "a=b")], "").await?;
     coverage.request(node, 200, "GET", &hook, &[], "").await?;
     coverage.request(node, 404, "GET", &unknown, &[], "").await?;
     let streams = json!({ "streams": ["b"] }).to_string();
