@@ -1,10 +1,13 @@
-//! `headwater bench` against a real node: its output, exit codes and cleanup.
+//! `headwater bench` and its subcommands: their output, exit codes and cleanup.
 
-use anyhow::{Context, ensure};
-use headwater_harness::run;
+use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;
+use headwater_harness::{ports, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -47,5 +50,82 @@ fn bench_leaves_no_streams_when_it_finishes_or_is_interrupted() {
         ensure!(timeout(WAIT_TIMEOUT, child.wait()).await??.code() == Some(130));
         ensure!(streams().await? == 0);
         Ok(())
+    });
+}
+
+/// Runs a subcommand that starts nodes on the client ports at these `offsets`, and returns its report.
+async fn report_of(args: &str, offsets: impl IntoIterator<Item = u16>) -> Result<Value> {
+    let offsets: Vec<u16> =
+        offsets.into_iter().flat_map(|client| [client, client + 100, client + 200]).collect();
+    let (port, dir) = (ports::reserve_with_offsets(&offsets[1..]), tempfile::tempdir()?);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+    command
+        .arg("bench")
+        .args(args.split(' '))
+        .args(["--json", "--port", &port.to_string(), "--dir"])
+        .arg(dir.path());
+    let output = command.kill_on_drop(true).output().await?;
+    ensure!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    for offset in offsets {
+        ensure!(TcpStream::connect(("127.0.0.1", port + offset)).is_err(), "a node is still running");
+    }
+    Ok(serde_json::from_slice(&output.stdout)?)
+}
+
+/// Checks that the report has `count` rows, each with a positive `key`.
+fn expect_rows(report: &Value, count: usize, key: &str) -> Result<()> {
+    let rows = report["rows"].as_array().context("no rows")?;
+    ensure!(rows.len() == count && rows.iter().all(|row| row[key].as_f64() > Some(0.0)), "{report}");
+    Ok(())
+}
+
+#[test]
+fn failover_reports_the_downtime() {
+    run(async { expect_rows(&report_of("failover --kills=1 --evict-after=5s", 0..3).await?, 2, "median_s") });
+}
+
+#[test]
+fn readers_reports_memory_and_delivery_time() {
+    run(async {
+        let report = report_of("readers --readers=20 --streams=2", [0]).await?;
+        let is_positive = |key: &str| report[key].as_f64() > Some(0.0);
+        ensure!(is_positive("bytes_with_readers") && is_positive("append_heard_by_all_s"), "{report}");
+        Ok(())
+    });
+}
+
+#[test]
+fn restore_reports_each_step() {
+    run(async { expect_rows(&report_of("restore --streams=10", [0]).await?, 4, "seconds") });
+}
+
+#[test]
+#[ignore = "long"]
+fn routing_compares_the_policies() {
+    run(async {
+        expect_rows(&report_of("routing --turns=1 --connections=2", 0..8).await?, 3, "rules_ratio")
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn archive_compares_the_clusters() {
+    run(async {
+        // Stands in for release 089f542 by starting from a new cluster that it created.
+        let script = format!(
+            r#"#!/bin/sh
+            for arg; do [ "$previous" = --data ] && dir=$(dirname "$arg"); previous=$arg; done
+            tar -xzf '{}/tests/release/089f542/peer-leader.tar.gz' -C "$dir" && mv "$dir/data-1" "$dir/node-1" &&
+                exec '{}' "$@""#,
+            env!("CARGO_MANIFEST_DIR"),
+            env!("CARGO_BIN_EXE_headwater")
+        );
+        let dir = tempfile::tempdir()?;
+        let release = dir.path().join("release");
+        fs::write(&release, script)?;
+        fs::set_permissions(&release, fs::Permissions::from_mode(0o755))?;
+        let args =
+            format!("archive --nodes=1 --turns=2 --connections=32 --bootstrap-with={}", release.display());
+        expect_rows(&report_of(&args, [0, 10, 20]).await?, 6, "ratio")
     });
 }
