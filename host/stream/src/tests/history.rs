@@ -207,8 +207,11 @@ impl Simulation {
         assert!(start <= first_from(since_ms), "{since:?} skips data: it starts at {start}");
         assert!(start >= first_from(since_ms - 1_000), "{since:?} starts early, at {start}");
 
+        // A commit since the last read may have rounded the times to seconds.
+        let allowed = first_from(since_ms - 1_000).max(expected)..=first_from(since_ms).max(expected);
         let both = Selection { last: last.last, ..since };
-        assert_eq!(self.read(model, both, end).await, start.max(expected), "{both:?}");
+        let start = self.read(model, both, end).await;
+        assert!(allowed.contains(&start), "{both:?} starts at {start}, outside {allowed:?}");
     }
 
     /// Reads a selection as a client does, checks its bytes and returns its start.
