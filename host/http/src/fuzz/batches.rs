@@ -10,7 +10,10 @@ pub fn check(input: &[u8]) {
     for frame in whole {
         let (start, headers, body) = match (frame.request(), frame.response()) {
             (_, Ok(it)) => (it.status().as_str().to_owned(), it.headers().clone(), it.into_body()),
-            (Ok(it), _) => (it.uri().to_string(), it.headers().clone(), it.into_body()),
+            (Ok(it), _) => {
+                let target = it.uri().path_and_query().map_or("/", |target| target.as_str());
+                (target.to_owned(), it.headers().clone(), it.into_body())
+            }
             _ => continue,
         };
         let mut bytes = Vec::new();
