@@ -47,14 +47,13 @@ pub async fn inject(
     end: Instant,
 ) -> Result<()> {
     let (mut random, mut round, mut count) = (Random::new(seed), Vec::new(), 0);
-    let restartable: Vec<&Node> = cluster.nodes().iter().filter(|node| node.id() != SURVIVOR).collect();
     while Instant::now() < end {
         // Each round has every fault once.
         if round.is_empty() {
             round.extend(FAULTS);
         }
         let fault = round.swap_remove(random.below(round.len() as u64) as usize);
-        let node = restartable[random.below(2) as usize];
+        let node = restartable(cluster)[random.below(2) as usize];
         // On both sides of the eviction timeout.
         let length = Duration::from_millis(500 + random.below(8_000));
         let start = Instant::now();
@@ -62,7 +61,7 @@ pub async fn inject(
         cluster.start_all().await?;
         clients.progress().await.with_context(|| format!("after {fault:?}"))?;
         cluster.formed().await?;
-        println!("{fault:?} (node {}) for {length:.1?}: recovered after {:.1?}", node.id(), start.elapsed());
+        println!("{fault:?} for {length:.1?}: recovered after {:.1?}", start.elapsed());
         count += 1;
         sleep(Duration::from_millis(random.below(10_000))).await;
         for node in cluster.nodes() {
@@ -71,6 +70,10 @@ pub async fn inject(
     }
     println!("faults: {count}, from seed {seed}");
     Ok(())
+}
+
+fn restartable(cluster: &Cluster) -> Vec<&Node> {
+    cluster.nodes().iter().filter(|node| node.id() != SURVIVOR).collect()
 }
 
 /// Leaves the stores running. Stopped nodes are started by the caller.
@@ -84,7 +87,7 @@ async fn apply(
     match fault {
         Fault::KillNode => node.kill().await?,
         Fault::KillMajority => {
-            for node in cluster.nodes().iter().filter(|node| node.id() != SURVIVOR) {
+            for node in restartable(cluster) {
                 node.kill().await?;
             }
         }

@@ -47,10 +47,9 @@ fn nothing_is_lost_while_nodes_and_stores_fail() {
 
         clients.check().await?;
         check_health(&deployment).await?;
-        let transfers = samples.iter().map(|sample| sample.transfers).fold(0.0, f64::max);
-        println!("automatic transfers by one leader: {transfers}");
-        ensure!(transfers > 0.0, "automatic rebalancing moved no stream");
-        check_memory(&samples, duration)?;
+        println!("automatic transfers by one leader: {}", samples.transfers);
+        ensure!(samples.transfers > 0.0, "automatic rebalancing moved no stream");
+        check_memory(&samples.memory, duration)?;
 
         deployment.command(&["delete", "--prefix", PREFIX, "--yes"]).await?;
         wait_until("both stores to be empty", COLLECTION_TIMEOUT, || async {
@@ -103,33 +102,33 @@ async fn check_health(deployment: &Deployment) -> Result<()> {
     .await
 }
 
-struct Sample {
+#[derive(Default)]
+struct Samples {
     /// Resident bytes of the node that is never restarted.
-    memory: f64,
-    /// The most automatic transfers that any running node has completed.
+    memory: Vec<f64>,
+    /// The most automatic transfers that one process has completed.
     transfers: f64,
 }
 
-async fn sample(deployment: &Deployment, end: Instant) -> Result<Vec<Sample>> {
-    let (cluster, mut samples) = (&deployment.cluster, Vec::new());
+async fn sample(deployment: &Deployment, end: Instant) -> Result<Samples> {
+    let (cluster, mut samples) = (&deployment.cluster, Samples::default());
     let survivor = cluster.node(SURVIVOR).admin();
     while Instant::now() < end {
         let memory = eventually("metrics", || survivor.metric("process_resident_memory_bytes")).await?;
-        let mut transfers: f64 = 0.0;
+        samples.memory.push(memory);
         for node in cluster.nodes() {
-            transfers =
-                transfers.max(node.admin().metric("headwater_rebalance_moves_total").await.unwrap_or(0.0));
+            let transfers = node.admin().metric("headwater_rebalance_moves_total").await.unwrap_or(0.0);
+            samples.transfers = samples.transfers.max(transfers);
         }
-        samples.push(Sample { memory, transfers });
         sleep(Duration::from_secs(5)).await;
     }
     Ok(samples)
 }
 
 /// Compares the medians of the last two quarters.
-fn check_memory(samples: &[Sample], duration: Duration) -> Result<()> {
-    let median = |quarter: &[Sample]| {
-        let mut mebibytes: Vec<f64> = quarter.iter().map(|sample| sample.memory / 1_048_576.0).collect();
+fn check_memory(samples: &[f64], duration: Duration) -> Result<()> {
+    let median = |quarter: &[f64]| {
+        let mut mebibytes: Vec<f64> = quarter.iter().map(|bytes| bytes / 1_048_576.0).collect();
         mebibytes.sort_by(f64::total_cmp);
         mebibytes[mebibytes.len() / 2]
     };
