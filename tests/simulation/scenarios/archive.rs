@@ -215,6 +215,7 @@ fn no_object_is_deleted_before_the_decision_is_archived() {
 #[test]
 fn open_streams_need_neither_the_archive_nor_a_quorum() {
     scenario(async |cluster| {
+        // On an object WAL, the default interval alone would exceed the latency limit below.
         cluster.flags = vec!["--wal-interval=0s"];
         cluster.start_three_with(5, |config| config.sse_life = Duration::from_secs(600)).await?;
         cluster.open_stream_on(1, "/a").await?;

@@ -187,6 +187,7 @@ async fn pause_owner(cluster: &mut Cluster, stage: Stage) -> Result<()> {
 #[test]
 fn resumed_owner_acknowledges_only_stored_appends() {
     scenario(async |cluster| {
+        // On an object WAL, the default interval would hold appends back from the stages under test.
         cluster.flags = vec!["--wal-interval=0s"];
         cluster.start_three(3).await?;
         for stage in [Stage::BeforePut, Stage::AfterPut, Stage::AfterCommit] {

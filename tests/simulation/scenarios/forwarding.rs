@@ -78,6 +78,7 @@ fn small_appends_share_one_peer_request_from_version_16() {
 #[test]
 fn a_lone_append_waits_only_for_the_network() {
     scenario(async |cluster| {
+        // On an object WAL, the second append would also wait for the default interval.
         cluster.flags = vec!["--wal-interval=0s"];
         start(cluster, 30).await?;
         post(cluster, "/s", &[], "x").await?.expect(204)?;
