@@ -1,7 +1,7 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::version::{V14, V15};
+use headwater_metadata::version::{V14, V15, V16};
 use headwater_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
@@ -29,17 +29,30 @@ pub const RELEASE_3B67E78: Release = Release {
     checksums: "841d952683ede5daad1476b4d66e430d3a5b286d8e485b60f6c86fc53dff0ca2",
 };
 
-/// Turns functions of a [`Release`] into one test per release. With `since_3b67e78:`, omits older releases.
+pub const RELEASE_D5EEC1CB: Release = Release {
+    commit: "d5eec1cb",
+    cluster_version: V16,
+    checksums: "ad58998329a9f3448114f214f46ea774dad78453615e8803860976833fa92096",
+};
+
+/// Turns functions of a [`Release`] into one test per release. With `since_COMMIT:`, omits older releases.
 macro_rules! test_releases {
+    (since_d5eec1cb: $($test:ident),+ $(,)?) => {
+        $(mod $test {
+            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
+        })+
+    };
     (since_3b67e78: $($test:ident),+ $(,)?) => {
         $(mod $test {
             $crate::fixtures::test_releases!(@one $test, release_3b67e78, RELEASE_3B67E78);
+            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
         })+
     };
     ($($test:ident),+ $(,)?) => {
         $(mod $test {
             $crate::fixtures::test_releases!(@one $test, release_089f542, RELEASE_089F542);
             $crate::fixtures::test_releases!(@one $test, release_3b67e78, RELEASE_3B67E78);
+            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
         })+
     };
     (@one $test:ident, $name:ident, $release:ident) => {

@@ -4,9 +4,11 @@ use crate::fixtures::{Release, test_releases};
 use crate::sandbox::{Sandbox, Server};
 use crate::transcript::Replay;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::Client;
+use headwater_harness::{Client, files_below};
 use headwater_node::Exit;
 use serde_json::Value;
+use std::fs;
+use std::path::Path;
 use std::process::Stdio;
 
 test_releases!(
@@ -17,6 +19,7 @@ test_releases!(
     log_filter_and_json_keys,
 );
 test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
+test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
 
 #[rustfmt::skip]
 const VOLATILE: &[&str] = &[
@@ -128,6 +131,22 @@ async fn released_component_makes_the_same_decisions(release: Release) -> Result
     Replay { sandbox: &Sandbox::new(release)?, server: None, volatile: &["lines", "used"] }
         .run("component")
         .await
+}
+
+/// A component is built against an exact version, so only comments may change.
+async fn wit_interfaces_are_unchanged(release: Release) -> Result<()> {
+    let definitions = |file: &Path| -> Result<Vec<String>> {
+        let text = fs::read_to_string(file).with_context(|| file.display().to_string())?;
+        let code = text.lines().filter_map(|line| line.split("//").next());
+        Ok(code.flat_map(str::split_whitespace).map(str::to_owned).collect())
+    };
+    let (released, current) = (release.path("wit"), Path::new(env!("CARGO_MANIFEST_DIR")).join("wit"));
+    let files = files_below(&released);
+    ensure!(!files.is_empty(), "no WIT files in {}", released.display());
+    for file in files {
+        assert_eq!(definitions(&current.join(file.strip_prefix(&released)?))?, definitions(&file)?);
+    }
+    Ok(())
 }
 
 async fn log_filter_and_json_keys(release: Release) -> Result<()> {

@@ -94,6 +94,19 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             let (.., latency_buckets) = Encoding::Postcard.decode::<Report>(body)?;
             latency_buckets.len().to_string()
         }
+        // The result depends on a marker that the caller had put into the store for a moment.
+        "/forward/compare-store" => {
+            let (session, _result) = Encoding::Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
+            format!("{:?}", session.map(|(node, _epoch)| node))
+        }
+        "/forward/flows" => {
+            type Flow = ((u64, Option<u64>), [f32; 3], u32);
+            Encoding::Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
+        }
+        "/forward/traffic-history" => {
+            type Counters = ([u64; 4], Vec<u64>);
+            Encoding::Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
+        }
         _ => format!("{body:02x?}"),
     })
 }
@@ -132,13 +145,13 @@ async fn replay(release: Release, name: &str, server: &Server) -> Result<()> {
 }
 
 async fn leads_a_release_node(release: Release) -> Result<()> {
-    let sandbox = Sandbox::restore(release, "peer-leader")?;
+    let sandbox = Sandbox::restore(release, "peer-leader").await?;
     let server = sandbox.serve(1, |_| ()).await?;
     replay(release, "peer-leader", &server).await
 }
 
 async fn rejects_an_unsupported_rpc(release: Release) -> Result<()> {
-    let sandbox = Sandbox::restore(release, "peer-follower")?;
+    let sandbox = Sandbox::restore(release, "peer-follower").await?;
     let server = sandbox.start(3, |_| ()).await?;
     let mut recorded = release.jsonl::<Exchange>("peer-follower")?.into_iter();
     let known = recorded.find(|exchange| exchange.method == "HEADWATER-ASK").context("no recorded RPC")?;
@@ -149,7 +162,7 @@ async fn rejects_an_unsupported_rpc(release: Release) -> Result<()> {
 
 /// The `/state` responses contain digests, so this also pins the effect of each replicated command.
 async fn follows_a_release_leader_to_the_same_state(release: Release) -> Result<()> {
-    let sandbox = Sandbox::restore(release, "peer-follower")?;
+    let sandbox = Sandbox::restore(release, "peer-follower").await?;
     let server = sandbox.start(3, |config| config.evict_after = Duration::from_secs(5)).await?;
     replay(release, "peer-follower", &server).await
 }

@@ -6,7 +6,7 @@ use headwater_harness::node::Ended;
 use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
-use headwater_metadata::version::{LATEST, V14};
+use headwater_metadata::version::{LATEST, V14, V16};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ impl Rollout {
             placed_stream(&self.cluster, node, &format!("/{kind}/{step}")).await?;
         }
         self.cluster.client().delete(node.url(&format!("/deleted/{step}"))).follow().await?.expect(204)?;
-        if build == Build::Previous {
+        if build == Build::Previous && self.version < V16 {
             // The release must not take a trim for another request. `verify` reads the stream.
             let (client, kept) = (self.cluster.client(), node.url(&format!("/kept/{step}")));
             let head = client.head(&kept).follow().await?;

@@ -7,6 +7,7 @@ use crate::fixtures::Release;
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
 use headwater_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
+use headwater_harness::postgres::{PASSWORD, Postgres};
 use headwater_harness::{Client, eventually};
 use headwater_metadata::NodeId;
 use headwater_node::config::{LogFormat, ServeConfig};
@@ -26,6 +27,8 @@ pub struct Sandbox {
     root: TempDir,
     env: Env,
     net: Arc<PrivateNet>,
+    /// Set if the recorded stores are tables.
+    database: Option<Postgres>,
 }
 
 impl Sandbox {
@@ -40,14 +43,18 @@ impl Sandbox {
         let mut env = Env::real();
         let net = Arc::new(PrivateNet { real: env.net, listeners: Mutex::default() });
         env.net = net.clone();
-        Ok(Sandbox { release, root, env, net })
+        Ok(Sandbox { release, root, env, net, database: None })
     }
 
-    /// Also unpacks a recorded data directory and store.
-    pub fn restore(release: Release, name: &str) -> Result<Sandbox> {
+    /// Also unpacks a recorded data directory and its stores.
+    pub async fn restore(release: Release, name: &str) -> Result<Sandbox> {
         let mut sandbox = Sandbox::new(release)?;
         let archive = fs::File::open(release.path(&format!("{name}.tar.gz")))?;
         tar::Archive::new(GzDecoder::new(archive)).unpack(sandbox.root())?;
+        if let Ok(dump) = fs::read_to_string(sandbox.root().join("database.sql")) {
+            fs::write(sandbox.root().join("password"), PASSWORD)?;
+            sandbox.database.insert(Postgres::start().await?).load(&dump).await?;
+        }
         let start_ms = fs::read_to_string(sandbox.root().join("time-ms"))?.parse()?;
         let real = sandbox.env.clock;
         sandbox.env.clock = Arc::new(ResumedClock { start_ms, started: real.monotonic(), real });
@@ -59,7 +66,21 @@ impl Sandbox {
     }
 
     pub fn store_url(&self) -> String {
-        format!("file://{}/store", self.root().display())
+        self.url("store")
+    }
+
+    /// The `--wal-store` flag, if the recording has a WAL store. Its URL differs from the recorded one.
+    pub fn wal_store_flag(&self) -> Option<String> {
+        let exists = self.database.is_some() || self.root().join("wal").exists();
+        exists.then(|| format!("--wal-store={}", self.url("wal")))
+    }
+
+    fn url(&self, store: &str) -> String {
+        let root = self.root().display();
+        match &self.database {
+            Some(database) => format!("{}&passfile={root}/password", database.url(store)),
+            None => format!("file://{root}/{store}"),
+        }
     }
 
     /// The current binary, with an empty environment.
@@ -109,8 +130,9 @@ impl Sandbox {
         // A recording may name flags that its transcript depends on.
         let flags = fs::read_to_string(self.root().join("flags")).unwrap_or_default();
         let lock = config.data.join("lock");
-        let settings =
-            headwater_node_server::compat::settings(config, &Vec::from_iter(flags.split_whitespace()))?;
+        let wal_store = self.wal_store_flag();
+        let flags = Vec::from_iter(flags.split_whitespace().chain(wal_store.as_deref()));
+        let settings = headwater_node_server::compat::settings(config, &flags)?;
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         match runtime.spawn(headwater_node_server::start(settings, self.env.clone(), None)).await? {
             Ok(node) => {

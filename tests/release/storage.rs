@@ -7,6 +7,7 @@ use anyhow::Result;
 use headwater_node::config::WalForm;
 
 test_releases!(recovers_a_node_with_a_file_wal, recovers_a_node_with_an_object_wal);
+test_releases!(since_d5eec1cb: recovers_a_node_with_a_wal_store, recovers_a_node_on_postgres);
 
 /// Messages, and values that belong to the new process. Data, offsets and signing keys must match exactly.
 pub const VOLATILE: &[&str] = &[
@@ -24,10 +25,11 @@ pub const VOLATILE: &[&str] = &[
     "end",
     "body.activated_index",
     "settings.version",
+    "wal_store",
 ];
 
 async fn recover(release: Release, name: &str, form: WalForm) -> Result<()> {
-    let sandbox = Sandbox::restore(release, name)?;
+    let sandbox = Sandbox::restore(release, name).await?;
     let server = sandbox.serve(1, |config| config.wal_form = form).await?;
     Replay { sandbox: &sandbox, server: Some(&server), volatile: VOLATILE }.run(name).await
 }
@@ -38,4 +40,12 @@ async fn recovers_a_node_with_a_file_wal(release: Release) -> Result<()> {
 
 async fn recovers_a_node_with_an_object_wal(release: Release) -> Result<()> {
     recover(release, "wal-objects", WalForm::Objects).await
+}
+
+async fn recovers_a_node_with_a_wal_store(release: Release) -> Result<()> {
+    recover(release, "wal-store", WalForm::Files).await
+}
+
+async fn recovers_a_node_on_postgres(release: Release) -> Result<()> {
+    recover(release, "wal-postgres", WalForm::Objects).await
 }

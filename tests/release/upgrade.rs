@@ -16,6 +16,7 @@ test_releases!(
     finalizes_and_restores_a_node_with_a_file_wal,
     finalizes_and_restores_a_node_with_an_object_wal,
 );
+test_releases!(since_d5eec1cb: finalizes_and_restores_a_node_with_a_wal_store);
 
 const REMINDER: &str = "`headwater upgrade finalize`";
 
@@ -52,7 +53,7 @@ async fn finalize(sandbox: &Sandbox, server: &Server) -> Result<()> {
 }
 
 async fn finalize_and_restore(release: Release, name: &str, form: WalForm) -> Result<()> {
-    let sandbox = Sandbox::restore(release, name)?;
+    let sandbox = Sandbox::restore(release, name).await?;
     let serve = || {
         sandbox.serve(1, |config| {
             config.wal_form = form;
@@ -78,4 +79,8 @@ async fn finalizes_and_restores_a_node_with_a_file_wal(release: Release) -> Resu
 
 async fn finalizes_and_restores_a_node_with_an_object_wal(release: Release) -> Result<()> {
     finalize_and_restore(release, "wal-objects", WalForm::Objects).await
+}
+
+async fn finalizes_and_restores_a_node_with_a_wal_store(release: Release) -> Result<()> {
+    finalize_and_restore(release, "wal-store", WalForm::Files).await
 }

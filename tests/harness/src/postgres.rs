@@ -127,6 +127,14 @@ impl Postgres {
         self.psql(NAME, &[statement]).await
     }
 
+    /// Runs the output of `pg_dump` as the clients' user.
+    pub async fn load(&self, dump: &str) -> Result<()> {
+        self.directory.write("dump.sql", dump)?;
+        let mut psql = self.command("psql", NAME)?;
+        psql.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f", "dump.sql"]);
+        output(psql).await.map(drop)
+    }
+
     /// Changes a setting of the running server.
     pub async fn set(&self, name: &str, value: &str) -> Result<()> {
         self.psql(NAME, &[&format!("ALTER SYSTEM SET {name} = '{value}'"), "SELECT pg_reload_conf()"])

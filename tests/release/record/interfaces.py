@@ -58,6 +58,8 @@ SETTINGS = {
     "auth-max-staleness": "8s",
     "cors-origin": "https://app.example",
     "admin-read-token-file": "read-token",
+    "wal-store": "postgres://user@db.example/streams?table=wal",
+    "jwt-scope-claim": "roles",
 }
 CONFIG_FILE = """\
 node-id = 1
@@ -68,7 +70,7 @@ no-rejoin = true
 join = ["a.example:3", "b.example:3"]
 label = { zone = "a", rack = "7" }
 """
-SWITCHES = ("no-rejoin", "allow-loopback-webhooks")
+SWITCHES = ("no-rejoin", "allow-loopback-webhooks", "allow-listing", "no-traffic-stats")
 
 
 def record_offline(workspace: Workspace) -> None:
@@ -102,6 +104,9 @@ def record_offline(workspace: Workspace) -> None:
     t.cli("policy check configured.wasm --config scenarios.toml", 1)
     t.cli("policy test configured.wasm configured.toml --json")
     t.cli("policy simulate configured.wasm --config policy.conf --json --streams 4 --names /s/{n}")
+    t.cli("policy check budgeted.wasm --config policy.conf --json")
+    rooms = "--streams 6 --tenants 2 --names /s/rooms/{tenant}/{n}"
+    t.cli(f"policy simulate configured.wasm --config policy.conf --json {rooms}")
     t.save("component")
 
 

@@ -5,6 +5,8 @@ import hashlib
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import flags
@@ -27,6 +29,8 @@ def record_policy(binary: Path, source: Path, out: Path) -> None:
     shutil.copy(source / "guest/zone-affinity/scenarios/zones.toml", policy / "scenarios.toml")
     shutil.copy(source / "guest/prebuilt/probe.wasm", policy / "configured.wasm")
     shutil.copy(source / "guest/probe/scenarios/inputs.toml", policy / "configured.toml")
+    command = [str(binary), "policy", "build", "configured.wasm", "--fuel", "2", "--out", "budgeted.wasm"]
+    subprocess.run(command, cwd=policy, env={}, check=True, capture_output=True)
 
 
 def write_checksums(out: Path) -> str:
@@ -42,6 +46,7 @@ def main() -> None:
     parser.add_argument("binary", type=Path, help="the released headwater binary")
     parser.add_argument("source", type=Path, help="a checkout of the release")
     parser.add_argument("rustdoc", type=Path, help="a directory with the rustdoc JSON of the release")
+    parser.add_argument("postgres", type=Path, help="the directory of PostgreSQL's programs")
     parser.add_argument("out", type=Path, help="the fixture directory to create")
     args = parser.parse_args()
     binary, out = args.binary.resolve(), args.out.resolve()
@@ -50,8 +55,9 @@ def main() -> None:
     out.mkdir(parents=True)
 
     record_policy(binary, args.source.resolve(), out)
+    shutil.copytree(args.source / "wit", out / "wit", ignore=shutil.ignore_patterns("*.md"))
     rust_api.record(args.rustdoc, out)
-    for scenario in (
+    scenarios: tuple[Callable[[Workspace], None], ...] = (
         flags.record,
         interfaces.record_offline,
         interfaces.record_admin,
@@ -59,10 +65,13 @@ def main() -> None:
         operations.record,
         storage.record_files,
         storage.record_objects,
+        storage.record_wal_store,
+        partial(storage.record_postgres, programs=args.postgres.resolve()),
         storage.record_backup,
         peers.record_leader,
         peers.record_follower,
-    ):
+    )
+    for scenario in scenarios:
         with Workspace(binary, out) as workspace:
             scenario(workspace)
     print(f"digest of SHA256SUMS: {write_checksums(out)}")

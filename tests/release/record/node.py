@@ -17,7 +17,9 @@ Json = dict[str, Any]
 TIMEOUT = 60
 # Stands for the directory of a scenario, in commands and in recorded output.
 ROOT = "{root}"
-POLICY_CONFIG = "refuse /s/refused\npanic /s/panic\nreject-header x-status\nlowest /s/\n"
+POLICY_CONFIG = (
+    "refuse /s/refused\npanic /s/panic\nreject-header x-status\nlowest /s/\ngroup /s/rooms/\ncontext /s/rooms/\n"
+)
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
@@ -61,6 +63,7 @@ class Workspace:
         self.binary = binary
         self.out = out
         self.root = Path(tempfile.mkdtemp())
+        self.store = f"file://{self.root}/store"
         self.processes: list[subprocess.Popen[bytes]] = []
         shutil.copytree(out / "policy", self.root, dirs_exist_ok=True)
         (self.root / "secret").write_text("release-fixture-secret")
@@ -91,7 +94,7 @@ class Workspace:
         )
 
     def archive(self, name: str, *members: str) -> None:
-        """Archives the store, the secret, the current time and `members`. No node may be writing to them."""
+        """Archives the secret, the current time and `members`. No node may be writing to them."""
 
         def portable(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
             entry.uid = entry.gid = 0
@@ -101,7 +104,7 @@ class Workspace:
 
         (self.root / "time-ms").write_text(str(time.time_ns() // 1_000_000))
         with tarfile.open(self.out / f"{name}.tar.gz", "x:gz", format=tarfile.GNU_FORMAT) as archive:
-            for member in (*members, "store", "secret", "time-ms"):
+            for member in (*members, "secret", "time-ms"):
                 archive.add(self.root / member, member, filter=portable)
 
     def write_lines(self, name: str, lines: Iterable[str]) -> None:
@@ -129,7 +132,7 @@ class Node:
         root = self.workspace.root
         command = [str(self.workspace.binary), "serve", f"--node-id={self.id}", f"--data={self.data}"]
         command += [
-            f"--store=file://{root}/store",
+            f"--store={self.workspace.store}",
             "--cluster-secret-file=secret",
             "--allow-loopback-webhooks",
         ]
@@ -179,6 +182,6 @@ class Node:
         self.ok("POST /admin/policies/activate", {"digest": "custom", "rollback_after": 100})
 
     def activate_configured_policy(self) -> None:
-        self.ok("PUT /admin/policies/configured", "@configured.wasm")
+        self.ok("PUT /admin/policies/configured", "@budgeted.wasm")
         settings = {"config": POLICY_CONFIG, "on_failure": "refuse"}
         self.ok("POST /admin/policies/activate", {"digest": "configured"} | settings)

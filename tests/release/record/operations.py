@@ -1,4 +1,4 @@
-"""A scenario for diagnosis, tokens, configured policies, backups and node removal."""
+"""A scenario for diagnosis, tokens, configured policies, defaults, backups and node removal."""
 
 from interfaces import start_cluster
 from node import POLICY_CONFIG, ROOT, Workspace
@@ -30,13 +30,21 @@ def tokens(t: Transcript) -> None:
     t.http(400, "POST /admin/tokens", {"prefixes": ["/a/"], "allow": ["unknown"]})
 
 
+def defaults(t: Transcript) -> None:
+    t.cli("defaults set /s/rooms/ --ttl 30d --retain-age 7d --retain-bytes 1GiB --json")
+    t.http(200, "POST /admin/defaults", {"prefix": "/s/rooms/kept/"})
+    t.cli("defaults list --json")
+    t.cli("defaults remove /s/rooms/ --json")
+    t.http(404, "DELETE /admin/defaults?prefix=/s/rooms/")
+
+
 def shapes(t: Transcript) -> None:
     """Output whose values depend on timing or on the build. The replay compares keys and types only."""
-    for path in ("upgrade", "traffic", "shipped-policies"):
+    for path in ("upgrade", "traffic", "traffic/history", "top", "shipped-policies"):
         t.http(200, f"GET /admin/{path}")
     t.http(200, "GET /admin/events")
     del t.steps[-1]["expect"]["body"]["events"][1:]  # The order of later events varies.
-    for command in ("upgrade status", "upgrade finalize", "doctor"):
+    for command in ("upgrade status", "upgrade finalize", "doctor", "top --once"):
         t.cli(f"{command} --json")
     t.cli(f"backup --to file://{ROOT}/backup --json")
     t.cli(f"verify --store file://{ROOT}/store --json")
@@ -55,6 +63,9 @@ def record(workspace: Workspace) -> None:
     t.cli("rebalance --status --json")
     policies(t)
     tokens(t)
+    defaults(t)
+    t.http(200, "POST /admin/tail", {"stream": "/s/a", "limit": 1})
+    t.cli("read /s/a -n 1", text=True)
     t.http(404, "POST /admin/pins/0000000000000001")
     t.save("operations")
 

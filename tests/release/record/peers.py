@@ -8,8 +8,8 @@ from storage import Workload
 from tap import Exchange, Tap
 from transcript import JSON, TEXT
 
-# Protocol 2, then `Ok(Digests(..))` in MessagePack.
-DIGESTS = b"\x02\x81\xa2Ok\x81\xa7Digests"
+# Protocol 3, then `Ok(Digests(..))` in MessagePack.
+DIGESTS = b"\x03\x81\xa2Ok\x81\xa7Digests"
 
 
 def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None:
@@ -34,7 +34,7 @@ def record_leader(workspace: Workspace) -> None:
     leader.start().activate_policy()
     leader.ok("PUT /s/wake", "", JSON)
     leader.kill()
-    workspace.archive("peer-leader", leader.data)
+    workspace.archive("peer-leader", leader.data, "store")
 
     leader.start()
     learner = Node(workspace, 2, "--voters 1 --slots 0 --routing forward --evict-after 60s").start()
@@ -44,14 +44,16 @@ def record_leader(workspace: Workspace) -> None:
     learner.ok("PUT /s/a", "", TEXT)
     learner.ok("POST /s/a", "forwarded;", TEXT)
     learner.ok("GET /s/a")
+    learner.ok("GET /s/a?offset=-1&live=long-poll")
     learner.ok("PUT /s/__ds/subscriptions/pull", {"type": "pull-wake", "pattern": "a", "wake_stream": "wake"})
     learner.ok("GET /admin/streams/s/a")
     learner.ok("POST /admin/policies/shadow", {"digest": "least-ratio"})
     time.sleep(1)
     learner.ok("GET /admin/policies/shadow")
     learner.ok("POST /admin/tail", {"stream": "/s/a"})
+    learner.ok("POST /admin/tail", {"stream": "/s/a", "limit": 1})
     learner.ok("POST /admin/rebalance/auto", {"enabled": True})
-    for path in ("problems", "balance", "policy-failures", "upgrade"):
+    for path in ("problems", "balance", "policy-failures", "upgrade", "top", "traffic/history"):
         learner.ok(f"GET /admin/{path}")
     token = learner.ok("POST /admin/tokens", {"prefixes": ["/s/"], "allow": ["read"]}).json()
     learner.ok(f"DELETE /admin/tokens/{token['id']}")
@@ -74,7 +76,7 @@ def record_follower(workspace: Workspace) -> None:
     wait_until("three voters", lambda: follower.get("/admin/cluster")["voters"] == [1, 2, 3])
     time.sleep(1)
     follower.kill()
-    workspace.archive("peer-follower", follower.data)
+    workspace.archive("peer-follower", follower.data, "store")
     tap.exchanges.clear()
 
     # Enough entries to purge the log. Node 2 then needs the follower's vote, and is the only one that can win.

@@ -1,14 +1,18 @@
 """Records a node's files after kill -9, a backup, and how the release serves them."""
 
 import shutil
+import time
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
 
+from database import Database
 from node import ROOT, Json, Node, Workspace, wait_until
 from transcript import JSON, TEXT, Transcript
 
 CENTURY = 100 * 365 * 86400
 SUBSCRIPTIONS = "/s/__ds/subscriptions"
-PERMISSIONS = ["create", "append", "read", "delete", "list", "subscribe"]
+PERMISSIONS = ["create", "append", "read", "delete", "list", "subscribe", "trim"]
 # The replay starts its node with these too. A busy machine must not make the stored tokens stale.
 AUTH_FLAGS = "--auth required --auth-max-staleness 60s"
 
@@ -54,6 +58,9 @@ class Workload:
         node.token = self.create_token("all", "/s/", PERMISSIONS)["token"]
         self.create_token("expired", "/s/", ["read"], {"expires": "1s"})
         self.create_token("revoked", "/s/", ["read"])
+        self.create_token("append-only", "/s/", ["append-only"])
+        defaults = {"ttl": f"{CENTURY}s", "retain_age": f"{CENTURY}s", "retain_bytes": 1 << 20}
+        node.ok("POST /admin/defaults", {"prefix": "/s/rooms/"} | defaults)
         node.ok("POST /admin/rebalance/auto", {"enabled": False, "budget": 7, "cooldown": "2h"})
         node.ok("PUT /s/wake", "", JSON)
         for name in ("acked", "released"):
@@ -72,6 +79,12 @@ class Workload:
         self.write("PUT", "closed", "last;", {"stream-closed": "true"})
         self.write("PUT", "deleted", "gone;")
         self.write("PUT", "caf%C3%A9", "escaped;")
+        self.write("PUT", "rooms/a/chat", "grouped;")
+        self.write("PUT", "history", "early\n")
+        # `since` may start up to a second early.
+        time.sleep(3)
+        self.between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        self.write("POST", "history", "late\nlast\n")
         self.json_offset = node.ok("PUT /s/json", [{"n": 1}, {"n": 2}], JSON).offset
         self.trimmed_offset = node.ok("PUT /s/trimmed", "old;", TEXT).offset
         start = node.ok("POST /s/trimmed", "older;", TEXT).offset
@@ -83,9 +96,9 @@ class Workload:
     def snapshots(self, directory: str) -> set[str]:
         return {path.name for path in self.node.workspace.root.glob(f"{directory}/snapshots/*")}
 
-    def force_snapshots(self) -> None:
-        """Changes the metadata until both the archive and the data directory have a new snapshot."""
-        for directory in ("store/meta/*", self.node.data):
+    def force_snapshots(self, *directories: str) -> None:
+        """Changes the metadata until each directory has a new snapshot."""
+        for directory in directories:
             before = self.snapshots(directory)
             while self.snapshots(directory) == before:
                 self.node.ok("PUT /s/filler")
@@ -104,6 +117,7 @@ class Workload:
             del self.offsets[name]
         self.fork("late-fork", "fork", max(self.offsets["fork"]))
         self.write("PUT", "late-closed", "late;")
+        self.write("PUT", "rooms/a/cursors", "joined;")
         for name in ("acked", "released"):
             self.claims[name] = node.ok(f"POST {SUBSCRIPTIONS}/{name}/claim", {"worker": "w1"}).json()
         self.write("POST", "late-closed", "last;", {"stream-closed": "true"})
@@ -125,6 +139,26 @@ def check_access(t: Transcript, workload: Workload, signed_url: str) -> None:
         t.http(status, f"GET /s/{stream}", "", {"authorization": f"Bearer {workload.tokens[name]['token']}"})
     t.http(200, f"GET {signed_url}")
     t.http(200, "GET /s/__ds/streams?limit=3")
+
+
+def check_history(t: Transcript, workload: Workload) -> None:
+    first = min(workload.offsets["history"])
+    for query, expected in (
+        ("tail=1", "last\n"),
+        (f"tail=5&before={first}", "early\n"),
+        (f"since={workload.between}", "late\nlast\n"),
+    ):
+        assert t.http(200, f"GET /s/history?offset=-1&{query}").text == expected
+
+
+def check_defaults_and_permissions(t: Transcript, workload: Workload) -> None:
+    t.http(200, "GET /admin/defaults")
+    t.http(201, "PUT /s/rooms/b/chat", "", TEXT)
+    t.http(200, "HEAD /s/rooms/b/chat")
+    token = TEXT | {"authorization": f"Bearer {workload.tokens['append-only']['token']}"}
+    t.http(403, "POST /s/history", "", token | {"stream-closed": "true"})
+    t.http(204, f"POST /s/history/__ds/trim?before={min(workload.offsets['history'])}")
+    t.http(200, "GET /s/history")
 
 
 def check_policy(t: Transcript) -> None:
@@ -186,29 +220,35 @@ def check_subscriptions(t: Transcript, workload: Workload) -> None:
     t.http(204, f"DELETE {SUBSCRIPTIONS}/hook")
 
 
-def start_workload(workspace: Workspace, form: str) -> tuple[Workload, str]:
+def start_workload(workspace: Workspace, wal_flags: str) -> tuple[Workload, str]:
     """Writes the committed part. Also returns the path and query of a signed URL."""
     (workspace.root / "flags").write_text(AUTH_FLAGS)
-    flags = f"--wal-form {form} --label zone=a --snapshot-every 100 --evict-after 2s {AUTH_FLAGS}"
+    flags = f"{wal_flags} --label zone=a --snapshot-every 100 --evict-after 2s {AUTH_FLAGS}"
     workload = Workload(Node(workspace, 1, flags).start())
     workload.write_committed()
     signed = workload.node.ok("POST /s/__ds/signed-urls", {"stream": "/s/plain", "expires_in": 3600}).json()
     return workload, f"/s/plain?{signed['url'].partition('?')[2]}"
 
 
-def record(workspace: Workspace, form: str) -> None:
-    workload, signed_url = start_workload(workspace, form)
+def record(workspace: Workspace, name: str, wal_flags: str, database: Database | None = None) -> None:
+    workload, signed_url = start_workload(workspace, wal_flags)
     node = workload.node
     keys = node.get("/s/__ds/jwks.json")
-    workload.force_snapshots()
+    # With a WAL store, the archive grows too slowly to reach its next snapshot.
+    workload.force_snapshots(*([] if "--wal-store" in wal_flags else ["store/meta/*"]), node.data)
     workload.write_uncommitted()
     node.kill()
-    workspace.archive(f"wal-{form}", node.data, "flags")
+    if database:
+        (workspace.root / "database.sql").write_text(database.dump())
+    stores = [store for store in ("store", "wal", "database.sql") if (workspace.root / store).exists()]
+    workspace.archive(name, node.data, "flags", *stores)
 
     t = Transcript(workspace, node.start())
     t.settled("/admin/policies")
     check_access(t, workload, signed_url)
+    check_history(t, workload)
     check_streams(t, workload)
+    check_defaults_and_permissions(t, workload)
     assert t.http(200, "GET /s/__ds/jwks.json").json() == keys
     check_subscriptions(t, workload)
     t.http(200, "GET /admin/nodes/1")
@@ -217,12 +257,12 @@ def record(workspace: Workspace, form: str) -> None:
     check_policy(t)
     t.cli(f"token revoke {workload.tokens['all']['id']} --json")
     t.http(401, "GET /s/plain")
-    t.save(f"wal-{form}")
+    t.save(name)
 
 
 def record_backup(workspace: Workspace) -> None:
     """The second, incremental backup of a cluster, taken while appends are only in the WAL."""
-    workload, signed_url = start_workload(workspace, "files")
+    workload, signed_url = start_workload(workspace, "--wal-form files")
     node, root = workload.node, workspace.root
     source = Transcript(workspace, node)
     source.cli(f"backup --to file://{ROOT}/backup")
@@ -232,7 +272,7 @@ def record_backup(workspace: Workspace) -> None:
     for lost in (node.data, "store"):
         shutil.rmtree(root / lost)
     (root / "backup").rename(root / "store")
-    workspace.archive("backup", "flags")
+    workspace.archive("backup", "flags", "store")
 
     t = Transcript(workspace)
     t.cli(f"verify --store file://{ROOT}/store --json")
@@ -244,7 +284,9 @@ def record_backup(workspace: Workspace) -> None:
     t = Transcript(workspace, node.start())
     t.settled("/admin/policies")
     check_access(t, workload, signed_url)
+    check_history(t, workload)
     check_streams(t, workload)
+    check_defaults_and_permissions(t, workload)
     t.http(200, "GET /s/__ds/jwks.json")
     t.http(200, f"GET {SUBSCRIPTIONS}/hook")
     check_policy(t)
@@ -252,8 +294,19 @@ def record_backup(workspace: Workspace) -> None:
 
 
 def record_files(workspace: Workspace) -> None:
-    record(workspace, "files")
+    record(workspace, "wal-files", "--wal-form files")
 
 
 def record_objects(workspace: Workspace) -> None:
-    record(workspace, "objects")
+    record(workspace, "wal-objects", "--wal-form objects")
+
+
+def record_wal_store(workspace: Workspace) -> None:
+    record(workspace, "wal-store", f"--wal-store file://{workspace.root}/wal")
+
+
+def record_postgres(workspace: Workspace, programs: Path) -> None:
+    """Both the store and the WAL store are tables."""
+    with Database(programs) as database:
+        workspace.store = database.url("store")
+        record(workspace, "wal-postgres", f"--wal-store {database.url('wal')}", database)

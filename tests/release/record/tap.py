@@ -70,7 +70,9 @@ class Tap:
                         message.headers.update(decoder.decode(payload))
                     else:
                         message.body += payload
-                    if flags & END_STREAM and not inbound:
+                    # A channel of forwarded appends stays open.
+                    is_batch = kind == DATA and exchange.request.headers[":method"] == "HEADWATER-APPENDS"
+                    if not inbound and (flags & END_STREAM or is_batch):
                         self.exchanges.append(exchange)
                 sink.sendall(head + payload)
         with contextlib.suppress(OSError):
