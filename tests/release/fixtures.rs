@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 pub struct Release {
     /// Also the name of the fixture directory.
     pub commit: &'static str,
+    /// What its binary calls itself.
+    pub version: &'static str,
     /// The cluster version of the recorded data.
     pub cluster_version: u32,
     /// The SHA-256 of `SHA256SUMS`. A release does not change, so neither does this.
@@ -19,18 +21,21 @@ pub struct Release {
 
 pub const RELEASE_089F542: Release = Release {
     commit: "089f542",
+    version: "0.1.0",
     cluster_version: V14,
     checksums: "978fa08cd8655d94643d5bdd86cedb520d16523a7fb02e24c03615fabb201cdf",
 };
 
 pub const RELEASE_3B67E78: Release = Release {
     commit: "3b67e78",
+    version: "0.1.0",
     cluster_version: V15,
     checksums: "841d952683ede5daad1476b4d66e430d3a5b286d8e485b60f6c86fc53dff0ca2",
 };
 
 pub const RELEASE_D5EEC1CB: Release = Release {
     commit: "d5eec1cb",
+    version: "0.1.0",
     cluster_version: V16,
     checksums: "ad58998329a9f3448114f214f46ea774dad78453615e8803860976833fa92096",
 };

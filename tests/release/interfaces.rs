@@ -17,6 +17,7 @@ test_releases!(
     configuration_from_flags_and_variables,
     released_component_makes_the_same_decisions,
     log_filter_and_json_keys,
+    the_binary_and_the_chart_have_a_new_version,
 );
 test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
 test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
@@ -146,6 +147,15 @@ async fn wit_interfaces_are_unchanged(release: Release) -> Result<()> {
     for file in files {
         assert_eq!(definitions(&current.join(file.strip_prefix(&released)?))?, definitions(&file)?);
     }
+    Ok(())
+}
+
+async fn the_binary_and_the_chart_have_a_new_version(release: Release) -> Result<()> {
+    let printed = Sandbox::new(release)?.cli(&["-V"]).await?;
+    let version = printed.trim_start_matches("headwater ").trim_end();
+    ensure!(version != release.version, "{version} is released: raise the version, see docs/contributing.md");
+    let chart = include_str!("../../host/deploy/helm/Chart.yaml");
+    ensure!(chart.contains(&format!("\nversion: {version}\nappVersion: {version}\n")), "{chart}");
     Ok(())
 }
 

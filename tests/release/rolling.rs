@@ -151,6 +151,13 @@ impl Rollout {
         } else {
             through.command(&finalize).await?;
         }
+        if !max_version.is_null() {
+            let version =
+                async |node: &Node| anyhow::Ok(through.admin().node(node.id()).await?["version"].take());
+            assert_eq!(version(through).await?, env!("CARGO_PKG_VERSION"));
+            let previous = version(blocker).await?;
+            ensure!(previous.as_str().is_some_and(|it| it != env!("CARGO_PKG_VERSION")), "{previous}");
+        }
         let status = upgrade_status(through).await?;
         let listed = &status["nodes"][blocker.id() as usize - 1];
         ensure!(listed["id"] == blocker.id() && listed["max_version"] == max_version, "{status}");

@@ -46,6 +46,8 @@ pub struct Node {
     pub drain: Option<Drain>,
     /// URL of the separate store that holds its WAL. Null if that is the shared store, or without a session.
     pub wal_store: Option<String>,
+    /// Version of its binary. Null without a session, or if the node has not responded.
+    pub version: Option<String>,
 }
 
 string_enum! {

@@ -2,6 +2,7 @@
 
 use crate::page::{Page, PageError, PageRequest};
 use crate::rpc::{self, Rpc};
+use crate::versions::KnownVersions;
 use crate::{
     BalanceReport, ClusterPeers, ClusterTraffic, Excerpt, ExcerptRequest, ForwardBody, NodeReport,
     PeerService, Peers, TrafficCounters,
@@ -55,16 +56,18 @@ pub type PerNode<T> = BTreeMap<NodeId, Result<T, RpcError>>;
 #[derive(Clone)]
 pub struct PeerClient {
     node: NodeId,
-    env: Env,
-    metadata: Metadata,
+    pub(crate) env: Env,
+    pub(crate) metadata: Metadata,
     peers: ClusterPeers,
     local: Arc<dyn PeerService>,
+    pub(crate) versions: Arc<KnownVersions>,
 }
 
 impl PeerClient {
     /// Creates the client of `node`, whose own service is `local`.
     pub fn new(node: NodeId, env: Env, metadata: Metadata, local: Arc<dyn PeerService>) -> PeerClient {
-        PeerClient { node, env, peers: ClusterPeers::new(metadata.clone()), metadata, local }
+        let peers = ClusterPeers::new(metadata.clone());
+        PeerClient { node, env, metadata, peers, local, versions: Arc::default() }
     }
 
     /// See [`PeerService::ready_policies`].
@@ -173,7 +176,7 @@ impl PeerClient {
         join_all(calls).await.into_iter().collect()
     }
 
-    async fn call<T: DeserializeOwned>(
+    pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
         rpc: Rpc,

@@ -14,6 +14,7 @@ mod rpc;
 mod service;
 mod store_check;
 mod traffic;
+mod versions;
 mod watermark;
 
 pub use balance::{AutoReport, BalanceReport, StreamSample};

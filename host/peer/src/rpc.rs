@@ -29,6 +29,7 @@ const PAGE: &str = "/page";
 const COMPARE_STORE: &str = "/compare-store";
 const FLOWS: &str = "/flows";
 const TRAFFIC_HISTORY: &str = "/traffic-history";
+const VERSION: &str = "/version";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub(crate) enum Rpc {
     Flows,
     /// Gets the node's recent request counters. From cluster version 16.
     TrafficHistory,
+    /// Gets the version of the node's binary.
+    Version,
 }
 
 impl Rpc {
@@ -99,6 +102,7 @@ impl Rpc {
             COMPARE_STORE => Some(Rpc::CompareStore),
             FLOWS => Some(Rpc::Flows),
             TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
+            VERSION => Some(Rpc::Version),
             _ => None,
         }
     }
@@ -123,6 +127,7 @@ impl Rpc {
             Rpc::CompareStore => COMPARE_STORE.to_owned(),
             Rpc::Flows => FLOWS.to_owned(),
             Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
+            Rpc::Version => VERSION.to_owned(),
         }
     }
 }
@@ -192,6 +197,7 @@ mod tests {
             (Rpc::CompareStore, "/compare-store"),
             (Rpc::Flows, "/flows"),
             (Rpc::TrafficHistory, "/traffic-history"),
+            (Rpc::Version, "/version"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

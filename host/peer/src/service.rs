@@ -77,6 +77,7 @@ async fn serve(
         Rpc::Busiest => response(service.busiest()),
         Rpc::Flows => response(service.flows()),
         Rpc::TrafficHistory => response(service.traffic_history()),
+        Rpc::Version => response(Some(crate::versions::OWN)),
         Rpc::Findings => response(service.findings()),
         Rpc::Seen(index) => {
             watermarks.hear(index);

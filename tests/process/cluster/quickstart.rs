@@ -151,7 +151,8 @@ fn dev_serves_and_exits_cleanly() {
         ensure!(headwater(&dev, &["ls"], None)?.contains("/greetings"));
         ensure!(headwater(&dev, &["stream", "/greetings"], None)?.contains("/greetings"));
         headwater(&dev, &["head", "/greetings"], None)?;
-        ensure!(headwater(&dev, &["nodes"], None)?.lines().count() >= 3);
+        let nodes = headwater(&dev, &["nodes"], None)?;
+        ensure!(nodes.lines().filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() >= 2, "{nodes}");
         headwater(&dev, &["cluster"], None)?;
         // These need the policies and the SDK that the binary embeds.
         headwater(&dev, &["policy", "push", "builtin:highest-id", "--name", "highest-id"], None)?;

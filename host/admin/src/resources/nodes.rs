@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
     responses((status = 200, body = Vec<Node>, description = "All nodes by id, even evicted or removed ones.")),
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
+    state.peers.fetch_versions().await;
     let view = state.metadata.view();
     // Empty except on the leader, which tracks heartbeats.
     let unresponsive = state.metadata.silent_sessions();
@@ -45,7 +46,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     responses((status = 200, body = Node, description = "The node."), BadRequest, NotFound),
 )]
 pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Result<Json<Node>, Problem> {
-    let view = latest_view(&state).await;
+    let (view, ()) = tokio::join!(biased; latest_view(&state), state.peers.fetch_versions());
     let mut node = describe(&state, &view, find(&view, id)?, is_stale(&state));
     // Only the source of a transfer knows why it is blocked.
     if let Some(drain) = &mut node.drain
@@ -136,6 +137,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) ->
     let assigned = view.assigned(node.id);
     Node {
         wal_store: node.session().and_then(|session| Some(view.wal_store(session)?.url.clone())),
+        version: node.session().and_then(|session| state.peers.version(session)),
         id: node.id.0,
         epoch: node.highest.0,
         address: node.live.as_ref().map(|live| live.info.address.to_string()),

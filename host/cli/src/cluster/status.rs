@@ -9,7 +9,7 @@ use headwater_node_api::diagnosis::ClusterProblem;
 use headwater_node_api::nodes::{Node, NodeState};
 use headwater_node_api::subscriptions::Subscription;
 
-const NODE_COLUMNS: [&str; 11] = [
+const NODE_COLUMNS: [&str; 12] = [
     "ID",
     "STATE",
     "SLOTS",
@@ -21,6 +21,7 @@ const NODE_COLUMNS: [&str; 11] = [
     "DRAINING",
     "ADDRESS",
     "LABELS",
+    "VERSION",
 ];
 const SUBSCRIPTION_COLUMNS: [&str; 7] = ["ROOT", "ID", "TYPE", "TO", "STATUS", "FAILURES", "RETRY AFTER"];
 
@@ -155,7 +156,7 @@ fn node_state(node: &Node, problems: &[ClusterProblem]) -> String {
     format!("{}{unreachable}{}", cell(&node.state), if is_stale { ",stale" } else { "" })
 }
 
-fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 11] {
+fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 12] {
     let state = node_state(&node, problems);
     let (appends, bytes) = node.load.map(|load| (load.appends, byte_size(load.bytes))).unzip();
     [
@@ -170,6 +171,7 @@ fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 11] {
         cell(node.draining),
         cell(node.address),
         cell(node.labels),
+        cell(node.version),
     ]
 }
 
@@ -188,12 +190,12 @@ mod tests {
         let row = |load: Value| {
             let node = json!({
                 "id": 1, "epoch": 9, "state": "silent", "slots": 2, "assigned": 7, "placed": 3, "opened": 4,
-                "draining": false, "labels": { "zone": "a" }, "load": load,
+                "draining": false, "labels": { "zone": "a" }, "load": load, "version": "1.2.3",
             });
             node_row(decode(&node).unwrap(), &[]).join(" ")
         };
         let load = json!({ "appends": 120, "bytes": 3 << 20, "open": 4, "memory": 0, "placed_since": 0 });
-        assert_eq!(row(load), "1 silent 2 7 3 4 120 3.0 MiB false - zone=a");
-        assert_eq!(row(Value::Null), "1 silent 2 7 3 4 - - false - zone=a");
+        assert_eq!(row(load), "1 silent 2 7 3 4 120 3.0 MiB false - zone=a 1.2.3");
+        assert_eq!(row(Value::Null), "1 silent 2 7 3 4 - - false - zone=a 1.2.3");
     }
 }

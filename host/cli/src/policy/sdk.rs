@@ -28,8 +28,8 @@ const MANIFEST: &str = include_str!("template/sdk.toml.in");
 
 /// Returns the path and contents of each file.
 pub fn files() -> impl Iterator<Item = (&'static str, String)> {
-    let manifest = ("sdk/Cargo.toml", MANIFEST.replace("{version}", env!("CARGO_PKG_VERSION")));
-    SOURCES.iter().map(|(path, text)| (*path, (*text).to_owned())).chain([manifest])
+    let files = SOURCES.iter().copied().chain([("sdk/Cargo.toml", MANIFEST)]);
+    files.map(|(path, text)| (path, text.to_owned()))
 }
 
 #[test]
@@ -39,4 +39,6 @@ fn the_manifest_matches_the_workspace() {
         let line = MANIFEST.lines().find(|line| line.starts_with(key)).unwrap();
         assert!(workspace.contains(line), "{line}");
     }
+    let version = MANIFEST.lines().find(|line| line.starts_with("version =")).unwrap();
+    assert!(include_str!("../../../../guest/sdk/Cargo.toml").contains(version), "{version}");
 }
