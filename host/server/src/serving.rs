@@ -203,13 +203,11 @@ async fn start_serving(
     if parts.store.own_wal_store().is_some() {
         let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
         let archive = Archive::new(&parts.store, cluster);
-        tasks.spawn(log_recent(&archive, parts.metadata.clone(), streams.wal().clone()));
-        tasks.spawn(store_check::position::record_wal(
-            parts.env.clone(),
-            data,
-            cluster,
-            streams.wal().clone(),
-        ));
+        let recent = log_recent(&archive, parts.metadata.clone(), streams.wal().clone());
+        tasks.spawn(critical("recent-segments", recent));
+        let position =
+            store_check::position::record_wal(parts.env.clone(), data, cluster, streams.wal().clone());
+        tasks.spawn(critical("wal-position", position));
     }
     if let Some(epoch) = continues {
         tasks.spawn(control::collect_after(controller, Session { epoch, ..session }));

@@ -62,7 +62,10 @@ fn a_panic_in_a_critical_task_exits_the_node() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(1).prepare().await?;
         let node = cluster.node(1);
-        for task in ["liveness", "archiver", "control"] {
+        // The last two tasks run only with a WAL store.
+        let wal_store = format!("--wal-store=file://{}/wal", cluster.dir().display());
+        node.configure(|settings| settings.args.push(wal_store));
+        for task in ["liveness", "archiver", "control", "recent-segments", "wal-position"] {
             let fault = format!("task.{task}=error");
             node.configure(|settings| drop(settings.env.insert("HEADWATER_FAULTS".into(), fault)));
             node.spawn()?;
