@@ -380,10 +380,10 @@ fn built_in_policy_matches_the_fallback() {
 fn rebuild_reproduces_the_components() {
     let workspace = Workspace::default();
     let toolchain = Toolchain::detect().expect("rustc");
-    if !toolchain.has_target() {
-        say("not rebuilt, the target wasm32-unknown-unknown is not installed");
-        return;
-    }
+    assert!(
+        toolchain.has_target(),
+        "cannot rebuild the policies: run `rustup target add wasm32-unknown-unknown`"
+    );
     let manifest = Manifest::read(&workspace).expect("manifest");
     let same = manifest.is_by(&toolchain);
     for (name, recorded) in &manifest.policies {

@@ -6,7 +6,7 @@
 use anyhow::{Context, Result, ensure};
 use headwater_harness::chaos::{self, EVERY_KIND, Seen};
 use headwater_harness::load::{Load, Shape};
-use headwater_harness::{Builder, Cluster, Store, is_long, run, scale};
+use headwater_harness::{Builder, Cluster, Store, eventually, is_long, run, scale};
 use std::time::Duration;
 
 /// The number of rounds that share one load and one check.
@@ -24,12 +24,35 @@ fn builder(store: Store) -> Builder {
     builder.arg("--evict-after", evict_after).arg("--long-poll", "1s").arg("--snapshot-every", "200")
 }
 
+/// Pauses a node until it is evicted, so that every run fences a live process, however short its rounds are.
+async fn fence_a_node(cluster: &Cluster) -> Result<()> {
+    let leader = cluster.leader().await?;
+    let (node, admin) = (cluster.other_than(leader)?, cluster.node(leader).admin());
+    let ended_sessions = || node.log().matches("session ended; registering again").count();
+    let before = ended_sessions();
+    node.pause()?;
+    eventually("the eviction of the paused node", || async {
+        let listed = admin.node(node.id()).await?;
+        ensure!(listed["state"] == "evicted", "{listed}");
+        Ok(())
+    })
+    .await?;
+    node.resume()?;
+    eventually("the evicted node to end its session", || async {
+        ensure!(ended_sessions() > before, "it still has it");
+        Ok(())
+    })
+    .await?;
+    node.wait_ready().await
+}
+
 async fn run_rounds(cluster: &Cluster, seed: u64, count: u64) -> Result<Seen> {
     let pause = Duration::from_millis(if is_long() { 5 } else { 100 });
     let load =
         Load::start(cluster, Shape { streams: 5, writers: 1, producers: 1, readers: 1, pause }).await?;
     load.progress(50).await?;
     let seen = chaos::rounds(cluster, &load, seed, count).await?;
+    fence_a_node(cluster).await?;
     load.progress(100).await?;
     cluster.same_state().await?;
     load.verify(cluster).await?;
@@ -45,13 +68,7 @@ async fn survive(store: Store) -> Result<()> {
         let again = || format!("replay with HEADWATER_SEED={seed} HEADWATER_FAULT_ROUNDS={count}");
         seen.add(run_rounds(&cluster, seed, count).await.with_context(again)?);
     }
-    // Count the processes that were fenced while they were paused or partitioned.
-    let logs = cluster.nodes().iter().map(|node| node.log()).collect::<String>();
-    let fenced =
-        logs.lines().filter(|line| line.contains("registering again") && line.contains("Silent")).count();
-    println!("{rounds} rounds from seed {first}: {seen:?}; {fenced} sessions ended for silence");
-    // In a short run, no round may last long enough.
-    ensure!(fenced > 0 || rounds <= ROUNDS_PER_CHECK, "no pause or partition ended a session");
+    println!("{rounds} rounds from seed {first}: {seen:?}");
     seen.covers(first, rounds, 3, store == Store::S3)
 }
 
