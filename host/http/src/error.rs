@@ -25,18 +25,16 @@ use std::time::Duration;
 /// The usual `Retry-After` of a 503.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+const STORE_FULL: &str =
+    "the shared store is full (QuotaExceeded or no space left); delete or trim streams, or add space";
+const STORE_FAILED: &str =
+    "a request to the shared store failed; retry later, or ask an operator to run `headwater doctor`";
+
 /// What a client learns of a store's error, which quotes its endpoint, bucket and keys.
-pub(crate) fn hide_store_error(cause: &dyn Display) -> &'static str {
+pub(crate) fn hide_store_error(cause: &dyn Display, is_full: bool) -> &'static str {
     // The store logs its own retries, at a bounded rate.
     tracing::debug!(%cause, "request failed because of the store");
-    match headwater_node_stream::is_store_full(&cause.to_string()) {
-        true => {
-            "the shared store is full (QuotaExceeded or no space left); delete or trim streams, or add space"
-        }
-        false => {
-            "a request to the shared store failed; retry later, or ask an operator to run `headwater doctor`"
-        }
-    }
+    if is_full { STORE_FULL } else { STORE_FAILED }
 }
 
 /// An error response.
@@ -47,12 +45,20 @@ pub struct Problem {
     detail: Cow<'static, str>,
     headers: Vec<(HeaderName, HeaderValue)>,
     denial: Option<Box<Denial>>,
+    is_store_failure: bool,
 }
 
 impl Problem {
     /// A problem without special headers.
     pub fn new(status: StatusCode, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
-        Problem { status, code, detail: detail.into(), headers: Vec::new(), denial: None }
+        Problem {
+            status,
+            code,
+            detail: detail.into(),
+            headers: Vec::new(),
+            denial: None,
+            is_store_failure: false,
+        }
     }
 
     pub fn bad(code: &'static str, error: impl ToString) -> Problem {
@@ -216,7 +222,17 @@ impl Problem {
 
     /// A failed store request.
     pub(crate) fn store_failed(cause: &dyn Display) -> Problem {
-        Problem::unavailable(hide_store_error(cause), RETRY_AFTER)
+        Problem {
+            is_store_failure: true,
+            ..Problem::unavailable(hide_store_error(cause, false), RETRY_AFTER)
+        }
+    }
+
+    /// Says that the store is full, if it is and the problem is a failed store request.
+    pub(crate) fn add_store_condition(&mut self, is_full: impl FnOnce() -> bool) {
+        if self.is_store_failure && is_full() {
+            self.detail = STORE_FULL.into();
+        }
     }
 
     /// Whether it reports that a stream, or part of one, does not exist.

@@ -308,7 +308,7 @@ impl Frontend {
                 boxed(|| access::until(ended, &self.shared, router.request.query, router.run())).await
             }
         };
-        self.shared.report_no_quorum(&mut result);
+        self.shared.report_outage(&mut result);
         result
     }
 }

@@ -26,15 +26,21 @@ impl Shared {
         }
     }
 
-    /// Names the unreachable voters in a 503, and in a redirect because its target may be one of them.
-    pub fn report_no_quorum(&self, result: &mut Result<Response<Body>, Problem>) {
+    /// Names the unreachable voters in a 503, and in a redirect because its target may be one of them. Also
+    /// names a full store.
+    pub fn report_outage(&self, result: &mut Result<Response<Body>, Problem>) {
         match result {
             Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => {
                 let value = self.log.no_quorum().map(|error| no_quorum_header(&error));
                 response.headers_mut().extend(value.map(|value| (names::NO_QUORUM, value)));
             }
-            Err(problem) if let Some(error) = self.log.no_quorum() => problem.add_no_quorum(&error),
-            _ => {}
+            Ok(_) => {}
+            Err(problem) => {
+                problem.add_store_condition(|| self.is_store_full());
+                if let Some(error) = self.log.no_quorum() {
+                    problem.add_no_quorum(&error);
+                }
+            }
         }
     }
 }

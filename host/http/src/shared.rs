@@ -68,6 +68,11 @@ impl Shared {
         self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
     }
 
+    /// Whether the store has recently rejected a write of this node for lack of space.
+    pub fn is_store_full(&self) -> bool {
+        self.streams.load().as_ref().is_some_and(|streams| streams.is_store_full())
+    }
+
     /// Waits until the local view includes every acknowledged metadata change.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<(), Problem> {
         self.with_deadline(deadline, self.log.barrier()).await?.map_err(|error| {

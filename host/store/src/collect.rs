@@ -59,7 +59,7 @@ pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, Store
     let listed = store.env().timeout(LIST_TIMEOUT, store.objects().list_with_delimiter(Some(&prefix))).await;
     store.record_response(Method::List, started, 0, listed.as_ref());
     let listed = listed.ok_or_else(|| failed("request timed out".to_owned()))?;
-    let prefixes = listed.map_err(|error| failed(store.describe(&error)))?.common_prefixes;
+    let prefixes = listed.map_err(|error| failed(store.diagnose(&error).to_string()))?.common_prefixes;
     let epochs = prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok());
     Ok(epochs.map(|epoch| Session { node, epoch: Epoch(epoch) }).collect())
 }

@@ -1,10 +1,10 @@
 //! Turns a backend error into one line with its root cause and, if known, the remedy.
 
 use crate::bucket::{PROFILE_REMEDY, Provider, azure, google};
-use crate::{Store, postgres, redact};
+use crate::redact;
 use std::error::Error;
 
-const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
+pub(crate) const NETWORK_REMEDY: &str = "check AWS_ENDPOINT, AWS_REGION and the network path to the store";
 
 /// Message fragments and their remedy. The first match wins, so specific causes come first.
 pub(crate) type Remedies = &'static [(&'static [&'static str], &'static str)];
@@ -52,26 +52,6 @@ const REMEDIES: Remedies = &[
         "this user needs read and write access to the store directory",
     ),
 ];
-
-impl Store {
-    /// Describes an error of this store.
-    pub(crate) fn describe(&self, error: &dyn Error) -> String {
-        match self.is_database() {
-            true => error.source().unwrap_or(error).to_string(),
-            false => describe_for(self.provider().unwrap_or(Provider::S3), error),
-        }
-    }
-
-    /// What to check if the store does not respond.
-    pub(crate) fn network_remedy(&self) -> &'static str {
-        match self.provider() {
-            Some(Provider::Azure) => azure::NETWORK_REMEDY,
-            Some(Provider::Google) => google::NETWORK_REMEDY,
-            None if self.is_database() => postgres::NETWORK_REMEDY,
-            Some(Provider::S3) | None => NETWORK_REMEDY,
-        }
-    }
-}
 
 /// Describes an error of S3 or a file system.
 pub(crate) fn describe(error: &dyn Error) -> String {
@@ -121,7 +101,7 @@ fn remedy(message: &str) -> Option<String> {
     look_up(REMEDIES, message)
 }
 
-pub(crate) fn look_up(remedies: Remedies, message: &str) -> Option<String> {
+fn look_up(remedies: Remedies, message: &str) -> Option<String> {
     let found = remedies.iter().find(|(fragments, _)| fragments.iter().any(|it| message.contains(it)));
     found.map(|(_, remedy)| (*remedy).to_owned())
 }

@@ -2,7 +2,7 @@
 //!
 //! The result is only reported. Nothing here delays a request or leads to an eviction.
 
-use crate::request::is_full;
+use crate::failure::{Cause, Reason};
 use crate::stats::Method;
 use crate::{Store, layout};
 use headwater_env::{BoxFuture, count};
@@ -76,7 +76,7 @@ impl Health {
         &mut self,
         activity: Activity,
         time: Range<Duration>,
-        outcome: Result<usize, String>,
+        outcome: Result<usize, Reason>,
     ) {
         let recent = &mut self.activities[activity as usize];
         let earlier = recent.failures.take().filter(|it| time.end < it.period.end + EXPIRY);
@@ -86,8 +86,9 @@ impl Health {
                 recent.slow = if time.end >= time.start + SLOW { recent.slow.saturating_add(1) } else { 0 };
                 recent.timed = Some(time);
             }
-            Err(error) if is_full(&error) => self.full = Some((time.end, error)),
-            Err(error) => {
+            Err(reason) if reason.cause == Cause::Full => self.full = Some((time.end, reason.to_string())),
+            Err(reason) => {
+                let error = reason.to_string();
                 // A request may time out long after later ones have succeeded.
                 let last_success = recent.timed.as_ref().map_or(Duration::ZERO, |it| it.end);
                 let start = earlier.as_ref().map_or(time.start.max(last_success), |it| it.period.start);

@@ -3,6 +3,7 @@
 //! Earlier requests stay in flight and the first result wins, so reads also complete on a slow store.
 
 use crate::Store;
+use crate::backend::Backend;
 use crate::bucket::Provider;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -59,8 +60,8 @@ impl Store {
         progress: &Mutex<Progress>,
     ) -> Result<Bytes> {
         self.wait_for_throttle().await;
-        let options = match (&options.range, self.provider()) {
-            (&Some(GetRange::Suffix(len)), Some(Provider::Azure)) => {
+        let options = match (&options.range, self.backend()) {
+            (&Some(GetRange::Suffix(len)), Backend::Bucket { provider: Provider::Azure, .. }) => {
                 GetOptions { range: Some(self.last_bytes(path, len).await?), ..options }
             }
             _ => options,

@@ -1,6 +1,6 @@
 //! Requests with which a node finds out whether it uses the right store. See `docs/design/store-identity.md`.
 
-use crate::request::is_full;
+use crate::failure::Cause;
 use crate::wal::folder;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
@@ -14,9 +14,11 @@ impl Store {
     /// Creates an object that no earlier copy of the store can have, and returns its random name.
     pub async fn create_marker(&self) -> Result<u128, StoreError> {
         let marker = self.env().entropy.u128();
-        match self.create_object(&layout::probe(marker), Bytes::from_static(b"marker")).await {
-            Err(StoreError::Failed { reason, .. }) if is_full(&reason) => Err(StoreError::Full(reason)),
-            created => created.map(|_| marker),
+        let path = layout::probe(marker);
+        match self.try_create(&path, Bytes::from_static(b"marker")).await {
+            Ok(_) => Ok(marker),
+            Err(reason) if reason.cause == Cause::Full => Err(StoreError::Full(reason.to_string())),
+            Err(reason) => Err(reason.failed(format!("create {path}"))),
         }
     }
 

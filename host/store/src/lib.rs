@@ -4,9 +4,10 @@
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
 //! - `store`, `race`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
+//! - `backend`: what depends on the type of store
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
 //! - `postgres`: a table in PostgreSQL as an object store
-//! - `request`, `objects`, `hedge`, `throttle`, `loss`, `diagnosis`: timeouts, retries and errors
+//! - `request`, `objects`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `wal_store`: separate stores for WALs
@@ -15,6 +16,7 @@
 //! - `memory`: the size of each cache and queue
 //! - `compact`, `collect`, `watermark`, `free_space`: space management
 
+mod backend;
 mod bucket;
 pub mod cache;
 mod checksum;
@@ -23,6 +25,7 @@ pub mod compact;
 mod compat;
 mod counters;
 mod diagnosis;
+mod failure;
 mod folders;
 mod free_space;
 mod generation;
@@ -59,8 +62,6 @@ pub use generation::Generation;
 pub use health::StoreCondition;
 #[doc(hidden)]
 pub use memory::MemoryBudget;
-#[doc(hidden)]
-pub use request::is_full;
 #[doc(hidden)]
 pub use stats::RequestStats;
 pub use store::{Kind, Store, StoreError};

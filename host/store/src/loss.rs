@@ -48,7 +48,7 @@ impl Store {
         loop {
             match self.confirm_loss(&request, &is_loss).await {
                 Ok(result) => return result,
-                Err(error) => backoff.wait(&error.to_string()).await,
+                Err(error) => backoff.wait(&error).await,
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Whole-object requests with bounded retries, for crates that own a prefix of the store.
 
-use crate::request::{Created, Failure};
+use crate::failure::{Failure, Reason};
+use crate::request::Created;
 use crate::stats::Method;
 use crate::{Store, StoreError};
 use bytes::Bytes;
@@ -14,8 +15,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Objects deleted in one request.
 const DELETE_BATCH: usize = 500;
 
-fn failed(verb: &str, path: &Path, reason: String) -> StoreError {
-    StoreError::Failed { what: format!("{verb} {path}"), reason }
+fn failed(verb: &str, path: &Path, reason: Reason) -> StoreError {
+    reason.failed(format!("{verb} {path}"))
 }
 
 #[doc(hidden)]
@@ -49,15 +50,19 @@ impl Store {
 
     /// Creates an object if it is absent. Returns the existing contents if they differ from `contents`.
     pub async fn create_object(&self, path: &Path, contents: Bytes) -> Result<Option<Bytes>, StoreError> {
+        self.try_create(path, contents).await.map_err(|reason| failed("create", path, reason))
+    }
+
+    pub(crate) async fn try_create(&self, path: &Path, contents: Bytes) -> Result<Option<Bytes>, Reason> {
         let (len, parts, attempts) = (contents.len(), [contents], AtomicU32::new(0));
         let create = || {
             let timeout = self.create_timeout(len, attempts.fetch_add(1, Ordering::Relaxed));
             self.create_within(timeout, path, &parts)
         };
-        match self.retry(create).await.map_err(|reason| failed("create", path, reason))? {
+        match self.retry(create).await? {
             Some(Created::Stored) => Ok(None),
             Some(Created::Taken(found)) => Ok(Some(found)),
-            None => Err(failed("create", path, "bucket or directory not found".into())),
+            None => Err("bucket or directory not found".into()),
         }
     }
 

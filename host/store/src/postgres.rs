@@ -16,7 +16,7 @@ mod table;
 mod tls;
 mod vacuum;
 
-pub(crate) use error::{CREATE_DATABASE_REMEDY, NETWORK_REMEDY, NOT_DURABLE};
+pub(crate) use error::NETWORK_REMEDY;
 pub(crate) use settings::{check_no_secrets, is_url};
 
 use async_trait::async_trait;

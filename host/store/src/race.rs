@@ -3,7 +3,7 @@
 //! A store that checks `If-None-Match` and writes in separate steps passes a sequential test, but would let
 //! an owner and its successor both create the same WAL object. A race can reveal that, but not rule it out.
 
-use crate::request::{Failure, is_full};
+use crate::failure::{Failure, Reason};
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -28,12 +28,7 @@ struct Winner {
 impl Store {
     /// Fails if concurrent creates overwrite each other. Warns if the bucket is versioned.
     pub(crate) async fn probe_races(&self) -> Result<(), StoreError> {
-        let failed = |right| {
-            move |reason: String| match is_full(&reason) {
-                true => StoreError::Full(reason),
-                false => StoreError::Right { right, reason },
-            }
-        };
+        let failed = |right| move |reason: Reason| reason.probe_failed(right);
         let (failures, mut deleted_version) = (AtomicU32::new(0), None);
         for _ in 0..ROUNDS {
             let raced = self.retry(|| self.race_once(&failures)).await.map_err(failed("create"))?;
@@ -83,7 +78,7 @@ impl Store {
         self.wait_for_throttle().await;
         let path = layout::probe(self.env().entropy.u128());
         let timeout = self.create_timeout(OBJECT_BYTES, failures.load(Relaxed));
-        let (mut winners, mut reason) = (Vec::new(), String::new());
+        let (mut winners, mut reason) = (Vec::new(), Reason::from(""));
         for result in join_all((0..CONTENDERS).map(|id| self.contend(&path, id, timeout))).await {
             match result {
                 Ok(winner) => winners.push(winner),
@@ -98,13 +93,13 @@ impl Store {
         Ok((path, winners))
     }
 
-    async fn contend(&self, path: &Path, id: u8, timeout: Duration) -> Result<Winner, String> {
+    async fn contend(&self, path: &Path, id: u8, timeout: Duration) -> Result<Winner, Reason> {
         let contents = Bytes::from(vec![id; OBJECT_BYTES]);
         count(&self.counters().puts);
         add(&self.counters().put_bytes, OBJECT_BYTES as u64);
         let put = self.objects().put_opts(path, contents.clone().into(), PutMode::Create.into());
         let response = self.env().timeout(timeout, put).await.ok_or("request timed out")?;
-        let version = response.map_err(|error| self.describe(&error))?.version;
+        let version = response.map_err(|error| self.diagnose(&error))?.version;
         // The version is "null" while versioning is suspended.
         Ok(Winner { contents, version: version.filter(|it| !it.is_empty() && it != "null") })
     }

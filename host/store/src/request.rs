@@ -3,10 +3,12 @@
 //! When a create gets "already exists", the object is read back and compared, because the response to an
 //! earlier attempt may have been lost.
 
+use crate::backend::Backend;
+use crate::failure::{Cause, Failure, Reason};
 use crate::header::Header;
 use crate::local::SyncError;
 use crate::stats::Method;
-use crate::store::{Kind, Store};
+use crate::store::Store;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use headwater_env::{BoxFuture, add};
@@ -14,19 +16,9 @@ use object_store::path::Path;
 use object_store::{
     Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
 };
+use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
-
-/// How a request failed.
-#[derive(Debug)]
-pub(crate) enum Failure {
-    /// The object does not exist.
-    NotFound,
-    /// A retry may succeed.
-    Transient(String),
-    /// A retry cannot help.
-    Permanent(String),
-}
 
 /// How a create ended.
 #[derive(Debug)]
@@ -35,19 +27,6 @@ pub(crate) enum Created {
     Stored,
     /// The key already holds these different contents.
     Taken(Bytes),
-}
-
-/// Whether an error reports exhausted space or quota. Object stores have no status code for this. The first
-/// two patterns are theirs, the rest come from file systems.
-pub fn is_full(message: &str) -> bool {
-    let message = message.to_lowercase();
-    let words = ["quotaexceeded", "storagefull", "quota exceeded", "no space left", "no storage space"];
-    words.iter().any(|word| message.contains(word))
-}
-
-/// Whether an error is an `EIO` from the disk of a file store.
-pub(crate) fn is_unreadable(message: &str) -> bool {
-    message.ends_with(&std::io::Error::from(rustix::io::Errno::IO).to_string())
 }
 
 /// Whether an error shows that the object does not exist. A missing bucket says nothing about the object.
@@ -86,22 +65,27 @@ impl Store {
         let denied = matches!(error, Some(Error::PermissionDenied { .. } | Error::Unauthenticated { .. }));
         add(&self.counters().denied, u64::from(denied));
         // Neither is overload: a full store needs GC to continue, and denied requests add no load.
-        if self.kind() != Kind::File && !denied && !error.is_some_and(|error| is_full(&error.to_string())) {
+        let is_full = error.is_some_and(|error| self.diagnose(error).cause == Cause::Full);
+        if !matches!(self.backend(), Backend::Directory(_)) && !denied && !is_full {
             self.throttle().record_failure();
         }
+    }
+
+    pub(crate) fn diagnose(&self, error: &Error) -> Reason {
+        self.backend().diagnose(error)
     }
 
     fn classify(&self, error: Error) -> Failure {
         match error {
             _ if is_missing_object(&error) => Failure::NotFound,
             Error::Generic { ref source, .. } if source.is::<SyncError>() => {
-                Failure::Permanent(self.describe(&error))
+                Failure::Permanent(self.diagnose(&error))
             }
             Error::NotImplemented { .. }
             | Error::NotSupported { .. }
             | Error::InvalidPath { .. }
-            | Error::UnknownConfigurationKey { .. } => Failure::Permanent(self.describe(&error)),
-            other => Failure::Transient(self.describe(&other)),
+            | Error::UnknownConfigurationKey { .. } => Failure::Permanent(self.diagnose(&error)),
+            other => Failure::Transient(self.diagnose(&other)),
         }
     }
 
@@ -116,10 +100,7 @@ impl Store {
     /// Records the timeout of a foreground request.
     pub(crate) fn timed_out(&self, what: impl FnOnce() -> String) -> Failure {
         self.record_failure(None);
-        Failure::Transient(match self.kind() {
-            Kind::S3 => format!("{}; {}", what(), self.network_remedy()),
-            Kind::File | Kind::Memory => what(),
-        })
+        Failure::Transient(Reason { remedy: self.backend().network_remedy(), ..what().into() })
     }
 
     /// One attempt to create an object with exactly these contents.
@@ -129,11 +110,9 @@ impl Store {
 
     /// The timeout of a create that follows `attempts` failed ones.
     pub(crate) fn create_timeout(&self, len: usize, attempts: u32) -> Duration {
-        match self.kind() {
-            Kind::S3 if !self.throttle().is_slow() => {
-                fast_retry_timeout(len, attempts).min(request_timeout(len))
-            }
-            _ => request_timeout(len),
+        match self.backend().is_remote() && !self.throttle().is_slow() {
+            true => fast_retry_timeout(len, attempts).min(request_timeout(len)),
+            false => request_timeout(len),
         }
     }
 
@@ -169,12 +148,12 @@ impl Store {
                 Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. },
             )) => self.compare_existing(path, parts).await,
             Some(Err(error)) => {
-                let message = self.describe(&error);
+                let message = self.diagnose(&error);
                 Err(match self.classify_foreground(error) {
                     // The bucket or directory is missing, and may come back.
-                    Failure::NotFound => Failure::Transient(format!(
-                        "cannot create {path}: bucket or directory not found: {message}"
-                    )),
+                    Failure::NotFound => Failure::Transient(
+                        format!("cannot create {path}: bucket or directory not found: {message}").into(),
+                    ),
                     other => other,
                 })
             }
@@ -187,9 +166,8 @@ impl Store {
             Ok(found) => found,
             // The conflict was with an attempt still in flight, or the store is inconsistent.
             Err(Failure::NotFound) => {
-                return Err(Failure::Transient(format!(
-                    "create of {path} conflicted, but the object was not found"
-                )));
+                let reason = format!("create of {path} conflicted, but the object was not found");
+                return Err(Failure::Transient(reason.into()));
             }
             Err(other) => return Err(other),
         };
@@ -222,8 +200,8 @@ impl Store {
             let limit = self.create_timeout(len, backoff.attempts());
             match self.create_within(limit, path, parts).await {
                 Ok(created) => return Ok(created),
-                Err(Failure::Permanent(reason)) => return Err(reason),
-                Err(Failure::NotFound) => backoff.wait("absent").await,
+                Err(Failure::Permanent(reason)) => return Err(reason.to_string()),
+                Err(Failure::NotFound) => backoff.wait(&"absent").await,
                 Err(Failure::Transient(reason)) => backoff.wait(&reason).await,
             }
         }
@@ -254,9 +232,10 @@ impl Store {
         add(&self.counters().gets, 1);
         let options = GetOptions { range, ..GetOptions::default() };
         let get = async {
-            match self.kind() {
+            match self.backend() {
+                Backend::Bucket { .. } => self.get_hedged(path, options).boxed().await,
                 // A database returns an object in one piece, so a large one would look stalled.
-                Kind::S3 if !self.is_database() || bytes <= TYPICAL_READ_BYTES => {
+                Backend::Postgres(_) if bytes <= TYPICAL_READ_BYTES => {
                     self.get_hedged(path, options).boxed().await
                 }
                 _ => self.objects().get_opts(path, options).await?.bytes().await,
@@ -283,7 +262,7 @@ impl Store {
             match self.get_once(path, None).await {
                 Ok(bytes) => return Ok(Some(bytes)),
                 Err(Failure::NotFound) => return Ok(None),
-                Err(Failure::Permanent(reason)) => return Err(reason),
+                Err(Failure::Permanent(reason)) => return Err(reason.to_string()),
                 Err(Failure::Transient(reason)) => backoff.wait(&reason).await,
             }
         }
@@ -296,7 +275,7 @@ impl Store {
         let response = self.env().timeout(request_timeout(0), self.objects().delete(path)).await;
         self.record_response(Method::Delete, started, 0, response.as_ref());
         match response {
-            None => Err(Failure::Transient(format!("timed out deleting {path}"))),
+            None => Err(Failure::Transient(format!("timed out deleting {path}").into())),
             Some(Ok(())) => {
                 add(&self.counters().deletes, 1);
                 Ok(())
@@ -364,10 +343,14 @@ pub(crate) struct JitteredBackoff<'a> {
 }
 
 impl JitteredBackoff<'_> {
-    pub(crate) async fn wait(&mut self, reason: &str) {
+    pub(crate) async fn wait(&mut self, reason: &(impl Display + Sync)) {
         self.attempt = self.attempt.saturating_add(1);
         if self.attempt == 3 || self.attempt.is_multiple_of(30) {
-            tracing::warn!(attempt = self.attempt, reason, "store request failed; retrying");
+            tracing::warn!(
+                attempt = self.attempt,
+                reason = reason.to_string(),
+                "store request failed; retrying"
+            );
         }
         let env = self.store.env();
         add(&self.store.counters().retries, 1);

@@ -72,9 +72,9 @@ impl Store {
 
     fn record(&self, method: Method, started: Duration, response: Option<Result<usize, &Error>>) {
         let outcome = match response {
-            Some(Err(error)) if !is_expected(method, error) => Err(self.describe(error)),
+            Some(Err(error)) if !is_expected(method, error) => Err(self.diagnose(error)),
             Some(response) => Ok(response.unwrap_or(0)),
-            None => Err("request timed out".to_owned()),
+            None => Err("request timed out".into()),
         };
         let (stats, now) = (self.stats(), self.now());
         stats.latency[method as usize].observe(now.saturating_sub(started));

@@ -1,15 +1,17 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
+use crate::backend::Backend;
 use crate::bucket::{self, Provider};
 use crate::counters::Counters;
 use crate::diagnosis::describe;
+use crate::failure::{Cause, Failure, Reason};
 use crate::folders::Folders;
 use crate::layout;
 use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
 use crate::postgres::{self, Postgres};
 use crate::redact;
-use crate::request::{Created, Failure, is_full, request_timeout};
+use crate::request::{Created, request_timeout};
 use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
 use crate::wal_store::WalStores;
@@ -32,11 +34,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use url::Url;
 
-/// Limits the PUTs that a bucket bills.
-const BUCKET_WAL_INTERVAL: Duration = Duration::from_millis(50);
-/// About the latency of a PUT to S3 Express, so that it hardly delays a sequential writer.
-const EXPRESS_WAL_INTERVAL: Duration = Duration::from_millis(5);
-
 /// The store backend, which determines how writes become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -57,15 +54,9 @@ pub struct Store {
 #[derive(Clone)]
 struct Inner {
     objects: Arc<dyn ObjectStore>,
-    /// Set for file stores, which need explicit syncs.
-    files: Option<Arc<LocalFiles>>,
+    backend: Backend,
     /// Set if the store supports file WALs.
     wal_folders: Option<Arc<Folders>>,
-    kind: Kind,
-    /// Set for buckets that were opened by URL.
-    provider: Option<Provider>,
-    is_express: bool,
-    database: Option<Postgres>,
     env: Env,
     throttle: Throttle,
     counters: Arc<Counters>,
@@ -79,6 +70,31 @@ struct Inner {
     scope: Path,
     memory: MemoryBudget,
     wal_stores: WalStores,
+}
+
+impl Inner {
+    fn new(objects: Arc<dyn ObjectStore>, backend: Backend, env: Env) -> Inner {
+        Inner {
+            objects,
+            backend,
+            wal_folders: None,
+            throttle: Throttle::new(env.clone()),
+            env,
+            counters: Arc::default(),
+            stats: Arc::default(),
+            prepared: Arc::default(),
+            watermarks: Arc::default(),
+            pinned_cluster: PinnedClusterId::default(),
+            raced: Arc::default(),
+            scope: Path::default(),
+            memory: MemoryBudget::default(),
+            wal_stores: WalStores::default(),
+        }
+    }
+
+    fn into_store(self) -> Store {
+        Store { inner: Arc::new(self) }
+    }
 }
 
 /// The first cluster id that this process saw in the store.
@@ -165,25 +181,28 @@ impl Store {
         Store::reject_credentials(url)?;
         if postgres::is_url(url) {
             let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
-            let store = Store::from_object_store(Arc::new(database.clone()), Kind::S3, env);
-            let inner = Inner { database: Some(database), ..Arc::unwrap_or_clone(store.inner) };
-            return Ok(Store { inner: Arc::new(inner) });
+            return Ok(Inner::new(Arc::new(database.clone()), Backend::Postgres(database), env).into_store());
         }
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
-        let (throttle, pinned_cluster) = (Throttle::new(env.clone()), PinnedClusterId::default());
-        let provider = Provider::from_scheme(parsed.scheme());
-        let (objects, files, kind): (Arc<dyn ObjectStore>, _, _) = match (parsed.scheme(), provider) {
+        let inner = match (parsed.scheme(), Provider::from_scheme(parsed.scheme())) {
             (_, Some(provider)) => {
+                let throttle = Throttle::new(env.clone());
                 let bucket = bucket::open(provider, &parsed, Vec::from_iter(settings), throttle.clone());
-                (bucket.map_err(invalid)?, None, Kind::S3)
+                let is_express =
+                    provider == Provider::S3 && parsed.host_str().is_some_and(bucket::is_express);
+                let backend = Backend::Bucket { provider, is_express };
+                Inner { throttle, ..Inner::new(bucket.map_err(invalid)?, backend, env) }
             }
-            ("memory", _) => (Arc::new(InMemory::new()), None, Kind::Memory),
+            ("memory", _) => Inner::new(Arc::new(InMemory::new()), Backend::Memory, env),
             ("file", _) => {
                 let path = parsed.to_file_path().map_err(|()| invalid("not a local file path".into()))?;
                 env.disk.create_dir_all(&path).map_err(|e| invalid(describe(&e)))?;
+                let pinned_cluster = PinnedClusterId::default();
                 let files = LocalFiles::new(&path, env.clone(), pinned_cluster.clone());
                 let files = Arc::new(files.map_err(|e| invalid(describe(&e)))?);
-                (files.clone(), Some(files), Kind::File)
+                let (wal_folders, backend) =
+                    (Some(files.folders.clone()), Backend::Directory(Some(files.clone())));
+                Inner { wal_folders, pinned_cluster, ..Inner::new(files, backend, env) }
             }
             (other, _) => {
                 return Err(invalid(format!(
@@ -191,29 +210,7 @@ impl Store {
                 )));
             }
         };
-        Ok(Store {
-            inner: Arc::new(Inner {
-                objects,
-                wal_folders: files.as_ref().map(|files| files.folders.clone()),
-                files,
-                kind,
-                provider,
-                is_express: provider == Some(Provider::S3)
-                    && parsed.host_str().is_some_and(bucket::is_express),
-                database: None,
-                env,
-                throttle,
-                counters: Arc::default(),
-                stats: Arc::default(),
-                prepared: Arc::default(),
-                watermarks: Arc::default(),
-                pinned_cluster,
-                raced: Arc::default(),
-                scope: Path::default(),
-                memory: MemoryBudget::default(),
-                wal_stores: WalStores::default(),
-            }),
-        })
+        Ok(inner.into_store())
     }
 
     /// Fails if a store URL holds credentials. The error names the variables for them.
@@ -243,7 +240,7 @@ impl Store {
 
     /// A store over any object store, for tests and simulations.
     pub fn from_object_store(objects: Arc<dyn ObjectStore>, kind: Kind, env: Env) -> Store {
-        Store::from_parts(objects, kind, None, env)
+        Inner::new(objects, Backend::simulating(kind), env).into_store()
     }
 
     /// A store for simulations: objects live in `objects`, and file WALs in the existing directory `root` of
@@ -252,51 +249,21 @@ impl Store {
     pub fn with_file_wal(objects: Arc<dyn ObjectStore>, root: &std::path::Path, env: Env) -> Store {
         // The cluster id is not on that disk, so the directories must not check for it.
         let folders = Folders::new(root.to_owned(), env.disk.clone(), PinnedClusterId::default());
-        Store::from_parts(objects, Kind::File, Some(Arc::new(folders)), env)
-    }
-
-    fn from_parts(
-        objects: Arc<dyn ObjectStore>,
-        kind: Kind,
-        wal_folders: Option<Arc<Folders>>,
-        env: Env,
-    ) -> Store {
-        let throttle = Throttle::new(env.clone());
-        Store {
-            inner: Arc::new(Inner {
-                objects,
-                files: None,
-                wal_folders,
-                kind,
-                provider: None,
-                is_express: false,
-                database: None,
-                env,
-                throttle,
-                counters: Arc::default(),
-                stats: Arc::default(),
-                prepared: Arc::default(),
-                watermarks: Arc::default(),
-                pinned_cluster: PinnedClusterId::default(),
-                raced: Arc::default(),
-                scope: Path::default(),
-                memory: MemoryBudget::default(),
-                wal_stores: WalStores::default(),
-            }),
-        }
+        let wal_folders = Some(Arc::new(folders));
+        Inner { wal_folders, ..Inner::new(objects, Backend::Directory(None), env) }.into_store()
     }
 
     /// The same store behind a wrapper (faults, limits).
     pub fn wrapped(&self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Store {
         let objects = wrap(self.inner.objects.clone());
         let (counters, stats) = Default::default();
-        Store { inner: Arc::new(Inner { objects, counters, stats, ..Inner::clone(&self.inner) }) }
+        Inner { objects, counters, stats, ..Inner::clone(&self.inner) }.into_store()
     }
 
     /// The same store, with a memory budget for everything that uses it.
     #[doc(hidden)]
     pub fn with_memory(&self, memory: MemoryBudget) -> Store {
-        Store { inner: Arc::new(Inner { memory, ..Inner::clone(&self.inner) }) }
+        Inner { memory, ..Inner::clone(&self.inner) }.into_store()
     }
 
     /// The node's memory budget.
@@ -306,7 +273,7 @@ impl Store {
     }
 
     pub(crate) fn with_wal_stores(&self, wal_stores: WalStores) -> Store {
-        Store { inner: Arc::new(Inner { wal_stores, ..Inner::clone(&self.inner) }) }
+        Inner { wal_stores, ..Inner::clone(&self.inner) }.into_store()
     }
 
     pub(crate) fn wal_stores(&self) -> &WalStores {
@@ -314,7 +281,7 @@ impl Store {
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {
-        Store { inner: Arc::new(Inner { scope, watermarks: Arc::default(), ..Inner::clone(&self.inner) }) }
+        Inner { scope, watermarks: Arc::default(), ..Inner::clone(&self.inner) }.into_store()
     }
 
     pub(crate) fn scope(&self) -> &Path {
@@ -336,18 +303,13 @@ impl Store {
         let nonce = self.env().entropy.u128();
         let path = layout::probe(nonce);
         let body = [Bytes::copy_from_slice(&nonce.to_le_bytes())];
-        let probe_failed = |right: &'static str| move |reason: String| StoreError::Right { right, reason };
-        let created = match self.retry(|| self.create_once(&path, &body)).await {
-            Err(reason) if is_full(&reason) => {
-                // The full store may not be ours.
-                self.check_cluster().await?;
-                return Err(StoreError::Full(reason));
-            }
-            Err(reason) if reason.contains(postgres::NOT_DURABLE) => {
-                return Err(StoreError::CannotFence(reason));
-            }
-            created => created.map_err(probe_failed("create"))?,
-        };
+        let probe_failed = |right: &'static str| move |reason: Reason| reason.probe_failed(right);
+        let created = self.retry(|| self.create_once(&path, &body)).await;
+        if created.as_ref().is_err_and(|reason| reason.cause == Cause::Full) {
+            // The full store may not be ours.
+            self.check_cluster().await?;
+        }
+        let created = created.map_err(probe_failed("create"))?;
         if !matches!(created, Some(Created::Stored)) {
             return Err(StoreError::CannotFence(
                 "a new probe key already exists with different contents".into(),
@@ -370,7 +332,7 @@ impl Store {
         }
         self.retry(|| self.delete_once(&path)).await.map_err(probe_failed("delete"))?;
         self.check_cluster().await?;
-        if self.kind() == Kind::S3 && !self.inner.raced.load(Ordering::Relaxed) {
+        if self.backend().is_remote() && !self.inner.raced.load(Ordering::Relaxed) {
             self.probe_races().await?;
             self.inner.raced.store(true, Ordering::Relaxed);
         }
@@ -378,7 +340,7 @@ impl Store {
     }
 
     /// Tries a request up to five times. Returns `None` if the object does not exist.
-    pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<Option<T>, String>
+    pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<Option<T>, Reason>
     where
         F: Future<Output = Result<T, Failure>>,
     {
@@ -391,7 +353,9 @@ impl Store {
                 Err(Failure::Transient(reason)) if backoff.attempts() >= 4 => return Err(reason),
                 Err(Failure::Transient(reason)) => {
                     backoff.wait(&reason).await;
-                    self.throttle().wait_for_key(&reason).await;
+                    if reason.cause == Cause::KeyThrottled {
+                        self.throttle().wait_for_key().await;
+                    }
                 }
             }
         }
@@ -399,10 +363,15 @@ impl Store {
 
     /// Reads the id of the cluster that owns the store.
     pub async fn cluster_id(&self) -> Result<Option<u128>, StoreError> {
+        self.read_cluster_id(|reason| reason.failed("read the cluster id")).await
+    }
+
+    pub(crate) async fn read_cluster_id(
+        &self,
+        failed: impl FnOnce(Reason) -> StoreError,
+    ) -> Result<Option<u128>, StoreError> {
         let path = layout::cluster();
-        let found = self.retry(|| self.get_once(&path, None)).await;
-        let found =
-            found.map_err(|reason| StoreError::Failed { what: "read the cluster id".into(), reason })?;
+        let found = self.retry(|| self.get_once(&path, None)).await.map_err(failed)?;
         let found = found.map(|text| parse_cluster(&path, &text)).transpose()?;
         found.into_iter().for_each(|id| self.pin_cluster(id));
         Ok(found)
@@ -434,7 +403,7 @@ impl Store {
         let path = layout::cluster();
         let body = [Bytes::from(format!("{id:032x}\n"))];
         let created = self.retry(|| self.create_once(&path, &body)).await;
-        match created.map_err(|reason| StoreError::Failed { what: "write the cluster id".into(), reason })? {
+        match created.map_err(|reason| reason.failed("write the cluster id"))? {
             Some(Created::Taken(text)) => {
                 Err(StoreError::ForeignCluster { found: parse_cluster(&path, &text)?, wanted: id })
             }
@@ -459,18 +428,17 @@ impl Store {
             self.record_response(Method::Put, started, address.len(), response.as_ref());
             match response {
                 Some(Ok(_)) => Ok(()),
-                Some(Err(error)) => Err(Failure::Transient(self.describe(&error))),
+                Some(Err(error)) => Err(Failure::Transient(self.diagnose(&error))),
                 None => Err(Failure::Transient("request timed out".into())),
             }
         };
         let done = self.retry(put).await;
-        done.map(|_| ())
-            .map_err(|reason| StoreError::Failed { what: "publish a peer address".into(), reason })
+        done.map(drop).map_err(|reason| reason.failed("publish a peer address"))
     }
 
     /// The peer addresses that nodes have published.
     pub async fn peers(&self) -> Result<Vec<(NodeId, String)>, StoreError> {
-        let failed = |reason| StoreError::Failed { what: "read the peer addresses".into(), reason };
+        let failed = |reason: Reason| reason.failed("read the peer addresses");
         let listed = self.retry(|| self.list_once(self.scoped(layout::peers()))).await.map_err(failed)?;
         let mut peers = Vec::new();
         for path in listed.unwrap_or_default() {
@@ -541,7 +509,7 @@ impl Store {
             }
             Some(Err(error)) => {
                 self.record_failure(Some(&error));
-                Err(Failure::Transient(self.describe(&error)))
+                Err(Failure::Transient(self.diagnose(&error)))
             }
             None => Err(self.timed_out(|| format!("timed out listing {prefix}"))),
         }
@@ -550,27 +518,26 @@ impl Store {
     /// Lists a prefix. The result may be incomplete, so it never proves that an object is missing.
     pub(crate) async fn list(&self, prefix: Path) -> Result<Vec<Path>, StoreError> {
         let listed = self.retry(|| self.list_once(prefix.clone())).await;
-        let failed = |reason| StoreError::Failed { what: format!("list {prefix}"), reason };
-        listed.map(Option::unwrap_or_default).map_err(failed)
+        listed.map(Option::unwrap_or_default).map_err(|reason| reason.failed(format!("list {prefix}")))
     }
 
     /// Makes an existing object durable, in the backends that can show it earlier: files and PostgreSQL.
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
-        if let Some(database) = &self.inner.database {
+        if let Backend::Postgres(database) = self.backend() {
             let started = self.now();
             let response = self.env().timeout(request_timeout(0), Box::pin(database.flush(path))).await;
             self.record_response(Method::Put, started, 0, response.as_ref());
             let response = response.ok_or_else(|| self.timed_out(|| format!("timed out flushing {path}")))?;
             return response.map_err(|error| self.classify_foreground(error));
         }
-        let Some(files) = &self.inner.files else { return Ok(()) };
-        files.flush(path).await.map_err(|error| Failure::Permanent(describe(&error)))
+        let Some(files) = self.backend().files() else { return Ok(()) };
+        files.flush(path).await.map_err(|error| Failure::Permanent(self.diagnose(&error)))
     }
 
     /// Durably renames an object within its directory, without needing free space. Returns false on failure
     /// or if this is not a file store.
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> bool {
-        match &self.inner.files {
+        match self.backend().files() {
             Some(files) => files.rename(from, to).await.is_ok(),
             None => false,
         }
@@ -578,7 +545,7 @@ impl Store {
 
     /// Deletes temporary files in a directory of the store.
     pub(crate) async fn delete_unfinished(&self, folder: &Path) -> usize {
-        match &self.inner.files {
+        match self.backend().files() {
             Some(files) => files.delete_unfinished(folder).await,
             None => 0,
         }
@@ -596,29 +563,25 @@ impl Store {
         &self.inner.throttle
     }
 
-    pub(crate) fn provider(&self) -> Option<Provider> {
-        self.inner.provider
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.inner.backend
     }
 
     /// The store backend.
     pub fn kind(&self) -> Kind {
-        self.inner.kind
+        self.backend().kind()
     }
 
     /// Whether the store is a table in PostgreSQL. Its kind is then [`Kind::S3`].
     #[doc(hidden)]
     pub fn is_database(&self) -> bool {
-        self.inner.database.is_some()
+        matches!(self.backend(), Backend::Postgres(_))
     }
 
     /// The minimum time between the writes of a WAL in this store, unless the operator sets one.
     #[doc(hidden)]
     pub fn default_wal_interval(&self) -> Duration {
-        match self.kind() {
-            Kind::S3 if self.inner.is_express => EXPRESS_WAL_INTERVAL,
-            Kind::S3 if !self.is_database() => BUCKET_WAL_INTERVAL,
-            _ => Duration::ZERO,
-        }
+        self.backend().default_wal_interval()
     }
 
     /// The clock, network and disk.

@@ -66,12 +66,9 @@ impl Throttle {
         }
     }
 
-    /// If `error` is a 429 for a write, waits until its key can be written again. Other requests continue.
-    pub(crate) async fn wait_for_key(&self, error: &str) {
-        // The library exposes the status and the method only as text.
-        if error.contains("status code: 429") && !error.contains("performing GET") {
-            self.env.clock.sleep(KEY_WRITE_INTERVAL).await;
-        }
+    /// Waits until a key whose write was throttled can be written again. Other requests continue.
+    pub(crate) async fn wait_for_key(&self) {
+        self.env.clock.sleep(KEY_WRITE_INTERVAL).await;
     }
 
     /// Records a failed foreground request.

@@ -3,7 +3,7 @@
 //! A WAL store keeps its own random id where a main store keeps the cluster id. Every check of that id, such as
 //! before a loss is confirmed, therefore also tells two WAL stores of one cluster apart.
 
-use crate::postgres::CREATE_DATABASE_REMEDY;
+use crate::failure::{Cause, Reason};
 use crate::store::parse_cluster;
 use crate::{Store, StoreError, layout};
 use headwater_env::BoxFuture;
@@ -96,11 +96,7 @@ impl Store {
     /// The same store, with the existing WAL store at `url` as its own. Writes nothing.
     pub async fn with_wal_store(&self, url: &str) -> Result<Store, StoreError> {
         let store = self.open_existing(url)?;
-        let failed = |error| StoreError::Failed {
-            what: format!("open the WAL store {url}"),
-            reason: cause_for_existing(error),
-        };
-        match store.cluster_id().await.map_err(failed)? {
+        match store.existing_id(url).await? {
             Some(id) if store.is_wal_store().await? => Ok(self.owning(url, id, store)),
             _ => Err(invalid(url, "it is not a WAL store")),
         }
@@ -138,19 +134,32 @@ impl Store {
                 return Ok(store.clone());
             }
             let opened = self.env().timeout(RESOLVE_TIMEOUT, self.open_recorded(location)).await;
-            opened.unwrap_or_else(|| Err("request timed out".to_owned())).map_err(|reason| {
-                StoreError::Failed { what: format!("open the WAL store {}", location.url), reason }
-            })
+            opened.unwrap_or_else(|| Err(cannot_open(&location.url, "request timed out")))
         })
     }
 
-    async fn open_recorded(&self, location: &WalStore) -> Result<Store, String> {
-        let store = self.open_existing(&location.url).map_err(|error| error.to_string())?;
-        match store.cluster_id().await.map_err(cause_for_existing)? {
-            Some(id) if id == location.id => Ok(store),
-            Some(_) => Err("another store has taken its address".to_owned()),
-            None => Err("it is empty".to_owned()),
+    async fn open_recorded(&self, WalStore { id, url }: &WalStore) -> Result<Store, StoreError> {
+        let store = self.open_existing(url).map_err(|error| cannot_open(url, error.to_string()))?;
+        match store.existing_id(url).await? {
+            Some(found) if found == *id => Ok(store),
+            Some(_) => Err(cannot_open(url, "another store has taken its address")),
+            None => Err(cannot_open(url, "it is empty")),
         }
+    }
+
+    /// The id of the WAL store at `url`, which must already exist.
+    async fn existing_id(&self, url: &str) -> Result<Option<u128>, StoreError> {
+        let failed = |mut reason: Reason| {
+            // A new database would not have its WALs.
+            if reason.cause == Cause::MissingDatabase {
+                reason.remedy = None;
+            }
+            cannot_open(url, reason)
+        };
+        self.read_cluster_id(failed).await.map_err(|error| match error {
+            StoreError::Failed { .. } => error,
+            other => cannot_open(url, other.to_string()),
+        })
     }
 
     /// Unlike [`Store::open`], does not create a missing directory.
@@ -163,12 +172,8 @@ impl Store {
     }
 }
 
-/// Why a WAL store that must already exist cannot be read. A new database would not have its WALs.
-fn cause_for_existing(error: StoreError) -> String {
-    match error {
-        StoreError::Failed { reason, .. } => reason.replace(&format!("; {CREATE_DATABASE_REMEDY}"), ""),
-        error => error.to_string(),
-    }
+fn cannot_open(url: &str, reason: impl Into<Reason>) -> StoreError {
+    reason.into().failed(format!("open the WAL store {url}"))
 }
 
 #[cfg(test)]

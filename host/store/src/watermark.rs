@@ -50,7 +50,7 @@ impl Store {
             if let Err(reason) = created {
                 // Another node may have renamed the watermark. Learn its key for the next attempt.
                 known.extend(self.list_watermarks().await?);
-                return Err(StoreError::Failed { what: format!("write {path}"), reason });
+                return Err(reason.failed(format!("write {path}")));
             }
         }
         let older = known.iter().copied().map(key).collect();

@@ -35,7 +35,6 @@ pub use api::*;
 pub use compat::{Busy, HandedOver, Options, Start};
 pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
-pub use headwater_store::is_full as is_store_full;
 pub use lifecycle::expiry::is_renewed_by_reads;
 pub use lifecycle::recover;
 pub use lifecycle::recover::{RecoverError, Recovery};
@@ -187,6 +186,12 @@ impl Streams {
         spawn_critical("compaction", inner.clone().compact_loop());
         spawn_critical("orphan-cleanup", inner.clone().orphan_loop());
         Streams { inner }
+    }
+
+    /// Whether the shared store has recently rejected a write for lack of space.
+    #[doc(hidden)]
+    pub fn is_store_full(&self) -> bool {
+        self.inner.store.is_full()
     }
 
     /// Registers a stream, or finds it with the same configuration.

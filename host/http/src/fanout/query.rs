@@ -74,10 +74,8 @@ impl ReadError {
     pub fn unavailable(cause: impl ToString) -> ReadError {
         ReadError::Unavailable(cause.to_string())
     }
-}
 
-impl From<StreamError> for ReadError {
-    fn from(error: StreamError) -> ReadError {
+    pub fn of(error: StreamError, shared: &Shared) -> ReadError {
         match error {
             StreamError::NotFound => ReadError::NotFound,
             StreamError::Deleted => ReadError::Deleted,
@@ -85,7 +83,7 @@ impl From<StreamError> for ReadError {
             StreamError::BeyondTail { tail } => ReadError::BeyondTail(tail),
             StreamError::Damaged { at } => ReadError::Damaged(at),
             StreamError::Moved(node) => ReadError::Moved(node),
-            StreamError::Store(_) => ReadError::unavailable(hide_store_error(&error)),
+            StreamError::Store(_) => ReadError::unavailable(hide_store_error(&error, shared.is_store_full())),
             other => ReadError::unavailable(other),
         }
     }
@@ -103,7 +101,7 @@ impl Query {
             ReadFrom::At(position) => streams.follow(self.stream, position, self.limit, self.wait).await,
             from => Box::pin(streams.read(self.stream, from, self.limit)).await,
         };
-        let read = read.map_err(ReadError::from);
+        let read = read.map_err(|error| ReadError::of(error, shared));
         let must_archive = match &read {
             Ok(_) => shared.is_ahead_of_archive(Some(self.stream), self.from == ReadFrom::Start),
             Err(error @ (ReadError::Moved(_) | ReadError::Unavailable(_))) => return Err(error.clone()),
@@ -112,7 +110,8 @@ impl Query {
         let stream = shared.log.view().stream(self.stream).map(|stream| (stream.offsets, stream.start));
         if must_archive {
             let archived = shared.log.archive_observable().await;
-            archived.map_err(|error| ReadError::unavailable(hide_store_error(&error)))?;
+            archived
+                .map_err(|error| ReadError::unavailable(hide_store_error(&error, shared.is_store_full())))?;
         }
         if stream.is_some_and(|(offsets, _)| offsets != self.offsets) {
             return Err(ReadError::Declined);

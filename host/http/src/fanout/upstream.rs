@@ -78,7 +78,7 @@ async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBo
         return Ok((extent, StreamBody::new(frames).boxed_unsync()));
     }
     // One frame also ends the response, so the receiver never has to reset it.
-    let pieces: Vec<Bytes> = body.try_collect().await?;
+    let pieces: Vec<Bytes> = body.try_collect().await.map_err(|error| ReadError::of(error, shared))?;
     Ok((extent, full(pieces.concat())))
 }
 

@@ -32,7 +32,7 @@ pub async fn handle(
     upload.credential = grant.clone().map(|grant| Credential { grant, is_metered: sender == Sender::Client });
     if rest == trim::PATH {
         let mut result = trim::handle(shared, input, root, id, upload).await;
-        shared.report_no_quorum(&mut result);
+        shared.report_outage(&mut result);
         return result;
     }
     input.admit_reserved(upload.deadline()).await?;

@@ -2,8 +2,8 @@
 
 use super::format::{BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::checksum::crc32c;
+use crate::failure::Cause;
 use crate::header::check_version;
-use crate::request::is_unreadable;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use headwater_metadata::{ObjectKey, Piece};
@@ -27,8 +27,8 @@ impl Inspection {
         let (bytes, lost) = match store.retry(|| store.get_with(&path, None, size)).await {
             Ok(Some(bytes)) => (bytes, None),
             Ok(None) => (Bytes::new(), Some("object not found".to_owned())),
-            Err(reason) if is_unreadable(&reason) => (Bytes::new(), Some(reason)),
-            Err(reason) => return Err(failed(reason)),
+            Err(reason) if reason.cause == Cause::Unreadable => (Bytes::new(), Some(reason.to_string())),
+            Err(reason) => return Err(failed(reason.to_string())),
         };
         check_version(&bytes).and(Index::check_version(&bytes)).map_err(|error| failed(error.to_string()))?;
         Ok(Inspection { bad_blocks: bad_blocks(&bytes), bytes, lost })

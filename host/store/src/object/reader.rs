@@ -3,9 +3,9 @@
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
 use crate::checksum::crc32c;
+use crate::failure::{Cause, Failure};
 use crate::header;
 use crate::layout;
-use crate::request::{Failure, is_unreadable};
 use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -242,28 +242,25 @@ where
         let reason = match request().await {
             Ok(bytes) => return Ok(bytes),
             Err(Failure::NotFound) => return Err(ReadError::Gone { object: format::name(key), key }),
-            Err(Failure::Permanent(reason)) => return Err(unavailable(key, reason)),
+            Err(Failure::Permanent(reason)) => return Err(unavailable(key, reason.to_string())),
             Err(Failure::Transient(reason)) => reason,
         };
         let is_last = backoff.attempts() + 1 >= MAX_ATTEMPTS;
-        // A range that starts past the end fails as an invalid request, so check for truncation.
-        if (is_last || is_invalid_range(&reason))
+        // A range that starts past the end fails as an invalid request, so check for truncation. Doing so early
+        // saves the retries: confirming a loss must fit into the deadline of a request.
+        if (is_last || reason.cause == Cause::InvalidRange)
             && let Some(size) = truncated_size(store, key, start + format::TRAILER as u64).boxed().await
         {
             return Err(damaged(key, format!("truncated to {size} bytes")));
         }
         if is_last {
             // A persistent I/O error on an otherwise working disk is a bad sector, which will not recover.
-            let lost = is_unreadable(&reason) && store.probe().await.is_ok();
+            let lost = reason.cause == Cause::Unreadable && store.probe().await.is_ok();
+            let reason = reason.to_string();
             return Err(if lost { damaged(key, reason) } else { unavailable(key, reason) });
         }
         backoff.wait(&reason).await;
     }
-}
-
-/// Only a hint, which saves the retries: confirming a loss must fit into the deadline of a request.
-fn is_invalid_range(reason: &str) -> bool {
-    reason.to_ascii_lowercase().contains("range")
 }
 
 /// Returns the size of an object that is shorter than `min_size`. An intact object is not downloaded.

@@ -149,7 +149,7 @@ fn poll_failure(driver: &mut Driver, cx: &mut Context<'_>) -> Poll<Error> {
             }
             Some(Ok(_)) => continue,
             Some(Err(error)) => error.into(),
-            None => Error::Other("connection closed".into()),
+            None => Error::Closed,
         });
     }
 }

@@ -1,6 +1,6 @@
 //! The table of a store, and the statements on it.
 
-use super::error::{Error, NOT_DURABLE, STANDBY};
+use super::error::Error;
 use super::pool::{Lane, Parameters, Pool};
 use super::settings::Settings;
 use super::vacuum::Vacuum;
@@ -121,7 +121,7 @@ impl Table {
         );
         let rows = self.query(lane, &cause, &[]).await?;
         match rows.first().map(|row| row.try_get::<_, Option<&str>>(0)).transpose()?.flatten() {
-            Some(cause) => Err(Error::Other(format!("{NOT_DURABLE}: {cause}"))),
+            Some(cause) => Err(Error::NotDurable(cause.to_owned())),
             None => Ok(false),
         }
     }
@@ -148,7 +148,7 @@ impl Table {
         // A standby may not have the object yet, which would pass for the end of a WAL.
         if row.try_get::<_, bool>(0)? {
             self.pool.close_idle();
-            return Err(Error::Other(STANDBY.into()));
+            return Err(Error::Standby);
         }
         let Some(size) = row.try_get::<_, Option<i32>>(1)? else { return Ok(None) };
         Ok(Some((size.unsigned_abs().into(), Bytes::copy_from_slice(row.try_get(2)?))))

@@ -35,7 +35,7 @@ impl Store {
     pub async fn has_group_before(&self, session: Session, end: WalSeq) -> Result<bool, StoreError> {
         let path = layout::wal(session, WalSeq(end.0.saturating_sub(1)));
         let found = self.retry(|| self.get_once(&path, Some(0..1))).await;
-        Ok(found.map_err(|reason| StoreError::Failed { what: format!("read {path}"), reason })?.is_some())
+        Ok(found.map_err(|reason| reason.failed(format!("read {path}")))?.is_some())
     }
 }
 

@@ -52,7 +52,7 @@ async fn watermarks(
     let read = |seq| async move {
         let path = layout::wal(session, seq);
         let failed = |reason| StoreError::Failed { what: format!("read {path}"), reason };
-        let Some(object) = store.retry(|| store.get_once(&path, None)).await.map_err(failed)? else {
+        let Some(object) = store.read_object(&path).await? else {
             return Ok(None);
         };
         check_version(&object).map_err(|error| failed(error.to_string()))?;

@@ -113,7 +113,9 @@ impl Reserved<'_> {
         let result = self.serve(resource, body).await;
         if !result.as_ref().is_err_and(|error| error.status.is_server_error()) {
             let archived = self.shared.log.archive_observable().await;
-            archived.map_err(|error| RequestError::Unavailable(hide_store_error(&error).to_owned()))?;
+            archived.map_err(|error| {
+                RequestError::Unavailable(hide_store_error(&error, self.shared.is_store_full()).to_owned())
+            })?;
         }
         result
     }

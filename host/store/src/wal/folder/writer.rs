@@ -4,6 +4,7 @@ use super::SEGMENT;
 use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
+use crate::failure::{Cause, Reason};
 use crate::health::Activity;
 use crate::store::Store;
 use crate::wal::WalError;
@@ -47,7 +48,7 @@ struct ActiveSegment {
 }
 
 enum Failure {
-    Transient(String),
+    Transient(Reason),
     Permanent(WalError),
 }
 
@@ -104,7 +105,7 @@ impl FolderLog {
         let checked = self.store.env().spawn_blocking(move || shared.check(at)).await;
         match checked {
             Ok(Err(Failure::Permanent(error))) => Err(error),
-            Ok(Err(Failure::Transient(reason))) => Err(WalError::Failed(reason.into())),
+            Ok(Err(Failure::Transient(reason))) => Err(WalError::Failed(reason.to_string().into())),
             Ok(Ok(())) => Ok(()),
             Err(error) => Err(WalError::Failed(error.to_string().into())),
         }
@@ -186,7 +187,7 @@ impl Shared {
         match self.pool.folder.is_at(&self.path) {
             Ok(true) => Ok(()),
             Ok(false) => Err(Failure::Permanent(WalError::Fenced { at })),
-            Err(error) => Err(Failure::Transient(format!("{}: {error}", self.path.display()))),
+            Err(error) => Err(Failure::Transient(format!("{}: {error}", self.path.display()).into())),
         }
     }
 }
@@ -200,7 +201,7 @@ fn failure(error: io::Error) -> Failure {
         _ if is_flush_failure(&error) => failed(&error),
         // Space may be freed. Other errors on an open file are permanent.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::Interrupted => {
-            Failure::Transient(format!("WAL segment I/O failed: {error}"))
+            Failure::Transient(Reason::new(Cause::of(&error), format!("WAL segment I/O failed: {error}")))
         }
         _ => failed(&error),
     }
