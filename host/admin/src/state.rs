@@ -16,7 +16,7 @@ use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +32,8 @@ pub struct AdminState {
     pub metadata: Metadata,
     /// The policy runtime.
     pub policies: Arc<Policies>,
-    /// The shared store.
-    pub store: Store,
+    /// The shared store and the WAL store.
+    pub stores: Stores,
     /// The configured URL of the store.
     pub store_url: String,
     /// The node's lifecycle phase.

@@ -77,7 +77,7 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
             .await
             .context("cannot open the cluster's store (see --store)")?;
         let destination = open_destination(&args.to, &env).await.context(UNUSABLE)?;
-        nesting::refuse_enclosed_source(&source, source_url, &destination).await.context(UNUSABLE)?;
+        nesting::refuse_enclosed_source(&source.main, source_url, &destination).await.context(UNUSABLE)?;
         backup::create(&source, &destination, &pin, &progress).await
     };
     let result = tokio::select! {

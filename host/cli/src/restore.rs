@@ -67,11 +67,11 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let options =
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
     let progress = |step: &str| note!("{step}");
-    let store = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
+    let stores = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     if let Some(warning) = data_directory_warning(&persistent_url(&args.store)?, &args.data) {
         note!("warning: {warning}");
     }
-    let mut restore = Restore::plan(args.peer_tls.connector(&env)?, store, options, &progress).await?;
+    let mut restore = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress).await?;
     for damage in restore.missing_wals() {
         note!("the WAL directory {}", sanitize(&damage.to_string()));
     }

@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_node_server::input::store_url;
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use url::Url;
 
 /// Accepts the URL or path of a store that several processes can share.
@@ -30,13 +31,13 @@ pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
 }
 
 /// Opens the store of a cluster or a backup. `wal_store` is another address for one of the cluster's WAL stores.
-pub async fn open_source(text: &str, wal_store: Option<&str>, env: &Env) -> Result<Store> {
-    let store = open_existing(text, env)?;
-    ensure!(!store.is_wal_store().await?, "--store is a WAL store; pass the cluster's main store");
-    let Some(url) = wal_store else { return Ok(store) };
+pub async fn open_source(text: &str, wal_store: Option<&str>, env: &Env) -> Result<Stores> {
+    let stores = Stores::from(open_existing(text, env)?);
+    ensure!(!stores.main.is_wal_store().await?, "--store is a WAL store; pass the cluster's main store");
+    let Some(url) = wal_store else { return Ok(stores) };
     // The cluster may not need it, or it may be lost. A WAL that is needed and not found is an error later.
-    Ok(store.with_wal_store(&persistent_url(url)?).await.unwrap_or_else(|error| {
+    Ok(stores.with_wal_store(&persistent_url(url)?).await.unwrap_or_else(|error| {
         note!("warning: ignoring --wal-store: {}", sanitize(&error.to_string()));
-        store
+        stores
     }))
 }

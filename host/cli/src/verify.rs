@@ -26,8 +26,8 @@ pub struct VerifyArgs {
 
 /// Verifies a store. Fails if it is damaged.
 pub async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
-    let store = store::open_source(&args.store, args.wal_store.as_deref(), &env).await?;
-    let report = verify(&store, &|message| note!("{message}")).await?;
+    let stores = store::open_source(&args.store, args.wal_store.as_deref(), &env).await?;
+    let report = verify(&stores, &|message| note!("{message}")).await?;
     if args.json {
         print_json(&serde_json::to_value(&report)?);
     } else {

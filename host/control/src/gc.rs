@@ -46,8 +46,8 @@ pub async fn run(controller: Arc<Controller>) {
         }
         if now >= probed + PROBE_MAX_AGE {
             probed = now;
-            store::delete_probes(&controller.store, &mut probes).await;
-            if let Some((_, wal_store)) = controller.store.own_wal_store() {
+            store::delete_probes(&controller.stores.main, &mut probes).await;
+            if let Some((_, wal_store)) = controller.stores.separate() {
                 let delete = store::delete_probes(wal_store, &mut wal_probes);
                 controller.env.timeout(WAL_STORE_TIMEOUT, delete).await;
             }
@@ -83,7 +83,7 @@ async fn collect(controller: &Controller, seen: &mut BTreeMap<ObjectKey, Duratio
     if due.is_empty() || controller.metadata.barrier().await.is_err() || !note_reached(controller).await {
         return false;
     }
-    let objects = store::delete(&controller.store, &due).await;
+    let objects = store::delete(&controller.stores.main, &due).await;
     for object in &objects {
         seen.remove(object);
     }
@@ -135,16 +135,16 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     if !is_recovered(&view, session) || !note_reached(controller).await {
         return false;
     }
-    store::delete_unfinished(&controller.store, session).await;
+    store::delete_unfinished(&controller.stores.main, session).await;
     let log = match view.retired(session) {
         Some(ended) => delete_log(controller, &view, ended).await,
         // Without a record there is no proof that a WAL was replayed.
         None => true,
     };
-    match store::orphans(&controller.store, session, |object| view.accounts_for(object)).await {
+    match store::orphans(&controller.stores.main, session, |object| view.accounts_for(object)).await {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
-            let deleted = store::delete(&controller.store, &orphans).await.len();
+            let deleted = store::delete(&controller.stores.main, &orphans).await.len();
             tracing::info!(%session, deleted, found = orphans.len(), "deleted orphan objects of a retired session");
             false
         }
@@ -156,7 +156,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
 }
 
 async fn note_reached(controller: &Controller) -> bool {
-    headwater_node_stream::note_reached(&controller.metadata, &controller.store).await
+    headwater_node_stream::note_reached(&controller.metadata, &controller.stores.main).await
 }
 
 /// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
@@ -165,7 +165,7 @@ async fn delete_log(controller: &Controller, view: &View, ended: &Retired) -> bo
     match view.keeps_log(ended) {
         true => ended.unexplained,
         false => match view.wal_store(ended.session) {
-            None => recover::delete_rest(&controller.store, ended.session, ended.wal).await,
+            None => recover::delete_rest(&controller.stores.main, ended.session, ended.wal).await,
             Some(location) => delete_separate_log(controller, view, ended, location).await,
         },
     }
@@ -179,7 +179,7 @@ async fn delete_separate_log(
     location: &WalStore,
 ) -> bool {
     let delete = async {
-        let Ok(wal_store) = controller.store.wal_store(Some(location)).await else { return false };
+        let Ok(wal_store) = controller.stores.find_wal(Some(location)).await else { return false };
         store::delete_unfinished(&wal_store, ended.session).await;
         recover::delete_rest(&wal_store, ended.session, ended.wal).await
     };

@@ -21,11 +21,11 @@ const SUCCESS_SAMPLES: u32 = 10;
 /// Monitors the store until cancelled.
 pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
     let (mut health, lease) = (Health::default(), controller.metadata.lease());
-    let (store, mut durable) = (&controller.store, streams.wal().durable());
-    let wal_store = store.own_wal_store().map(|(_, wal_store)| wal_store);
+    let (stores, mut durable) = (&controller.stores, streams.wal().durable());
+    let (store, wal_store) = (&stores.main, stores.separate());
     loop {
         controller.env.clock.sleep(INTERVAL).await;
-        let retries = wal_store.into_iter().chain([store]).map(|it| it.counters().snapshot().retries).sum();
+        let retries = stores.all().map(|it| it.counters().snapshot().retries).sum();
         // A node needs both stores, so progress in a separate one counts only while the main one works.
         if wal_store.is_none() || !store.is_failing() {
             durable = streams.wal().durable();

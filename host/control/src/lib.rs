@@ -50,7 +50,7 @@ use headwater_metadata::LockIdentity;
 use headwater_node_peer::PeerClient;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::sync::Arc;
 
 /// The dependencies of the control loops.
@@ -63,8 +63,8 @@ pub struct Controller {
     pub env: Env,
     /// The replicated metadata.
     pub metadata: Metadata,
-    /// The shared store.
-    pub store: Store,
+    /// The shared store and the WAL store.
+    pub stores: Stores,
     /// The policy runtime.
     pub policies: Arc<Policies>,
     /// RPCs to other nodes.

@@ -70,7 +70,7 @@ impl Sweep {
     /// Lists one node and cleans one session.
     async fn step(&mut self, controller: &Controller) {
         if let Some(node) = self.nodes.pop_front() {
-            match collect::sessions(&controller.store, node).await {
+            match collect::sessions(&controller.stores.main, node).await {
                 Ok(sessions) => {
                     let view = controller.metadata.view();
                     self.sessions.extend(sessions.into_iter().filter(|session| view.is_pruned(*session)));

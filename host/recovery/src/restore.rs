@@ -13,6 +13,7 @@ use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Session, State};
 use headwater_node_archive::{Archive, ArchiveError};
 use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
+use headwater_store::internal::Stores;
 use headwater_store::{Generation, Store, StoreError};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,13 +50,14 @@ impl Restore {
     /// Verifies the archive or backup, and checks that no quorum responds.
     pub async fn plan(
         env: Env,
-        store: Store,
+        stores: Stores,
         options: RestoreOptions,
         progress: Progress<'_>,
     ) -> Result<Restore> {
         if DataDir::exists_at(&env, &options.data) {
             open_unused(&env, &options).await?;
         }
+        let store = stores.main.clone();
         let previous = store.generation().await?;
         let state = match previous {
             Some(generation) => {
@@ -70,7 +72,7 @@ impl Restore {
                 backup.context("the store holds neither a cluster nor a backup; check --store")?
             }
         };
-        let mut wals = Wals::open(&store, &state).await;
+        let mut wals = Wals::open(&stores, &state).await;
         if let Some(generation) = previous {
             progress("checking the write-ahead logs");
             wals.check(&archive_of(&store, generation), &state).await?;

@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use headwater_metadata::{ObjectKey, State};
 use headwater_node_archive::{self as archive, current_cluster};
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,23 +46,24 @@ impl Report {
 }
 
 /// Verifies a cluster's store or a backup. Fails if the store or its metadata cannot be read.
-pub async fn verify(store: &Store, progress: Progress<'_>) -> Result<Report> {
+pub async fn verify(stores: &Stores, progress: Progress<'_>) -> Result<Report> {
     let mut intact = BTreeMap::new();
-    let report = check(store, &mut intact, progress).await?;
+    let report = check(stores, &mut intact, progress).await?;
     if report.damaged_objects.is_empty() {
         return Ok(report);
     }
     progress("confirming the damage");
-    store.env().clock.sleep(RECHECK_DELAY).await;
-    check(store, &mut intact, progress).await
+    stores.main.env().clock.sleep(RECHECK_DELAY).await;
+    check(stores, &mut intact, progress).await
 }
 
 /// One pass. `intact` has the sizes of the objects that need no further check.
 async fn check(
-    store: &Store,
+    stores: &Stores,
     intact: &mut BTreeMap<ObjectKey, u64>,
     progress: Progress<'_>,
 ) -> Result<Report> {
+    let store = &stores.main;
     progress("reading the metadata");
     let (state, backup_started_ms) = load(store).await?;
     // A restore seals these too, so they may be missing but not unreadable.
@@ -69,7 +71,7 @@ async fn check(
         wal.locate(store).await?;
     }
     let (wals, mut suspect_wals) = (wal::pending(&state), Vec::new());
-    let wal_stores = WalStores::open(store, &state).await;
+    let wal_stores = WalStores::open(stores, &state).await;
     for (done, wal) in wals.iter().enumerate() {
         progress(&format!("checking write-ahead log {} of {}", done + 1, wals.len()));
         let is_stale = async || Ok(!wal::pending(&load(store).await?.0).contains(wal));

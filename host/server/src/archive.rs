@@ -44,7 +44,7 @@ pub fn run(parts: Arc<Components>, archive: Archive) -> impl Future<Output = ()>
 
 /// Archives the local view before the node exits, so that its WAL store holds nothing that a restore needs.
 pub async fn flush(parts: &Components) {
-    if parts.store.own_wal_store().is_some()
+    if parts.stores.separate().is_some()
         && let Err(error) = parts.metadata.archive(parts.metadata.view().index()).await
     {
         tracing::warn!(%error, "exiting before the latest changes are archived; a restore needs the WAL store");
@@ -66,6 +66,6 @@ pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T
 
 /// Resolves when a restore has replaced this node's cluster.
 pub async fn superseded(parts: &Components) {
-    Archive::new(&parts.store, parts.metadata.status().cluster).superseded().await;
+    Archive::new(&parts.stores.main, parts.metadata.status().cluster).superseded().await;
     tracing::error!("exiting: {}", ArchiveError::Superseded);
 }

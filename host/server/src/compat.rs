@@ -381,7 +381,7 @@ impl Parts {
             env: components.env.clone(),
             metadata: components.metadata.clone(),
             policies: components.policies.clone(),
-            store: components.store.clone(),
+            store: components.stores.main.clone(),
             phase: components.phase.clone(),
             streams: components.streams.clone(),
             movement: components.movement.clone(),
@@ -402,7 +402,7 @@ impl Parts {
             env: self.env.clone(),
             metadata: self.metadata.clone(),
             policies: self.policies.clone(),
-            store: self.store.clone(),
+            stores: self.store.clone().into(),
             phase: self.phase.clone(),
             streams: self.streams.clone(),
             movement: self.movement.clone(),
@@ -435,7 +435,7 @@ pub fn controller(parts: &Parts) -> Arc<Controller> {
 impl Node {
     /// Starts everything up to and including Raft. `store` overrides the configured store.
     pub async fn start(config: ServeConfig, env: Env, store: Option<Store>) -> Result<Node, NodeError> {
-        crate::start(config.to_settings(), env, store).await
+        crate::start(config.to_settings(), env, store.map(Into::into)).await
     }
 
     /// The node's components.

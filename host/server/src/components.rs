@@ -16,7 +16,7 @@ use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -32,8 +32,8 @@ pub struct Components {
     pub metadata: Metadata,
     /// The policy runtime.
     pub policies: Arc<Policies>,
-    /// The shared store.
-    pub store: Store,
+    /// The shared store and the WAL store.
+    pub stores: Stores,
     /// The node's lifecycle phase.
     pub phase: watch::Sender<Phase>,
     /// The streams of the current session. `None` between sessions.
@@ -70,7 +70,7 @@ impl Components {
             lock: self.lock.clone(),
             env: self.env.clone(),
             metadata: self.metadata.clone(),
-            store: self.store.clone(),
+            stores: self.stores.clone(),
             policies: self.policies.clone(),
             peers: self.peer_client(),
             movement: self.movement.clone(),
@@ -85,7 +85,7 @@ impl Components {
             env: self.env.clone(),
             metadata: self.metadata.clone(),
             policies: self.policies.clone(),
-            store: self.store.clone(),
+            stores: self.stores.clone(),
             phase: self.phase.subscribe(),
             streams: self.streams.clone(),
             movement: self.movement.clone(),
@@ -97,7 +97,7 @@ impl Components {
             env: self.env.clone(),
             metadata: self.metadata.clone(),
             policies: self.policies.clone(),
-            store: self.store.clone(),
+            stores: self.stores.clone(),
             store_url: self.settings.storage.store.clone(),
             phase: self.phase.subscribe(),
             streams: self.streams.clone(),

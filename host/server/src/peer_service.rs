@@ -13,7 +13,7 @@ use headwater_node_peer::{
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_policy::{Failure, Findings, Policies};
 use headwater_raft::Metadata;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct LocalService {
     pub policies: Arc<Policies>,
     pub streams: Arc<ArcSwapOption<Streams>>,
     pub movement: Arc<Movement>,
-    pub store: Store,
+    pub stores: Stores,
     /// `None` while Raft starts, during which the node already serves RPCs.
     pub metadata: Option<Metadata>,
     /// Set when the node has started, and only for requests from other nodes.
@@ -36,7 +36,7 @@ impl LocalService {
             policies: parts.policies.clone(),
             streams: parts.streams.clone(),
             movement: parts.movement.clone(),
-            store: parts.store.clone(),
+            stores: parts.stores.clone(),
             metadata: Some(parts.metadata.clone()),
             diagnosis,
         }
@@ -106,7 +106,7 @@ impl PeerService for LocalService {
 
     fn compare_store(&self, marker: Option<u128>) -> BoxFuture<'_, StoreComparison> {
         Box::pin(async move {
-            let result = crate::store_check::respond(&self.store, marker).await;
+            let result = crate::store_check::respond(&self.stores, marker).await;
             StoreComparison { session: self.streams.load_full().map(|streams| streams.session()), result }
         })
     }

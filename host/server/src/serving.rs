@@ -98,7 +98,7 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<Exit, NodeError> {
     let mut stop = pin!(stop);
-    let cache = BlockCache::new(&parts.store, parts.store.memory().block_cache(), CACHE_BLOCK);
+    let cache = BlockCache::new(&parts.stores.main, parts.stores.main.memory().block_cache(), CACHE_BLOCK);
     let named_addresses = BTreeMap::from_iter(parts.settings.client.advertise_named.clone());
     let mut continues = None;
     // Accept now, so that requests before registration get 503 instead of hanging.
@@ -170,18 +170,18 @@ async fn start_serving(
     session: Session,
     continues: Option<Epoch>,
 ) -> (Streams, JoinSet<()>) {
-    let mut settings = crate::memory::stream_settings(parts.store.memory());
+    let mut settings = crate::memory::stream_settings(parts.stores.main.memory());
     settings.idle_close = parts.settings.storage.idle_close;
     settings.max_open = parts.settings.storage.max_open;
     settings.traffic_stats = !parts.settings.telemetry.no_traffic_stats;
-    let wal_store = parts.store.for_wal();
+    let wal_store = parts.stores.wal();
     settings.wal.interval = parts.settings.storage.wal_interval.unwrap_or(wal_store.default_wal_interval());
-    if wal_store.is_database() || parts.store.own_wal_store().is_some() {
+    if wal_store.is_database() || parts.stores.separate().is_some() {
         settings.commit_objects = FAST_WAL_COMMIT_OBJECTS;
     }
     let stream_parts = headwater_node_stream::Parts {
         log: Arc::new(parts.metadata.under(session)),
-        store: parts.store.clone(),
+        stores: parts.stores.clone(),
         cache: cache.clone(),
         session,
         nonce: parts.nonce,
@@ -200,9 +200,9 @@ async fn start_serving(
     let mut tasks = JoinSet::new();
     tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
-    if parts.store.own_wal_store().is_some() {
+    if parts.stores.separate().is_some() {
         let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
-        let archive = Archive::new(&parts.store, cluster);
+        let archive = Archive::new(&parts.stores.main, cluster);
         let recent = log_recent(&archive, parts.metadata.clone(), streams.wal().clone());
         tasks.spawn(critical("recent-segments", recent));
         let position =
@@ -263,7 +263,7 @@ async fn start_session(
         catch_up(parts).await;
         store_check::verify(parts).await?;
         store_check::wal_store::verify(parts, None).await?;
-        let store = parts.store.for_wal();
+        let store = parts.stores.wal();
         let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
         Ok::<_, NodeError>((session, wal_store::record(parts, session).await?))
     };
@@ -301,10 +301,10 @@ async fn catch_up(parts: &Components) {
 }
 
 async fn probe_stores(parts: &Components) -> Result<(), StoreError> {
-    if let Some((_, wal_store)) = parts.store.own_wal_store() {
-        wal_store.probe().await?;
+    for store in parts.stores.all() {
+        store.probe().await?;
     }
-    parts.store.probe().await
+    Ok(())
 }
 
 /// Waits until the stores accept writes. Otherwise the node would be assigned streams and evicted repeatedly.

@@ -27,6 +27,7 @@ use headwater_node_transport::Transport;
 use headwater_policy::Policies;
 use headwater_raft::{DataDir, Metadata, StartError};
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -34,16 +35,16 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Starts everything up to and including Raft. `store` overrides the configured store.
+/// Starts everything up to and including Raft. `stores` overrides the configured store.
 pub fn start(
     settings: Settings,
     env: Env,
-    store: Option<Store>,
+    stores: Option<Stores>,
 ) -> BoxFuture<'static, Result<Node, NodeError>> {
-    Box::pin(run_stages(settings, env, store))
+    Box::pin(run_stages(settings, env, stores))
 }
 
-async fn run_stages(mut settings: Settings, env: Env, store: Option<Store>) -> Result<Node, NodeError> {
+async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) -> Result<Node, NodeError> {
     settings.check_values()?;
     settings.storage.max_open =
         memory::max_open(settings.storage.max_open, settings.process.memory_limit.budget());
@@ -59,7 +60,7 @@ async fn run_stages(mut settings: Settings, env: Env, store: Option<Store>) -> R
     let mut startup = Startup { settings, env, peer_env, credentials, tasks: JoinSet::new() };
 
     let listeners = startup.open_listeners().await?;
-    let storage = startup.open_storage(&mut dir, store).await?;
+    let storage = startup.open_storage(&mut dir, stores).await?;
     let member = startup.start_raft(dir, &storage, epoch).await?;
     let epoch = session::first_epoch(epoch, &member.metadata);
     let nonce = startup.env.entropy.u128();
@@ -73,7 +74,7 @@ async fn run_stages(mut settings: Settings, env: Env, store: Option<Store>) -> R
         env,
         metadata: member.metadata,
         policies: member.policies,
-        store: storage.store,
+        stores: storage.stores,
         phase: watch::Sender::new(Phase::Registering),
         streams: member.streams,
         movement: member.movement,
@@ -151,7 +152,7 @@ struct Listeners {
 
 /// The cluster's store, and what it says about the cluster.
 struct Storage {
-    store: Store,
+    stores: Stores,
     archive: Archive,
     /// The peers to contact.
     peers: Vec<String>,
@@ -197,25 +198,25 @@ impl Startup {
     }
 
     /// Probes the store, bootstraps or finds the cluster, and compares the archive with the data directory.
-    async fn open_storage(&self, dir: &mut DataDir, store: Option<Store>) -> Result<Storage, NodeError> {
+    async fn open_storage(&self, dir: &mut DataDir, stores: Option<Stores>) -> Result<Storage, NodeError> {
         let Startup { settings, env, .. } = self;
         let join = &settings.cluster.join;
-        let store = match store {
-            Some(store) => store,
-            None => Store::open(&settings.storage.store, env.clone())?,
+        let mut stores = match stores {
+            Some(stores) => stores,
+            None => Store::open(&settings.storage.store, env.clone())?.into(),
         };
-        let store = store.with_memory(settings.process.memory_limit.budget());
+        let store = stores.main.with_memory(settings.process.memory_limit.budget());
         probe(env, &store, dir.has_log()).await?;
         bootstrap::resolve_cluster(env, dir, &store, join).await?;
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
         let store = store.scoped_to(cluster.0);
         let peers = archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, join)).await?;
         let reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
-        let store = match settings.wal_store() {
-            Some(url) => wal_store::open(env, &store, url, dir.has_log()).await?,
-            None => store,
-        };
-        Ok(Storage { archive: Archive::new(&store, cluster), store, peers, reached })
+        stores.main = store;
+        if let Some(url) = settings.wal_store() {
+            stores = wal_store::open(env, &stores, url, dir.has_log()).await?;
+        }
+        Ok(Storage { archive: Archive::new(&stores.main, cluster), stores, peers, reached })
     }
 
     /// Starts the peer transport and Raft, and joins the cluster if necessary.
@@ -241,7 +242,7 @@ impl Startup {
             policies: policies.clone(),
             streams: streams.clone(),
             movement: movement.clone(),
-            store: storage.store.clone(),
+            stores: storage.stores.clone(),
             metadata: None,
             diagnosis: None,
         };
@@ -249,7 +250,7 @@ impl Startup {
         headwater_node_http::register_starting(&transport);
         let callbacks = Arc::new(NodeCallbacks {
             policies: policies.clone(),
-            store: storage.store.clone(),
+            store: storage.stores.main.clone(),
             env: env.clone(),
             compiled: Arc::default(),
         });

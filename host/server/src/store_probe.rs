@@ -58,7 +58,7 @@ pub async fn publish(parts: Arc<Components>, address: String) {
     let env = &parts.env;
     while env.timeout(QUORUM_WAIT, parts.registered()).await.is_none() && parts.metadata.status().quorum {}
     let (mut backoff, mut logged) = (Backoff::new(RETRY_INTERVAL, MAX_PUBLISH_INTERVAL), false);
-    while let Err(why) = parts.store.put_peer(parts.node, &address).await {
+    while let Err(why) = parts.stores.main.put_peer(parts.node, &address).await {
         if !std::mem::replace(&mut logged, true) {
             tracing::warn!(%why, %address, "failed to publish peer address; other nodes need --join until this succeeds");
         }

@@ -5,14 +5,15 @@ use crate::{Components, NodeError, store_check};
 use headwater_env::Env;
 use headwater_metadata::{Command, Outcome, Session};
 use headwater_node_stream::log::settle;
-use headwater_store::{Store, StoreError};
+use headwater_store::StoreError;
+use headwater_store::internal::Stores;
 
-/// Returns `main` with the WAL store at `url`, which is claimed for the cluster if it is empty.
-pub async fn open(env: &Env, main: &Store, url: &str, has_log: bool) -> Result<Store, NodeError> {
+/// Returns `stores` with the WAL store at `url`, which is claimed for the cluster if it is empty.
+pub async fn open(env: &Env, stores: &Stores, url: &str, has_log: bool) -> Result<Stores, NodeError> {
     let opened = async {
-        let store = main.open_wal_store(url)?;
+        let store = stores.open_wal_store(url)?;
         probe(env, &store, has_log).await?;
-        retry(env, || main.claim_wal_store(url, &store)).await
+        retry(env, || stores.claim_wal_store(url, &store)).await
     };
     opened.await.map_err(|error| {
         let reason = if let StoreError::Url { reason, .. } = error { reason } else { error.to_string() };
@@ -23,7 +24,7 @@ pub async fn open(env: &Env, main: &Store, url: &str, has_log: bool) -> Result<S
 /// Makes the location of a new session's WAL known to any successor and any restore. Until then, the session must
 /// not serve. Returns false if it ends first.
 pub async fn record(parts: &Components, session: Session) -> Result<bool, NodeError> {
-    let Some((location, _)) = parts.store.own_wal_store() else { return Ok(true) };
+    let Some((location, _)) = parts.stores.separate() else { return Ok(true) };
     let metadata = parts.metadata.under(session);
     let recorded = async {
         store_check::wal_store::check_version(&metadata.view())?;

@@ -53,6 +53,11 @@ impl Store {
         is_replaced
     }
 
+    /// Whether a cluster has claimed this store for its WALs.
+    pub async fn is_wal_store(&self) -> Result<bool, StoreError> {
+        Ok(self.read_object(&layout::wal_store_owner()).await?.is_some())
+    }
+
     /// Whether a data object exists. Confirming that it does not takes seconds.
     pub async fn has_data(&self, key: ObjectKey) -> Result<bool, StoreError> {
         let path = layout::data(key);

@@ -10,7 +10,7 @@
 //! - `request`, `objects`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
-//! - `wal_store`: separate stores for WALs
+//! - `stores`: the main store together with separate stores for WALs
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
 //! - `memory`: the size of each cache and queue
@@ -47,12 +47,12 @@ pub mod redact;
 mod request;
 mod stats;
 pub mod store;
+mod stores;
 pub mod tail;
 pub mod testing;
 mod throttle;
 mod version;
 pub mod wal;
-mod wal_store;
 mod watermark;
 
 pub use counters::{CounterSnapshot, Counters};
@@ -66,5 +66,9 @@ pub use memory::MemoryBudget;
 pub use stats::RequestStats;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
+
+/// For the other crates of the workspace. Not a stable API.
 #[doc(hidden)]
-pub use wal_store::StoreOpener;
+pub mod internal {
+    pub use crate::stores::{StoreOpener, Stores};
+}

@@ -14,7 +14,6 @@ use crate::redact;
 use crate::request::{Created, request_timeout};
 use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
-use crate::wal_store::WalStores;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
@@ -69,7 +68,8 @@ struct Inner {
     /// Prefix of the keys that belong to one generation.
     scope: Path,
     memory: MemoryBudget,
-    wal_stores: WalStores,
+    /// The store is a separate one for WALs.
+    is_separate: bool,
 }
 
 impl Inner {
@@ -88,7 +88,7 @@ impl Inner {
             raced: Arc::default(),
             scope: Path::default(),
             memory: MemoryBudget::default(),
-            wal_stores: WalStores::default(),
+            is_separate: false,
         }
     }
 
@@ -272,12 +272,12 @@ impl Store {
         self.inner.memory
     }
 
-    pub(crate) fn with_wal_stores(&self, wal_stores: WalStores) -> Store {
-        Inner { wal_stores, ..Inner::clone(&self.inner) }.into_store()
+    pub(crate) fn for_wals_only(&self) -> Store {
+        Inner { is_separate: true, ..Inner::clone(&self.inner) }.into_store()
     }
 
-    pub(crate) fn wal_stores(&self) -> &WalStores {
-        &self.inner.wal_stores
+    pub(crate) fn is_separate(&self) -> bool {
+        self.inner.is_separate
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {

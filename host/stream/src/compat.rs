@@ -105,6 +105,9 @@ impl Streams {
     /// Starts the session's write-ahead log and background tasks. Call once per session, after registering it.
     pub fn start(start: Start) -> Streams {
         let Start { log, store, cache, session, nonce, env, lease, options } = start;
-        Streams::spawn(Parts { log, store, cache, session, nonce, env, lease }, options.into_settings())
+        Streams::spawn(
+            Parts { log, stores: store.into(), cache, session, nonce, env, lease },
+            options.into_settings(),
+        )
     }
 }

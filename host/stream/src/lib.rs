@@ -34,7 +34,6 @@ mod write;
 pub use api::*;
 pub use compat::{Busy, HandedOver, Options, Start};
 pub use counters::{CounterSnapshot, Counters};
-#[doc(hidden)]
 pub use lifecycle::expiry::is_renewed_by_reads;
 pub use lifecycle::recover;
 pub use lifecycle::recover::{RecoverError, Recovery};
@@ -59,10 +58,11 @@ use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
+use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
+use headwater_store::internal::Stores;
 use headwater_store::object::{CheckpointReader, Keys};
 use headwater_store::tail::TailBudget;
-use headwater_store::{Store, Wal};
 use lifecycle::acquire::Openers;
 use load::LoadSample;
 use losses::Losses;
@@ -88,7 +88,7 @@ pub struct Streams {
 /// State shared by requests and background tasks.
 struct Inner {
     log: Arc<dyn Log>,
-    store: Store,
+    stores: Stores,
     cache: BlockCache,
     checkpoints: CheckpointReader,
     losses: Arc<Losses>,
@@ -127,8 +127,8 @@ struct Inner {
 pub struct Parts {
     /// The replicated metadata, with the session registered.
     pub log: Arc<dyn Log>,
-    /// The shared store.
-    pub store: Store,
+    /// The shared store and the WAL store.
+    pub stores: Stores,
     /// Blocks of data objects in memory.
     pub cache: BlockCache,
     /// The registered session.
@@ -145,17 +145,17 @@ impl Streams {
     /// Starts the session's write-ahead log and background tasks. Call once per session, after registering it.
     #[doc(hidden)]
     pub fn spawn(parts: Parts, settings: Settings) -> Streams {
-        let Parts { log, store, cache, session, nonce, env, lease } = parts;
+        let Parts { log, stores, cache, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
         let traffic = traffic::Table::new(if settings.traffic_stats { traffic::TABLE_CAPACITY } else { 0 });
         let registry = Arc::new(Registry::new(signal.clone(), traffic));
-        let wal = Wal::spawn(store.for_wal(), session, nonce, settings.wal.clone(), registry.clone());
+        let wal = Wal::spawn(stores.wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
         let inner = Arc::new(Inner {
-            losses: Arc::new(Losses::new(log.clone(), &store, counters.clone())),
+            losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
             log,
             cache,
-            checkpoints: CheckpointReader::new(&store),
+            checkpoints: CheckpointReader::new(&stores.main),
             wal,
             keys: Keys::new(session, nonce),
             session,
@@ -176,7 +176,7 @@ impl Streams {
             trim_cursor: Mutex::default(),
             ended: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
-            store,
+            stores,
             settings,
         });
         spawn_critical("stream-session", inner.clone().watch_session());
@@ -191,7 +191,7 @@ impl Streams {
     /// Whether the shared store has recently rejected a write for lack of space.
     #[doc(hidden)]
     pub fn is_store_full(&self) -> bool {
-        self.inner.store.is_full()
+        self.inner.stores.main.is_full()
     }
 
     /// Registers a stream, or finds it with the same configuration.

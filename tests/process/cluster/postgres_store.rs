@@ -8,6 +8,7 @@ use headwater_harness::postgres::{PASSWORD, PgBouncer, Postgres, url_at};
 use headwater_harness::tls::{Authority, Identity};
 use headwater_harness::{eventually, ports, run};
 use headwater_metadata::{NodeId, WalStore};
+use headwater_store::internal::Stores;
 use headwater_store::{Store, StoreError};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode};
@@ -151,9 +152,8 @@ fn access_errors_name_the_cause_and_the_remedy() {
         let lost = WalStore { id: 1, url: url.replace("/headwater?", "/absent?") };
         let opener =
             |url: &str| Store::open_with(url, Env::real(), [("PGPASSWORD".to_owned(), PASSWORD.to_owned())]);
-        let reader = store.with_opener(Arc::new(opener));
-        let error =
-            reader.wal_store(Some(&lost)).await.err().context("the WAL store was opened")?.to_string();
+        let reader = Stores::from(store.clone()).with_opener(Arc::new(opener));
+        let error = reader.find_wal(Some(&lost)).await.err().context("the WAL store was opened")?.to_string();
         ensure!(error.contains("does not exist") && !error.contains("create the database"), "{error}");
         ensure!(error.matches("the store failed to").count() == 1, "{error}");
 

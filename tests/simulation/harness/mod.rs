@@ -28,7 +28,7 @@ use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
 use headwater_node::Exit;
 use headwater_node::config::ServeConfig;
 use headwater_node::node::{NodeError, Parts, Phase};
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use headwater_store::testing::Faults;
 use object_store::memory::InMemory;
 use remote_store::RemoteStore;
@@ -200,13 +200,13 @@ impl Cluster {
     /// Starts a process without waiting for it. Pass the result to [`Cluster::adopt`].
     pub fn launch(&mut self, machine: &str, config: ServeConfig) -> impl Future<Output = Started> + use<> {
         let (node, machine) = (config.node.0, machine.to_owned());
-        let (process, env, store) = self.process(&machine, node);
+        let (process, env, stores) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
         let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
         settings.storage.wal_store = self.wal_store.map(str::to_owned);
         let started = process.spawn(async move {
-            let node = headwater_node_server::start(settings, env, Some(store)).await?;
+            let node = headwater_node_server::start(settings, env, Some(stores)).await?;
             let parts = node.parts().clone();
             let exit = tokio::spawn(async move {
                 let exit = node.run(stopped.notified_owned()).await;
@@ -222,7 +222,7 @@ impl Cluster {
     }
 
     /// Creates a process with its environment and its connection to the store.
-    fn process(&mut self, machine: &str, node: u64) -> (Process, Env, Store) {
+    fn process(&mut self, machine: &str, node: u64) -> (Process, Env, Stores) {
         self.machines.insert(machine.to_owned());
         let mut env = self.world.env(machine);
         env.net = Arc::new(PortForward(env.net));
@@ -246,8 +246,7 @@ impl Cluster {
             random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
         };
         let opener = self.opener(node, &env, remote.clone());
-        let store = store.wrapped(|_| Arc::new(remote)).with_opener(opener);
-        (process, env, store)
+        (process, env, Stores::from(store.wrapped(|_| Arc::new(remote))).with_opener(opener))
     }
 
     /// Takes a process out of the cluster. It keeps running until it is dropped.

@@ -20,7 +20,7 @@ use headwater_node_stream::Streams;
 use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -46,7 +46,7 @@ pub struct DiagnosisSources {
     pub env: Env,
     pub metadata: Metadata,
     pub policies: Arc<Policies>,
-    pub store: Store,
+    pub stores: Stores,
     pub phase: watch::Receiver<Phase>,
     pub streams: Arc<ArcSwapOption<Streams>>,
     pub movement: Arc<Movement>,
@@ -161,7 +161,7 @@ impl Diagnosis {
     /// Reports on this node within a second. Tests the store if nothing else has just written to it.
     pub fn report(&self) -> BoxFuture<'_, NodeReport> {
         Box::pin(async {
-            let (env, store) = (&self.sources.env, self.sources.store.clone());
+            let (env, store) = (&self.sources.env, self.sources.stores.main.clone());
             let test = self.store_test.get(env, (), Box::pin(async move { store.test_write().await }));
             env.timeout(STORE_TEST_WAIT, join3(test, self.test_wal_stores(), self.recheck_lost_data())).await;
             let facts = self.facts();
@@ -181,15 +181,15 @@ impl Diagnosis {
     }
 
     async fn test_wal_stores(&self) {
-        let (store, view) = (self.sources.store.clone(), self.sources.metadata.view());
+        let (stores, view) = (self.sources.stores.clone(), self.sources.metadata.view());
         let failures = self.wal_store_failures.clone();
         let test = async move {
             let own = async {
-                if let Some((_, wal_store)) = store.own_wal_store() {
+                if let Some((_, wal_store)) = stores.separate() {
                     wal_store.test_write().await;
                 }
             };
-            let (found, ()) = join(wal_store_rule::test(&store, &view), own).await;
+            let (found, ()) = join(wal_store_rule::test(&stores, &view), own).await;
             *failures.lock() = found;
         };
         self.wal_store_test.get(&self.sources.env, (), Box::pin(test)).await;
@@ -207,7 +207,7 @@ impl Diagnosis {
     }
 
     fn facts(&self) -> Facts {
-        let DiagnosisSources { env, metadata, store, phase, movement, certificates, .. } = &self.sources;
+        let DiagnosisSources { env, metadata, stores, phase, movement, certificates, .. } = &self.sources;
         let durations = self.durations();
         Facts {
             now_ms: env.now_ms(),
@@ -215,8 +215,8 @@ impl Diagnosis {
             waits_for_store: *phase.borrow() == Phase::Probing,
             consistency: *metadata.standing().borrow(),
             behind: metadata.status().behind,
-            store: store.condition(),
-            wal_store: store.own_wal_store().map(|(location, it)| (location.url.clone(), it.condition())),
+            store: stores.main.condition(),
+            wal_store: stores.separate().map(|(location, it)| (location.url.clone(), it.condition())),
             overload: self.sources.frontend.overload(),
             blocked_transfers: movement.held(),
             policy: self.policy_facts(&metadata.view()),

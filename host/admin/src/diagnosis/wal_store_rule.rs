@@ -5,19 +5,19 @@ use crate::wal_stores::needed;
 use futures_util::future::join_all;
 use headwater_metadata::View;
 use headwater_node_peer::Finding;
-use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::collections::BTreeMap;
 
 /// Why WAL stores cannot be opened, by id.
 pub type Failures = BTreeMap<u128, String>;
 
 /// Opens the WAL stores that are in use. Sends no request if this node's own is the only one.
-pub async fn test(store: &Store, view: &View) -> Failures {
+pub async fn test(stores: &Stores, view: &View) -> Failures {
     let mut tests = Vec::new();
     for it in needed(view).into_iter().filter(|it| !it.nodes.is_empty() || it.recoveries > 0) {
         let location = it.location;
         tests.push(
-            async move { Some((location.id, store.wal_store(Some(location)).await.err()?.to_string())) },
+            async move { Some((location.id, stores.find_wal(Some(location)).await.err()?.to_string())) },
         );
     }
     join_all(tests).await.into_iter().flatten().collect()

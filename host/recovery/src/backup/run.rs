@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_metadata::{State, snapshot};
 use headwater_node_archive::{self as archive, current_cluster};
+use headwater_store::internal::Stores;
 use headwater_store::{Store, layout};
 use object_store::path::Path;
 use serde::Serialize;
@@ -55,11 +56,12 @@ pub struct Summary {
 /// Backs up everything that was acknowledged before `pin` was acquired. If this fails or is cancelled, the
 /// destination's previous backup remains usable.
 pub async fn create(
-    source: &Store,
+    sources: &Stores,
     destination: &Store,
     pin: &impl Pin,
     progress: Progress<'_>,
 ) -> Result<Summary> {
+    let source = &sources.main;
     let renewals = async {
         loop {
             source.env().clock.sleep(RENEW_INTERVAL).await;
@@ -72,7 +74,7 @@ pub async fn create(
     let run = Run { source, destination, pin, progress };
     tokio::select! {
         biased;
-        result = run.execute() => result,
+        result = run.execute(sources) => result,
         never = renewals => never,
     }
 }
@@ -85,7 +87,7 @@ struct Run<'a, P> {
 }
 
 impl<P: Pin> Run<'_, P> {
-    async fn execute(&self) -> Result<Summary> {
+    async fn execute(&self, sources: &Stores) -> Result<Summary> {
         let Run { source, destination, progress, .. } = *self;
         let started_ms = source.env().now_ms();
         let cluster = source.cluster_id().await.context("cannot read the source")?.context(WRONG_SOURCE)?;
@@ -94,7 +96,7 @@ impl<P: Pin> Run<'_, P> {
         let inventory = Inventory::list(destination).await?;
         progress("reading the metadata archive");
         let state = self.load().await?;
-        let (wal_stores, mut wals) = (WalStores::open(source, &state).await, Vec::new());
+        let (wal_stores, mut wals) = (WalStores::open(sources, &state).await, Vec::new());
         for wal in wal::pending(&state) {
             let store = wal_stores.get(&wal)?;
             wals.push((wal, store));

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_metadata::{Session, State};
 use headwater_node_archive::{Archive, Extended};
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +36,8 @@ pub(super) struct Wals {
 
 impl Wals {
     /// The WALs of `state`, unchecked.
-    pub async fn open(store: &Store, state: &State) -> Wals {
-        let stores = WalStores::open(store, state).await;
+    pub async fn open(stores: &Stores, state: &State) -> Wals {
+        let stores = WalStores::open(stores, state).await;
         Wals { stores, missing: Vec::new(), lost: BTreeMap::new(), is_older_copy: false }
     }
 

@@ -4,6 +4,7 @@ use super::wal::{self, PendingWal};
 use anyhow::{Result, anyhow};
 use headwater_metadata::State;
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ways to continue without access to a WAL store.
@@ -12,15 +13,15 @@ const REMEDIES: &str = "Set its credentials, and pass --wal-store if it has anot
 
 /// The stores of all WALs.
 pub struct WalStores {
-    main: Store,
+    own: Stores,
     /// By id: the store, or why it cannot be used.
     separate: BTreeMap<u128, Result<Store, String>>,
 }
 
 impl WalStores {
     /// Opens the WAL stores that `state` needs.
-    pub async fn open(store: &Store, state: &State) -> WalStores {
-        let mut stores = WalStores { main: store.clone(), separate: BTreeMap::new() };
+    pub async fn open(own: &Stores, state: &State) -> WalStores {
+        let mut stores = WalStores { own: own.clone(), separate: BTreeMap::new() };
         stores.add(state).await;
         stores
     }
@@ -33,7 +34,7 @@ impl WalStores {
         for location in &new {
             let is_open = self.separate.get(&location.id).is_some_and(Result::is_ok);
             if !is_open && tried.insert((location.id, &location.url)) {
-                let opened = self.main.wal_store(Some(location)).await;
+                let opened = self.own.find_wal(Some(location)).await;
                 self.separate.insert(location.id, opened.map_err(|error| error.to_string()));
             }
         }
@@ -41,7 +42,7 @@ impl WalStores {
 
     /// The store of a WAL, or why it cannot be used.
     pub fn find(&self, wal: &PendingWal) -> Result<&Store, &str> {
-        let Some(location) = &wal.location else { return Ok(&self.main) };
+        let Some(location) = &wal.location else { return Ok(&self.own.main) };
         let found = self.separate.get(&location.id).ok_or("the WAL store was not opened")?;
         found.as_ref().map_err(String::as_str)
     }

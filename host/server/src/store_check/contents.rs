@@ -51,13 +51,13 @@ impl Required {
 /// The key of an object whose absence shows that the store is older than the metadata.
 pub async fn find_missing(parts: &Components) -> Result<Option<String>, StoreError> {
     let required = Required::all(&parts.metadata.view());
-    let missing = try_join_all(required.into_iter().map(|it| it.if_missing(&parts.store))).await?;
+    let missing = try_join_all(required.into_iter().map(|it| it.if_missing(&parts.stores.main))).await?;
     let mut missing: Vec<Required> = missing.into_iter().flatten().collect();
     if missing.is_empty() {
         return Ok(None);
     }
     // If the store's own archive knows an object, the store is damaged and not old. The other streams can be served.
-    match Archive::new(&parts.store, parts.metadata.status().cluster).load().await {
+    match Archive::new(&parts.stores.main, parts.metadata.status().cluster).load().await {
         Ok(archived) => missing.retain(|it| !it.is_known_to(&archived.state)),
         Err(ArchiveError::Store(error)) => return Err(error),
         Err(_) => {}

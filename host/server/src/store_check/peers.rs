@@ -8,6 +8,7 @@ use headwater_metadata::{Epoch, NodeId, Register, Session};
 use headwater_node_archive::Archive;
 use headwater_node_peer::{RpcError, StoreMatch, compare_store};
 use headwater_raft::{Member, RegisterError};
+use headwater_store::internal::Stores;
 use headwater_store::{Store, StoreError};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,14 +22,14 @@ pub async fn compare(parts: &Components) -> Verdict {
     if status.voters == [status.me] && status.learners.is_empty() {
         return Verdict::Agreed;
     }
-    let marker = match parts.store.create_marker().await {
+    let marker = match parts.stores.main.create_marker().await {
         Ok(marker) => Some(marker),
         Err(StoreError::Full(_)) => None,
         Err(error) => return Verdict::Undecided(error.to_string()),
     };
     let decided = ask_members(parts, marker, Comparison::decides).await;
     if let Some(marker) = marker {
-        parts.store.delete_marker(marker).await;
+        parts.stores.main.delete_marker(marker).await;
     }
     decided.unwrap_or_else(|all| verdict::by_majority(&all))
 }
@@ -69,9 +70,9 @@ async fn ask_members(
 }
 
 /// Markers have random names, so the peer need not say to which of its stores it wrote one.
-async fn has_marker(store: &Store, marker: u128) -> Result<bool, StoreError> {
-    let in_main = store.has_marker(marker).await;
-    match store.own_wal_store() {
+async fn has_marker(stores: &Stores, marker: u128) -> Result<bool, StoreError> {
+    let in_main = stores.main.has_marker(marker).await;
+    match stores.separate() {
         Some((_, wal_store)) if !matches!(in_main, Ok(true)) => {
             Ok(wal_store.has_marker(marker).await? || in_main?)
         }
@@ -80,17 +81,17 @@ async fn has_marker(store: &Store, marker: u128) -> Result<bool, StoreError> {
 }
 
 /// Looks for a peer's marker. `None` means that the peer's store is full, so it could not write one.
-pub async fn respond(store: &Store, marker: Option<u128>) -> StoreMatch {
+pub async fn respond(stores: &Stores, marker: Option<u128>) -> StoreMatch {
     let result = match marker {
-        Some(marker) => has_marker(store, marker)
+        Some(marker) => has_marker(stores, marker)
             .await
             .map(|found| if found { StoreMatch::Same } else { StoreMatch::Different }),
-        None => match store.create_marker().await {
+        None => match stores.main.create_marker().await {
             // Nodes must be able to restart on a full store, because only they can free space.
             Err(StoreError::Full(_)) => Ok(StoreMatch::Same),
             Err(error) => Err(error),
             Ok(marker) => {
-                store.delete_marker(marker).await;
+                stores.main.delete_marker(marker).await;
                 Ok(StoreMatch::Unknown("its store has free space, but this node's is full".into()))
             }
         },
@@ -140,7 +141,7 @@ async fn compare_archives(parts: &Components) -> Result<StoreMatch, String> {
     }
     let index = metadata.view().index();
     metadata.attach_archiver().ask_leader(index).await.ok_or("the leader did not write the archive")?;
-    let last = Archive::new(&parts.store, metadata.status().cluster).last_entry().await;
+    let last = Archive::new(&parts.stores.main, metadata.status().cluster).last_entry().await;
     let is_archived = last.map_err(|error| error.to_string())?.is_some_and(|last| last.index >= index);
     Ok(if is_archived { StoreMatch::Same } else { StoreMatch::Different })
 }

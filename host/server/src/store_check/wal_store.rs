@@ -40,7 +40,7 @@ pub fn check_version(view: &View) -> Result<(), StartError> {
 /// Runs before registering, and again once `recorded` has its location in the metadata. Of two nodes that start
 /// together, the later one then finds the other's session.
 pub async fn verify(parts: &Components, recorded: Option<Session>) -> Result<(), NodeError> {
-    let Some((own, store)) = parts.store.own_wal_store() else { return Ok(()) };
+    let Some((own, store)) = parts.stores.separate() else { return Ok(()) };
     check_version(&parts.metadata.view())?;
     let check = Check { parts, own, store, recorded };
     let waiting = "cannot serve yet: verifying that --wal-store is the cluster's WAL store";

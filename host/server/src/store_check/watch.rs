@@ -27,7 +27,7 @@ pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
 }
 
 async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
-    let (store, session) = (parts.store.for_wal(), streams.session());
+    let (store, session) = (parts.stores.wal(), streams.session());
     // A file WAL checks its directory with every write.
     let has_objects =
         parts.metadata.view().sessions().any(|it| it.session == session && it.info.wal == WalFormat::Objects);
@@ -52,7 +52,7 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
         }
     }
     let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
-    let Some((location, _)) = parts.store.own_wal_store() else { return super::outdated(&evidence) };
+    let Some((location, _)) = parts.stores.separate() else { return super::outdated(&evidence) };
     let reason = format!(
         "{evidence}, so it was emptied or has gone back in time. This node has tried to commit them to --store. \
          Start it again; if it then refuses the WAL store, run `headwater restore --allow-missing-wals`"
@@ -62,7 +62,7 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
 
 /// Whether the session's WAL, which was durable up to `end`, is confirmed to end earlier.
 async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow::Result<bool> {
-    let (store, session) = (parts.store.for_wal(), streams.session());
+    let (store, session) = (parts.stores.wal(), streams.session());
     let trim = || parts.metadata.view().progress(session).map(|progress| progress.trim);
     let end = trim().map_or(end, |trim| trim.max(end));
     if end == WalSeq(0) || store.has_group_before(session, end).await? {
@@ -86,10 +86,10 @@ async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow:
 
 async fn archive_loss(parts: &Components) -> StoreError {
     // Buckets bill listings, and do not go back in time under a running node.
-    if !parts.store.is_database() {
+    if !parts.stores.main.is_database() {
         return pending().await;
     }
-    let archive = Archive::new(&parts.store, parts.metadata.status().cluster);
+    let archive = Archive::new(&parts.stores.main, parts.metadata.status().cluster);
     let mut newest = parts.metadata.archived();
     loop {
         parts.env.clock.sleep(ARCHIVE_INTERVAL).await;

@@ -14,7 +14,7 @@ impl Store {
     /// Writes group 0 of an object WAL, if this is a separate WAL store. Must succeed before the session
     /// registers. Retries transient failures indefinitely.
     pub async fn anchor_log(&self, session: Session, nonce: u128, form: WalFormat) -> Result<(), StoreError> {
-        if form != WalFormat::Objects || !self.wal_stores().is_separate {
+        if form != WalFormat::Objects || !self.is_separate() {
             return Ok(());
         }
         let path = layout::wal(session, WalSeq(0));
@@ -28,7 +28,7 @@ impl Store {
 
     /// Whether an object WAL here keeps its anchor.
     pub fn keeps_anchors(&self) -> bool {
-        self.wal_stores().is_separate || self.is_database()
+        self.is_separate() || self.is_database()
     }
 
     /// Looks for the last group before `end` in an object WAL.

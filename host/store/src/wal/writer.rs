@@ -134,7 +134,7 @@ impl Wal {
         sink: Arc<dyn Sink>,
     ) -> Wal {
         let folder = store.take_folder(session);
-        let first = u64::from(folder.is_none() && store.wal_stores().is_separate);
+        let first = u64::from(folder.is_none() && store.is_separate());
         let log: Box<dyn Log> = match folder {
             Some((folder, path)) => Box::new(FolderLog::new(store, session, folder, path)),
             None => Box::new(ObjectLog { store: store.clone(), session, nonce }),

@@ -115,7 +115,7 @@ impl Inner {
     }
 
     async fn store_body(&self, object: &Object) -> Result<Run, StreamError> {
-        let put = self.env.timeout(self.settings.wait, object::put(&self.store, object)).await;
+        let put = self.env.timeout(self.settings.wait, object::put(&self.stores.main, object)).await;
         match put {
             Some(Ok(())) => {}
             Some(Err(error)) => return Err(StreamError::Store(error.to_string().into())),

@@ -128,7 +128,7 @@ impl Inner {
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
             tracing::error!(session = %retired, streams = ended.lost.len(), "retaining the WAL until an operator accepts the data loss or deletes the damaged streams");
         } else if let FencedWal::Sealed(store, log) = fenced
-            && note_reached(&*self.log, &self.store).await
+            && note_reached(&*self.log, &self.stores.main).await
         {
             delete_log(&store, &log).await;
         }
@@ -149,7 +149,7 @@ impl Inner {
         batches: &mut [Batch<'_>],
     ) -> Result<FencedWal, RecoverError> {
         let (view, session) = (replay.view, retired.session);
-        let store = self.store.wal_store(view.wal_store(session)).await?;
+        let store = self.stores.find_wal(view.wal_store(session)).await?;
         let is_unsealable = retired.wal == WalFormat::Files && store.kind() != Kind::File;
         let sealed = self.seal_and_replay(&store, retired, replay, batches).await;
         match sealed {
@@ -218,7 +218,7 @@ impl Inner {
         replay: &mut Replay<'_>,
         batches: &mut [Batch<'_>],
     ) -> Result<(), RecoverError> {
-        if replay.buffered < self.store.memory().recovery() / 2 {
+        if replay.buffered < self.stores.main.memory().recovery() / 2 {
             return Ok(());
         }
         self.check_session()?;

@@ -331,7 +331,7 @@ impl Inner {
     /// so that no successor needs that store. Records that reach it later belong to an earlier stream epoch.
     /// Never resolves.
     async fn abandon_wal(&self, delay: Duration) {
-        if self.store.own_wal_store().is_some() {
+        if self.stores.separate().is_some() {
             self.env.clock.sleep(delay).await;
             while self.wal.abandon().await {
                 self.registry.all().iter().for_each(|stream| stream.discard_undurable());

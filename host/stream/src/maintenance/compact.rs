@@ -68,7 +68,7 @@ impl Inner {
     fn plan_merges(&self, streams: &mut impl Iterator<Item = Arc<OpenStream>>) -> Vec<Merge> {
         let Some(now_ms) = self.earliest_ms() else { return Vec::new() };
         let view = self.log.view();
-        let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.store.memory()));
+        let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         for stream in streams {
             let Some(committed) = view.stream(stream.id) else { continue };
             if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {

@@ -45,7 +45,7 @@ impl Inner {
     pub(crate) async fn orphan_loop(self: Arc<Self>) {
         let mut ended = self.ended.subscribe();
         // Advance the GC watermark now: older metadata does not know this session or its WAL.
-        note_reached(&*self.log, &self.store).await;
+        note_reached(&*self.log, &self.stores.main).await;
         loop {
             tokio::select! {
                 biased;
@@ -74,8 +74,8 @@ impl Inner {
             return;
         }
         forget_known(&mut candidates);
-        if note_reached(&*self.log, &self.store).await {
-            let gone = collect::delete(&self.store, &Vec::from_iter(candidates.iter().copied())).await;
+        if note_reached(&*self.log, &self.stores.main).await {
+            let gone = collect::delete(&self.stores.main, &Vec::from_iter(candidates.iter().copied())).await;
             add(&self.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }

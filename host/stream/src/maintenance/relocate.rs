@@ -79,7 +79,7 @@ impl Inner {
     /// Takes a batch from the end of `live`, and orders it by stream for compaction.
     fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
         let view = self.log.view();
-        let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.store.memory()));
+        let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         while !capacity.is_full()
             && let Some(it) = live.pop()
         {

@@ -48,7 +48,8 @@ impl Inner {
     /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
     pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Contents, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let results = object::read_pieces(&self.store, &pieces, self.store.memory().rewrites() / 4).await;
+        let results =
+            object::read_pieces(&self.stores.main, &pieces, self.stores.main.memory().rewrites() / 4).await;
         let mut lost = Vec::new();
         for ((id, piece), result) in ids.into_iter().zip(pieces.iter().copied()).zip(&results) {
             lost.extend(result.as_ref().err().filter(|it| it.is_loss()).map(|it| (id, piece, it.clone())));
@@ -69,7 +70,7 @@ impl Inner {
             _ => None,
         };
         let runs: Vec<Run> = pieces.iter().filter_map(timed).collect();
-        let mut read = object::read_times(&self.store, &runs).await.into_iter();
+        let mut read = object::read_times(&self.stores.main, &runs).await.into_iter();
         let next = |piece| timed(piece).and_then(|_| read.next()).unwrap_or(Ok(Times::new(Position(0))));
         pieces.iter().map(next).collect()
     }
@@ -78,7 +79,7 @@ impl Inner {
     /// object could be unlinked and deleted.
     pub(super) async fn install(&self, object: Object, command: Command) -> Result<(), StreamError> {
         let _guard = self.guard_objects([object.key]);
-        let put = object::put(&self.store, &object).await;
+        let put = object::put(&self.stores.main, &object).await;
         put.map_err(|error| StreamError::Store(error.to_string().into()))?;
         drop(object);
         self.settle(command).await.map(drop)

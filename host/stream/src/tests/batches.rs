@@ -45,7 +45,7 @@ fn runs(cluster: &Cluster, id: StreamId) -> Vec<Run> {
 async fn cost(cluster: &Cluster, p: &Process, work: impl Future) -> (u64, usize) {
     let totals = async || {
         let objects = cluster.keys().await.iter().filter(|key| key.starts_with("data/")).count();
-        (p.streams.inner.store.counters().snapshot().gets, objects)
+        (p.streams.inner.stores.main.counters().snapshot().gets, objects)
     };
     let before = totals().await;
     work.await;

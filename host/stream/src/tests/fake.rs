@@ -9,7 +9,7 @@ use headwater_env::sim::{Offsets, World};
 use headwater_metadata::*;
 pub use headwater_node_protocol::limits::READ;
 use headwater_raft::{ProposeError, Unavailable};
-use headwater_store::{Kind, layout};
+use headwater_store::{Kind, Store, layout};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{

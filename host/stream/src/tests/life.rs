@@ -331,11 +331,11 @@ async fn relocated_checkpoint_is_followed() {
     let view = cluster.view();
     let stream = view.stream(id).expect("it");
     let from = stream.checkpoint.expect("it has one");
-    let stored = object::read_checkpoint(&p.streams.inner.store, &from).await.expect("there");
+    let stored = object::read_checkpoint(&p.streams.inner.stores.main, &from).await.expect("there");
     let mut writer = object::Writer::new(0);
     writer.add(id, stream.epoch, stream.end, [], Some(stored), false);
     let copy = writer.finish(&p.streams.inner.keys);
-    object::put(&p.streams.inner.store, &copy).await.expect("stored");
+    object::put(&p.streams.inner.stores.main, &copy).await.expect("stored");
     cluster.lose(&layout::data(from.object)).await;
     let to = Piece::Checkpoint(copy.runs[0].checkpoint.expect("written"));
     let moved = vec![Moved { stream: id, from: Piece::Checkpoint(from), to }];

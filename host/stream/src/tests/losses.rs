@@ -20,7 +20,7 @@ fn damaged<T>(at: u64) -> Result<T, StreamError> {
 }
 
 fn objects(p: &Process) -> &Arc<dyn ObjectStore> {
-    p.streams.inner.store.objects()
+    p.streams.inner.stores.main.objects()
 }
 
 #[tokio::test(start_paused = true)]
@@ -78,7 +78,7 @@ async fn a_briefly_missing_object_is_not_damage() {
 #[tokio::test(start_paused = true)]
 async fn loss_is_not_declared_without_the_cluster_id_or_a_quorum() {
     let (cluster, p, id) = start().await;
-    p.streams.inner.store.claim_cluster(7).await.unwrap();
+    p.streams.inner.stores.main.claim_cluster(7).await.unwrap();
     cluster.lose(&layout::data(commit_letters(&cluster, &p, id, "a").await[0])).await;
     p.log.quorum.store(false, Ordering::SeqCst);
     assert!(matches!(read_from(&p, id, 0).await, Err(StreamError::Unavailable { .. })));
@@ -96,7 +96,7 @@ async fn data_that_moves_while_its_loss_is_confirmed_is_not_damage() {
     let mut writer = headwater_store::object::Writer::new(0);
     writer.add(id, stream.epoch, Position(0), ["a".into()], None, false);
     let copy = writer.finish(p.streams.keys());
-    headwater_store::object::put(&p.streams.inner.store, &copy).await.unwrap();
+    headwater_store::object::put(&p.streams.inner.stores.main, &copy).await.unwrap();
     cluster.lose(&path).await;
     let from = *stream.runs.last().unwrap();
     let to = Piece::Run(Run { written: from.written, ..copy.runs[0].run.unwrap() });

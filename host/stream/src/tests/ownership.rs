@@ -399,7 +399,7 @@ async fn unsupported_wal_version_is_not_loss() {
             let mut writer = object::Writer::new(0);
             writer.add(id, epoch, Position(0), [], Some(vec![other].into()), false);
             let stored = writer.finish(one.streams.keys());
-            object::put(&one.streams.inner.store, &stored).await.expect("stored");
+            object::put(&one.streams.inner.stores.main, &stored).await.expect("stored");
             let outcome = one.log.now(Command::Commit { runs: stored.runs, trim: WalSeq(0) });
             assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
         } else {
@@ -435,7 +435,7 @@ async fn unsupported_checkpoint_version_fails_the_open_without_damage() {
     let mut writer = object::Writer::new(0);
     writer.add(id, stream().epoch, Position(0), ["a".into()], Some(vec![next].into()), false);
     let stored = writer.finish(one.streams.keys());
-    object::put(&one.streams.inner.store, &stored).await.expect("stored");
+    object::put(&one.streams.inner.stores.main, &stored).await.expect("stored");
     let written = stored.runs[0].checkpoint;
     one.log.now(Command::Commit { runs: stored.runs, trim: WalSeq(0) });
     one.crash.now();

@@ -6,7 +6,7 @@ use headwater_env::BoxFuture;
 use headwater_env::sim::World;
 use headwater_metadata::*;
 use headwater_raft::{Body as PeerBody, DataDir, Hooks, Metadata};
-use headwater_store::Kind;
+use headwater_store::{Kind, Store};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use std::path::Path;

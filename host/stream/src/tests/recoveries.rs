@@ -12,7 +12,7 @@ fn produced(seq: u64, body: &str) -> Append {
 }
 
 fn gets(process: &Process) -> u64 {
-    process.streams.inner.store.counters().snapshot().gets
+    process.streams.inner.stores.main.counters().snapshot().gets
 }
 
 /// Crashes an owner whose streams each have a checkpoint and one later record.
@@ -110,7 +110,7 @@ async fn a_wal_larger_than_the_budget_is_uploaded_while_it_is_read() {
     successor.crash.no_data.store(true, SeqCst);
     let stalled =
         cluster.env().timeout(Duration::from_secs(1), successor.streams.recover(owner.session)).await;
-    let read = successor.streams.inner.store.counters().snapshot().get_bytes;
+    let read = successor.streams.inner.stores.main.counters().snapshot().get_bytes;
     assert!(stalled.is_none() && read <= budget.recovery(), "read {read} bytes while uploads hang");
 
     successor.crash.no_data.store(false, SeqCst);

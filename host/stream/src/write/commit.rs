@@ -95,7 +95,7 @@ impl Inner {
         let view = self.log.view();
         // Small records are copied, so a round takes memory of its own.
         let limit = (self.settings.uncommitted_bytes as u64 / 8).clamp(MIN_ROUND_BYTES, OBJECT_BYTES);
-        let target = if self.store.kind() == Kind::File { limit.min(FILE_ROUND_BYTES) } else { limit };
+        let target = if self.stores.main.kind() == Kind::File { limit.min(FILE_ROUND_BYTES) } else { limit };
         let (mut parts, mut runs, mut bytes) = (Vec::new(), 0, 0);
         while runs < MAX_RUNS
             && bytes < target
@@ -196,7 +196,7 @@ impl Inner {
     async fn put(&self, object: &Object) -> Result<(), StreamError> {
         loop {
             self.check_session()?;
-            match object::put(&self.store, object).await {
+            match object::put(&self.stores.main, object).await {
                 Ok(()) => return Ok(()),
                 Err(object::PutError::Foreign { object }) => {
                     tracing::error!(object, "another process is writing this session's data objects");
@@ -236,7 +236,7 @@ impl Inner {
     /// Forgets the WAL below the applied trim point and returns a future that deletes it.
     pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
         let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
-        let (log, store) = (self.log.clone(), self.store.clone());
+        let (log, store) = (self.log.clone(), self.stores.main.clone());
         async move {
             if let Some(delete) = delete
                 && note_reached(&*log, &store).await

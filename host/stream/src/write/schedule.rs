@@ -86,8 +86,11 @@ impl Inner {
         // Records of deleted streams take space in the WAL but not in memory.
         let waiting = reserved.max(self.signal.bytes.load(Ordering::Relaxed));
         // Large runs pay off if they are written to a disk, and are affordable if recovery reads them from one.
-        let kind =
-            if self.store.kind() == Kind::File { self.store.for_wal().kind() } else { self.store.kind() };
+        let kind = if self.stores.main.kind() == Kind::File {
+            self.stores.wal().kind()
+        } else {
+            self.stores.main.kind()
+        };
         let trigger = trigger_bytes(kind, self.registry.dirty_len() as u64, capacity);
         (self.signal.is_requested() || waiting >= trigger) && self.registry.is_dirty()
     }

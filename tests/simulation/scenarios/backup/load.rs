@@ -88,7 +88,7 @@ async fn scenario(seed: u64, wal: Wal, rounds: u64) {
                 async {
                     sleep(stall).await;
                     gate.open();
-                    verify(&backup.source, &|_| {}).await.unwrap()
+                    verify(&backup.source.clone().into(), &|_| {}).await.unwrap()
                 },
                 disrupt(&mut source, &mut random, round)
             );

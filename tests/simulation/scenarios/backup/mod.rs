@@ -92,7 +92,8 @@ impl Backup {
     }
 
     async fn run(&self) -> Result<Summary> {
-        let result = Box::pin(backup::create(&self.source, &self.destination, self, &|_| {})).await;
+        let result =
+            Box::pin(backup::create(&self.source.clone().into(), &self.destination, self, &|_| {})).await;
         eventually("the release of the pin", || self.call("DELETE")).await?;
         result
     }
@@ -113,7 +114,7 @@ async fn back_up(source: &Cluster, destination: &Cluster) -> Result<Summary> {
 }
 
 async fn check(cluster: &Cluster) -> Result<Report> {
-    Box::pin(verify(&open(cluster).0, &|_| {})).await
+    Box::pin(verify(&open(cluster).0.into(), &|_| {})).await
 }
 
 async fn assert_intact(cluster: &Cluster) {

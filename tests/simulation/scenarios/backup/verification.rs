@@ -155,7 +155,8 @@ fn garbage_collection_and_outages_are_not_damage() {
         source.create(1, "/a").await;
         source.append(1, "/a", "trimmed").await;
         let (store, faults) = open(&source);
-        let (gate, mut stopped) = (hold(&faults, Op::Get, "wal/"), Box::pin(verify(&store, &|_| {})));
+        let stores = store.into();
+        let (gate, mut stopped) = (hold(&faults, Op::Get, "wal/"), Box::pin(verify(&stores, &|_| {})));
         run_until_fault(&mut stopped, &faults).await;
         delete(&source, "/deleted").await;
         sleep(COLLECT).await;
@@ -166,6 +167,6 @@ fn garbage_collection_and_outages_are_not_damage() {
         assert!(report.is_intact(), "{report:?}");
 
         faults.add(Op::Get, "data/", Fault::Unavailable, u64::MAX);
-        assert_fails(verify(&store, &|_| {}).await, "failed to read data/");
+        assert_fails(verify(&stores, &|_| {}).await, "failed to read data/");
     });
 }

@@ -17,7 +17,7 @@ fn process(scrape: &mut Scrape, state: &AdminState) {
     scrape.gauge("headwater_node_id", help).set(state.node.0);
     let memory = headwater_node_control::memory(&state.env);
     scrape.gauge("process_resident_memory_bytes", "Resident memory in bytes.").set(memory);
-    let limit = state.store.memory().limit().unwrap_or(0);
+    let limit = state.stores.main.memory().limit().unwrap_or(0);
     scrape.gauge("headwater_memory_limit_bytes", "The memory limit, or 0 if there is none.").set(limit);
     let help = "The newest cluster version that this node supports.";
     scrape.gauge("headwater_latest_version", help).set(version::LATEST.into());

@@ -5,8 +5,8 @@ use crate::AdminState;
 use headwater_store::Store;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
-    store(scrape, "headwater_store", &state.store);
-    if let Some((_, wal_store)) = state.store.own_wal_store() {
+    store(scrape, "headwater_store", &state.stores.main);
+    if let Some((_, wal_store)) = state.stores.separate() {
         store(scrape, "headwater_wal_store", wal_store);
     }
     wal(scrape, state);
@@ -40,7 +40,7 @@ fn wal(scrape: &mut Scrape, state: &AdminState) {
     let help = "Time to make one group of WAL records durable, including retries.";
     scrape
         .histogram("headwater_wal_flush_duration_seconds", help)
-        .set(state.store.for_wal().wal_flush_latency());
+        .set(state.stores.wal().wal_flush_latency());
     let Some(streams) = state.streams.load_full() else { return };
     scrape.fields("headwater_wal", streams.wal().counters().described());
     let (objects, bytes) = streams.wal().backlog();

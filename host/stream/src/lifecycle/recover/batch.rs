@@ -145,7 +145,7 @@ impl<'a> Batch<'a> {
         mut checkpoint: Option<Bytes>,
         now_ms: u64,
     ) -> Result<(), RecoverError> {
-        let budget = self.inner.store.memory().recovery();
+        let budget = self.inner.stores.main.memory().recovery();
         let object_bytes = budget / (CONCURRENT_BATCHES * CONCURRENT_UPLOADS) as u64;
         // Only streams with an age limit are known to have cluster time in their records.
         let written_ms =
@@ -183,7 +183,7 @@ impl<'a> Batch<'a> {
                 _ => runs.push(run.clone()),
             }
         }
-        let store = self.inner.store.clone();
+        let store = self.inner.stores.main.clone();
         self.uploads.spawn(async move { object::put(&store, &object).await });
         Ok(())
     }

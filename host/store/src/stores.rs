@@ -1,4 +1,4 @@
-//! Separate WAL stores: claiming one for a cluster, and finding the one that holds a session's WAL.
+//! The stores of a process: the main one, its own WAL store, and those that hold the WALs of other sessions.
 //!
 //! A WAL store keeps its own random id where a main store keeps the cluster id. Every check of that id, such as
 //! before a loss is confirmed, therefore also tells two WAL stores of one cluster apart.
@@ -18,41 +18,60 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Opens a WAL store by its URL.
 pub type StoreOpener = Arc<dyn Fn(&str) -> Result<Store, StoreError> + Send + Sync>;
 
-/// What a handle knows about WAL stores.
-#[derive(Clone, Default)]
-pub(crate) struct WalStores {
-    /// The WAL store that this process was given.
-    own: Option<(WalStore, Store)>,
+/// The cluster's store, and the separate WAL store of this process if it has one. Cheap to clone.
+#[derive(Clone)]
+pub struct Stores {
+    /// Holds the data objects and the archive, and the WALs of sessions without a WAL store.
+    pub main: Store,
+    separate: Option<(WalStore, Store)>,
     opener: Option<StoreOpener>,
-    /// The handle is itself that of a WAL store.
-    pub is_separate: bool,
+}
+
+impl From<Store> for Stores {
+    fn from(main: Store) -> Stores {
+        Stores { main, separate: None, opener: None }
+    }
 }
 
 fn invalid(url: &str, reason: impl Into<String>) -> StoreError {
     StoreError::Url { url: url.to_owned(), reason: reason.into() }
 }
 
-#[doc(hidden)]
-impl Store {
-    /// The same store, with a replacement for [`Store::open`] for its WAL stores.
-    pub fn with_opener(&self, opener: StoreOpener) -> Store {
-        self.with_wal_stores(WalStores { opener: Some(opener), ..self.wal_stores().clone() })
+impl Stores {
+    /// Replaces [`Store::open`] for WAL stores.
+    pub fn with_opener(self, opener: StoreOpener) -> Stores {
+        Stores { opener: Some(opener), ..self }
+    }
+
+    /// The separate WAL store of this process, and its location.
+    pub fn separate(&self) -> Option<(&WalStore, &Store)> {
+        self.separate.as_ref().map(|(location, store)| (location, store))
+    }
+
+    /// The store to which this process writes its WAL.
+    pub fn wal(&self) -> &Store {
+        self.separate().map_or(&self.main, |(_, store)| store)
+    }
+
+    /// The separate WAL store, if there is one, and the main store.
+    pub fn all(&self) -> impl Iterator<Item = &Store> {
+        self.separate.iter().map(|(_, store)| store).chain([&self.main])
     }
 
     /// Opens a store for WALs. Sends no request.
     pub fn open_wal_store(&self, url: &str) -> Result<Store, StoreError> {
-        let store = match &self.wal_stores().opener {
+        let store = match &self.opener {
             Some(open) => open(url)?,
-            None => Store::open(url, self.env().clone())?,
+            None => Store::open(url, self.main.env().clone())?,
         };
-        let separate = WalStores { is_separate: true, ..WalStores::default() };
-        Ok(store.with_memory(self.memory()).with_wal_stores(separate))
+        Ok(store.with_memory(self.main.memory()).for_wals_only())
     }
 
-    /// Makes `store`, which was opened from `url`, a WAL store of this store's cluster unless it already is.
-    /// Returns this store with that one as its own WAL store.
-    pub async fn claim_wal_store(&self, url: &str, store: &Store) -> Result<Store, StoreError> {
-        let cluster = self.cluster_id().await?.ok_or_else(|| invalid(url, "--store holds no cluster"))?;
+    /// Makes `store`, which was opened from `url`, a WAL store of the cluster unless it already is. Returns these
+    /// stores with that one as the separate store.
+    pub async fn claim_wal_store(&self, url: &str, store: &Store) -> Result<Stores, StoreError> {
+        let cluster =
+            self.main.cluster_id().await?.ok_or_else(|| invalid(url, "--store holds no cluster"))?;
         // The owner is written before the id, so it is read after it.
         let id = store.cluster_id().await?;
         let path = layout::wal_store_owner();
@@ -82,19 +101,8 @@ impl Store {
         Ok(self.owning(url, id, store.clone()))
     }
 
-    /// Gives a WAL store its id, or returns the one that another node gave it first.
-    async fn create_id(&self) -> Result<u128, StoreError> {
-        let mut id = self.env().entropy.u128();
-        loop {
-            match self.claim_cluster(id).await {
-                Err(StoreError::ForeignCluster { found, .. }) if found != id => id = found,
-                claimed => return claimed.map(|()| id),
-            }
-        }
-    }
-
-    /// The same store, with the existing WAL store at `url` as its own. Writes nothing.
-    pub async fn with_wal_store(&self, url: &str) -> Result<Store, StoreError> {
+    /// These stores, with the existing WAL store at `url` as the separate one. Writes nothing.
+    pub async fn with_wal_store(&self, url: &str) -> Result<Stores, StoreError> {
         let store = self.open_existing(url)?;
         match store.existing_id(url).await? {
             Some(id) if store.is_wal_store().await? => Ok(self.owning(url, id, store)),
@@ -102,38 +110,22 @@ impl Store {
         }
     }
 
-    fn owning(&self, url: &str, id: u128, store: Store) -> Store {
-        let own = Some((WalStore { id, url: url.to_owned() }, store));
-        self.with_wal_stores(WalStores { own, ..self.wal_stores().clone() })
-    }
-
-    /// Whether a cluster has claimed this store for its WALs.
-    pub async fn is_wal_store(&self) -> Result<bool, StoreError> {
-        Ok(self.read_object(&layout::wal_store_owner()).await?.is_some())
-    }
-
-    /// The separate WAL store of this process.
-    pub fn own_wal_store(&self) -> Option<(&WalStore, &Store)> {
-        self.wal_stores().own.as_ref().map(|(location, store)| (location, store))
-    }
-
-    /// The store to which this process writes its WAL.
-    pub fn for_wal(&self) -> &Store {
-        self.own_wal_store().map_or(self, |(_, store)| store)
+    fn owning(&self, url: &str, id: u128, store: Store) -> Stores {
+        Stores { separate: Some((WalStore { id, url: url.to_owned() }, store)), ..self.clone() }
     }
 
     /// The store that holds a session's WAL, given its location in the metadata. Another store than this
     /// process's own is opened with this process's credentials, and must have the recorded id.
-    pub fn wal_store<'a>(
+    pub fn find_wal<'a>(
         &'a self,
         location: Option<&'a WalStore>,
     ) -> BoxFuture<'a, Result<Store, StoreError>> {
         Box::pin(async move {
-            let Some(location) = location else { return Ok(self.clone()) };
-            if let Some((_, store)) = self.own_wal_store().filter(|(own, _)| own.id == location.id) {
+            let Some(location) = location else { return Ok(self.main.clone()) };
+            if let Some((_, store)) = self.separate().filter(|(own, _)| own.id == location.id) {
                 return Ok(store.clone());
             }
-            let opened = self.env().timeout(RESOLVE_TIMEOUT, self.open_recorded(location)).await;
+            let opened = self.main.env().timeout(RESOLVE_TIMEOUT, self.open_recorded(location)).await;
             opened.unwrap_or_else(|| Err(cannot_open(&location.url, "request timed out")))
         })
     }
@@ -144,6 +136,28 @@ impl Store {
             Some(found) if found == *id => Ok(store),
             Some(_) => Err(cannot_open(url, "another store has taken its address")),
             None => Err(cannot_open(url, "it is empty")),
+        }
+    }
+
+    /// Unlike [`Store::open`], does not create a missing directory.
+    fn open_existing(&self, url: &str) -> Result<Store, StoreError> {
+        let parsed = Url::parse(url).ok().filter(|url| url.scheme() == "file");
+        if let Some(directory) = parsed.and_then(|url| url.to_file_path().ok()) {
+            self.main.env().disk.open_folder(&directory).map_err(|error| invalid(url, error.to_string()))?;
+        }
+        self.open_wal_store(url)
+    }
+}
+
+impl Store {
+    /// Gives a WAL store its id, or returns the one that another node gave it first.
+    async fn create_id(&self) -> Result<u128, StoreError> {
+        let mut id = self.env().entropy.u128();
+        loop {
+            match self.claim_cluster(id).await {
+                Err(StoreError::ForeignCluster { found, .. }) if found != id => id = found,
+                claimed => return claimed.map(|()| id),
+            }
         }
     }
 
@@ -161,15 +175,6 @@ impl Store {
             other => cannot_open(url, other.to_string()),
         })
     }
-
-    /// Unlike [`Store::open`], does not create a missing directory.
-    fn open_existing(&self, url: &str) -> Result<Store, StoreError> {
-        let parsed = Url::parse(url).ok().filter(|url| url.scheme() == "file");
-        if let Some(directory) = parsed.and_then(|url| url.to_file_path().ok()) {
-            self.env().disk.open_folder(&directory).map_err(|error| invalid(url, error.to_string()))?;
-        }
-        self.open_wal_store(url)
-    }
 }
 
 fn cannot_open(url: &str, reason: impl Into<Reason>) -> StoreError {
@@ -177,5 +182,5 @@ fn cannot_open(url: &str, reason: impl Into<Reason>) -> StoreError {
 }
 
 #[cfg(test)]
-#[path = "wal_store_test.rs"]
+#[path = "stores_test.rs"]
 mod tests;

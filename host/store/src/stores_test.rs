@@ -8,20 +8,20 @@ use std::collections::BTreeMap;
 /// Stores that come into being when their URL is first opened.
 type Network = Arc<Mutex<BTreeMap<String, Arc<InMemory>>>>;
 
-async fn cluster(network: &Network, url: &str, id: u128) -> Store {
+async fn cluster(network: &Network, url: &str, id: u128) -> Stores {
     let (network, env) = (network.clone(), World::new(id as u64).env("n1"));
     let open = move |url: &str| {
         let objects = network.lock().entry(url.to_owned()).or_default().clone();
         Ok::<_, StoreError>(Store::from_object_store(objects, Kind::S3, env.clone()))
     };
-    let store = open(url).unwrap().with_opener(Arc::new(open));
+    let store = open(url).unwrap();
     store.claim_cluster(id).await.unwrap();
-    store
+    Stores::from(store).with_opener(Arc::new(open))
 }
 
-async fn claim(store: &Store, url: &str) -> Result<WalStore, StoreError> {
+async fn claim(store: &Stores, url: &str) -> Result<WalStore, StoreError> {
     let claimed = store.claim_wal_store(url, &store.open_wal_store(url)?).await?;
-    Ok(claimed.own_wal_store().unwrap().0.clone())
+    Ok(claimed.separate().unwrap().0.clone())
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,7 +41,7 @@ async fn only_an_empty_store_or_the_clusters_own_is_claimed() {
         let error = claim(&two, url).await.unwrap_err().to_string();
         assert!(error.contains(url) && error.contains(cause), "{error}");
     }
-    assert!(!one.is_wal_store().await.unwrap() && !backup.is_wal_store().await.unwrap());
+    assert!(!one.main.is_wal_store().await.unwrap() && !backup.is_wal_store().await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,8 +49,8 @@ async fn a_location_resolves_only_to_the_store_with_its_id() {
     let network = Network::default();
     let store = cluster(&network, "s3://main", 1).await;
     let location = claim(&store, "s3://wal").await.unwrap();
-    let id_at = async |store: &Store, location: Option<&WalStore>| {
-        let found = store.wal_store(location).await.map_err(|error| error.to_string())?;
+    let id_at = async |store: &Stores, location: Option<&WalStore>| {
+        let found = store.find_wal(location).await.map_err(|error| error.to_string())?;
         Ok::<_, String>(found.cluster_id().await.unwrap().unwrap())
     };
     assert_eq!(id_at(&store, None).await, Ok(1));
