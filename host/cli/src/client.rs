@@ -216,11 +216,11 @@ impl AdminClient {
         let prefix = self.base.path().trim_end_matches('/');
         let reply = self.exchange(method, &format!("{prefix}{path}"), body.clone()).await?;
         // `--admin NODE/admin` names the API itself.
-        let Response { status, body: problem } = &reply.response;
-        let is_doubled = problem["detail"].as_str().is_some_and(|detail| {
-            detail.contains(&format!(" /admin{}", path.split('?').next().unwrap_or(path)))
-        });
-        if prefix == "/admin" && *status == StatusCode::NOT_FOUND && is_doubled {
+        let is_missing = |reply: &Reply| reply.response.status == StatusCode::NOT_FOUND;
+        let status = reply.response.status;
+        // Through a proxy that removes the prefix, this is the node's `/health`.
+        let health = async || self.exchange(&Method::GET, "/admin/health", Bytes::new()).await;
+        if prefix == "/admin" && is_missing(&reply) && is_missing(&health().await?) {
             return self.exchange(method, path, body.clone()).await;
         }
         // A login page must not pass for a success.

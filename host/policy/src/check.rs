@@ -7,6 +7,7 @@
 use crate::bindings::{self, v2, v3};
 use crate::code::{Budget, Code, CompileError, compile};
 use crate::config::{self, ConfigError};
+use crate::counters::Cause;
 use crate::engine::{self, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
 use crate::fault::{Fault, check_exception};
 use crate::fuel::FuelBudget;
@@ -14,7 +15,7 @@ use crate::metering::escaped;
 use crate::program::{Instance, Linked};
 use crate::validation::{self, FuelUsed};
 use headwater_metadata::Needs;
-use headwater_metadata::decision::{Config, OUT_OF_FUEL};
+use headwater_metadata::decision::Config;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -118,6 +119,24 @@ pub enum CheckError {
     Host(String),
 }
 
+/// A [`CheckError`], with the failed call that caused it.
+pub(crate) struct CheckFailure {
+    pub error: CheckError,
+    pub fault: Option<Fault>,
+}
+
+impl From<CheckError> for CheckFailure {
+    fn from(error: CheckError) -> CheckFailure {
+        CheckFailure { error, fault: None }
+    }
+}
+
+impl From<CheckFailure> for CheckError {
+    fn from(failure: CheckFailure) -> CheckError {
+        failure.error
+    }
+}
+
 /// Validates a pushed component for a cluster of `nodes` nodes. Blocks while it compiles.
 pub fn check(component: &[u8], nodes: usize) -> Result<Report, CheckError> {
     Ok(check_configured(component, None, nodes)?.report)
@@ -148,12 +167,10 @@ pub(crate) fn validate(
 ) -> Result<Checked, CheckError> {
     let budget = FuelBudget::of(component)?;
     let attempt = |budget| validate_with(budget, component.len(), code, config, nodes, time);
-    let is_out_of_fuel = |error: CheckError| error.to_string().contains(OUT_OF_FUEL);
-    attempt(budget).map_err(|mut error| {
-        // The error offers `--fuel` only if a larger budget gives the call more.
+    let is_out_of_fuel = |failure: CheckFailure| failure.fault.is_some_and(|it| it.cause == Cause::Fuel);
+    attempt(budget).map_err(|CheckFailure { mut error, fault }| {
         if let CheckError::Battery(why) | CheckError::Description(why) = &mut error
-            && why.contains(OUT_OF_FUEL)
-            && why.contains("--fuel")
+            && fault.is_some_and(|it| it.needs_budget)
         {
             *why += &match budget.larger().find(|more| !attempt(*more).is_err_and(is_out_of_fuel)) {
                 Some(enough) => format!(". `headwater policy build FILE --fuel {enough}` is enough"),
@@ -171,13 +188,13 @@ fn validate_with(
     config: Option<&Config>,
     nodes: usize,
     time: &dyn Fn() -> bool,
-) -> Result<Checked, CheckError> {
+) -> Result<Checked, CheckFailure> {
     let (strict, standard) = (load(code, budget, Limits::STRICT)?, load(code, budget, Limits::STANDARD)?);
     let description = describe(&strict)?;
     let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
         // A push has no configuration. The activation runs the inputs instead.
         Err(ConfigError::Missing(message)) if config.is_none() => (Default::default(), Some(message)),
-        result => (result?, None),
+        result => (result.map_err(CheckError::from)?, None),
     };
     let (exports, configurable) = (exports(&strict), strict.is_configurable());
     let (strict, standard) = (strict.with(prepared.clone()), standard.with(prepared));
@@ -224,7 +241,7 @@ pub(crate) fn load_for_trial(component: &[u8]) -> Result<(Linked, Description), 
     Ok((linked, description))
 }
 
-fn load(code: &Code, budget: FuelBudget, limits: Limits) -> Result<Linked, CheckError> {
+fn load(code: &Code, budget: FuelBudget, limits: Limits) -> Result<Linked, CheckFailure> {
     let engine = engine::placement(limits).map_err(|error| CheckError::Host(error.to_string()))?;
     let component = code.load(&engine).map_err(|error| match is_host_error(&error) {
         true => CheckError::Host(format!("{error:#}")),
@@ -239,15 +256,13 @@ fn load(code: &Code, budget: FuelBudget, limits: Limits) -> Result<Linked, Check
     let mut store = linked.store("instantiate", limits.memory, limits.place_fuel);
     match linked.instantiate(&mut store).and_then(|_| linked.extension(&mut store)) {
         Ok(_) => Ok(linked),
-        Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}"))),
+        Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}")).into()),
         Err(error) if error.is::<wasmtime::Trap>() => {
-            let cause = cause_of(&error).as_str();
-            Err(CheckError::Battery(format!(
-                "instantiation failed: {cause} ({})",
-                Fault::new(&store, &error)
-            )))
+            let (cause, fault) = (cause_of(&error).as_str(), Fault::new(&store, &error));
+            let error = CheckError::Battery(format!("instantiation failed: {cause} ({fault})"));
+            Err(CheckFailure { error, fault: Some(fault) })
         }
-        Err(error) => Err(exports(error)),
+        Err(error) => Err(exports(error).into()),
     }
 }
 
@@ -277,7 +292,7 @@ pub(crate) fn other_version(engine: &Engine, component: &Component) -> Option<Ch
     })
 }
 
-pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
+pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckFailure> {
     let mut store = linked.store("describe", Limits::STRICT.memory, Limits::STRICT.place_fuel);
     let about = linked
         .instantiate(&mut store)
@@ -291,7 +306,11 @@ pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
         })
         .and_then(|about| check_exception(&mut store).map(|()| about))
         .map_err(|error| {
-            CheckError::Description(format!("describe failed: {}", Fault::new(&store, &error)))
+            let fault = Fault::new(&store, &error);
+            CheckFailure {
+                error: CheckError::Description(format!("describe failed: {fault}")),
+                fault: Some(fault),
+            }
         })?;
     let word = |text: &str, max: usize| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
@@ -300,15 +319,19 @@ pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckError> {
     if !word(&about.name, 64) {
         return Err(CheckError::Description(
             "the name must be 1 to 64 letters, digits or - _ . +".to_owned(),
-        ));
+        )
+        .into());
     }
     if !word(&about.version, 32) {
         return Err(CheckError::Description(
             "the version must be 1 to 32 letters, digits or - _ . +".to_owned(),
-        ));
+        )
+        .into());
     }
     if about.summary.len() > 500 || about.summary.chars().any(char::is_control) {
-        return Err(CheckError::Description("the summary must be one line of up to 500 bytes".to_owned()));
+        return Err(
+            CheckError::Description("the summary must be one line of up to 500 bytes".to_owned()).into()
+        );
     }
     Ok(about)
 }

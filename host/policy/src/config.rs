@@ -74,7 +74,7 @@ impl From<ConfigError> for Fault {
     fn from(error: ConfigError) -> Fault {
         match error {
             ConfigError::Host(missing) => Fault::host(missing),
-            _ => Fault { cause: Cause::Broken, message: error.to_string().replace('\n', " ").into() },
+            _ => Fault::of(Cause::Broken, error.to_string().replace('\n', " ")),
         }
     }
 }

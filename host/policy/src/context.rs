@@ -40,7 +40,7 @@ pub(crate) fn group(program: &Program, limits: Limits, name: &str) -> Result<Opt
         None => Ok(None),
     });
     let group = check_call(&mut store, result)?.map(|group| group_prefix(name, &group));
-    group.transpose().map_err(|message| Fault { cause: Cause::Nonsense, message })
+    group.transpose().map_err(|message| Fault::of(Cause::Nonsense, message))
 }
 
 /// The policy's warnings about its configuration on these nodes, each on one line.

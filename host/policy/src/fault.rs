@@ -20,6 +20,8 @@ pub(crate) struct Fault {
     pub cause: Cause,
     /// One line. It may enter the replicated state, so it is deterministic unless the cause is `Host`.
     pub message: Arc<str>,
+    /// The call ran out of fuel, and a larger budget would give it more.
+    pub needs_budget: bool,
 }
 
 impl Fault {
@@ -38,16 +40,22 @@ impl Fault {
                 .downcast_ref::<Exception>()
                 .map_or_else(|| "invalid result or size limit exceeded".to_owned(), Exception::to_string),
         });
-        Fault { cause: cause_of(error), message: message.into() }
+        let cause = cause_of(error);
+        let needs_budget = cause == Cause::Fuel && store.data().allowance.raisable_budget().is_some();
+        Fault { needs_budget, ..Fault::of(cause, message) }
+    }
+
+    pub(crate) fn of(cause: Cause, message: impl Into<Arc<str>>) -> Fault {
+        Fault { cause, message: message.into(), needs_budget: false }
     }
 
     /// The host lacks a resource.
     pub(crate) fn host(missing: impl Into<Arc<str>>) -> Fault {
-        Fault { cause: Cause::Host, message: missing.into() }
+        Fault::of(Cause::Host, missing)
     }
 
     pub(crate) fn not_a_candidate(node: NodeId) -> Fault {
-        Fault { cause: Cause::NotACandidate, message: format!("node {node} is not a candidate").into() }
+        Fault::of(Cause::NotACandidate, format!("node {node} is not a candidate"))
     }
 }
 
@@ -55,7 +63,7 @@ impl From<Cause> for Fault {
     fn from(cause: Cause) -> Fault {
         let message =
             if cause == Cause::Nonsense { "routed to an unknown node or to itself" } else { cause.as_str() };
-        Fault { cause, message: message.into() }
+        Fault::of(cause, message)
     }
 }
 

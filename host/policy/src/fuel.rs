@@ -101,10 +101,15 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
+    /// The budget, if a larger one would give the call more fuel.
+    pub(crate) fn raisable_budget(self) -> Option<FuelBudget> {
+        self.budget.filter(|budget| *budget < FuelBudget::MAX)
+    }
+
     /// The error of a call that used it up. It fits in a reason, and is the same on every node.
     pub(crate) fn exceeded(self) -> String {
-        let Allowance { call, fuel, budget } = self;
-        let remedy = match budget.filter(|budget| *budget < FuelBudget::MAX) {
+        let Allowance { call, fuel, .. } = self;
+        let remedy = match self.raisable_budget() {
             Some(budget) => format!(
                 " or raise the budget with `headwater policy build --fuel` (now {budget}, at most {})",
                 FuelBudget::MAX

@@ -306,7 +306,7 @@ impl Policies {
         let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
         let (compiled, prepared) = entry.configure(config)?;
         let description = describe(&compiled.placement)
-            .map_err(|error| NotReady::Broken(digest, error.to_string().into()))?;
+            .map_err(|failure| NotReady::Broken(digest, failure.error.to_string().into()))?;
         Ok(Trial::new(compiled.placement.with(prepared), description))
     }
 
@@ -331,7 +331,7 @@ impl Policies {
         let compiled = entry.ready().map_err(not_ready)?;
         let (prepared, needs) = (compiled.prepare(config)?, describe(&compiled.routing)?.needs);
         let (first, second) = (compiled.placement.with(prepared.clone()), compiled.routing.with(prepared));
-        validation::run(&first, &second, nodes, needs, time).map(drop)
+        validation::run(&first, &second, nodes, needs, time).map(drop).map_err(CheckError::from)
     }
 
     /// Recent failed calls on this node.

@@ -306,8 +306,8 @@ impl Trial {
                 }
                 return Ok(Decided { node, fallback: None, refused, reason });
             }
-            Err(Fault { cause: Cause::Host, message }) => return Err(ResourceError(message.to_string())),
-            Err(Fault { cause, message }) => {
+            Err(Fault { cause: Cause::Host, message, .. }) => return Err(ResourceError(message.to_string())),
+            Err(Fault { cause, message, .. }) => {
                 self.first_failure.get_or_init(|| format!("first failure: {}: {message}", subject.name));
                 (cause, self.on_failure == OnFailure::Refuse, message)
             }

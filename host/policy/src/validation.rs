@@ -1,7 +1,7 @@
 //! Test inputs that a pushed policy must pass: clusters of up to ten times the current size, and every kind
 //! of route. Results must be identical across instances, and for placement across two engines.
 
-use crate::check::CheckError;
+use crate::check::{CheckError, CheckFailure};
 use crate::context;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
@@ -40,7 +40,7 @@ pub(crate) fn run(
     nodes: usize,
     needs: Needs,
     time: &dyn Fn() -> bool,
-) -> Result<FuelUsed, CheckError> {
+) -> Result<FuelUsed, CheckFailure> {
     let mut used = FuelUsed::default();
     let largest = nodes.max(1) * 10;
     // Interface 0.3.0 guarantees at least one candidate.
@@ -69,7 +69,7 @@ pub(crate) fn run(
             let again = place(strict, Limits::STRICT)?;
             let elsewhere = place(standard, Limits::STANDARD)?;
             if result != again || result.verdict() != elsewhere.verdict() {
-                return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
+                return Err(CheckError::Battery(format!("{call}: the result is not deterministic")).into());
             }
             result.validate(&candidates).map_err(|fault| CheckError::Battery(format!("{call}: {fault}")))?;
             used.place_fuel = used.place_fuel.max(result.fuel);
@@ -79,17 +79,17 @@ pub(crate) fn run(
     Ok(used)
 }
 
-fn group(strict: &Program, standard: &Program, name: &str) -> Result<Option<Arc<str>>, CheckError> {
+fn group(strict: &Program, standard: &Program, name: &str) -> Result<Option<Arc<str>>, CheckFailure> {
     let call = format!("naming the group of {name}");
     let group = |program, limits| {
         context::group(program, limits, name).map_err(|fault| match fault.cause {
-            Cause::Nonsense => CheckError::Battery(format!("{call}: {fault}")),
+            Cause::Nonsense => CheckError::Battery(format!("{call}: {fault}")).into(),
             _ => check_error(&call, &fault),
         })
     };
     let result = group(strict, Limits::STRICT)?;
     if result != group(standard, Limits::STANDARD)? {
-        return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
+        return Err(CheckError::Battery(format!("{call}: the result is not deterministic")).into());
     }
     Ok(result)
 }
@@ -136,15 +136,16 @@ fn check_deadline(time: &dyn Fn() -> bool) -> Result<(), CheckError> {
 }
 
 /// Converts the failure of the call that `call` describes.
-fn check_error(call: &str, fault: &Fault) -> CheckError {
-    match fault.cause {
+fn check_error(call: &str, fault: &Fault) -> CheckFailure {
+    let error = match fault.cause {
         Cause::Host => CheckError::Host(fault.to_string()),
         Cause::Fuel => CheckError::Battery(format!("{call}, with half of the runtime limits: {fault}")),
         cause => CheckError::Battery(format!(
             "{call}: failed with half of the runtime limits: {} ({fault})",
             cause.as_str()
         )),
-    }
+    };
+    CheckFailure { error, fault: Some(fault.clone()) }
 }
 
 /// Generates a cluster of this size. Ids have gaps. Slots and counts are varied, equal or at their maximum.
@@ -185,7 +186,7 @@ fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
 }
 
 /// Runs every kind of route on both a fresh instance and a reused one.
-fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckError> {
+fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckFailure> {
     let mut max = 0;
     let mut warm = None;
     let requests = requests(program);
@@ -199,12 +200,12 @@ fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckError>
         let (decision, fuel) = invoke(&mut None)?;
         let (again, _) = invoke(&mut warm)?;
         if decision != again {
-            return Err(CheckError::Battery(format!("{call}: the result is not deterministic")));
+            return Err(CheckError::Battery(format!("{call}: the result is not deterministic")).into());
         }
         if let Some(node) = decision.node()
             && (node == here || !NODES.contains(&node))
         {
-            return Err(CheckError::Battery(format!("{call}: invalid routing decision {decision}")));
+            return Err(CheckError::Battery(format!("{call}: invalid routing decision {decision}")).into());
         }
         max = max.max(fuel);
     }

@@ -13,8 +13,7 @@ use headwater_env::Env;
 use headwater_metadata::State;
 use headwater_metadata::version::LATEST;
 use headwater_node_transport::{
-    ClusterId, Identity, Lane, PeerError, SECRET_MISMATCH, Settings, TLS_HANDSHAKE_FAILED, TLS_REQUIRED,
-    Transport,
+    ClusterId, HandshakeError, Identity, Lane, PeerError, SECRET_MISMATCH, Settings, TLS_REQUIRED, Transport,
 };
 use openraft::Membership;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +40,14 @@ pub enum PeerProbe {
 
 /// Sends a read barrier to `address` without joining the cluster.
 pub async fn probe_peer(env: &Env, cluster: ClusterId, secret: &[u8], address: &str) -> PeerProbe {
+    // The transport reports a failed connection only as text.
+    match env.timeout(PROBE_TIMEOUT, env.net.connect(address)).await {
+        Some(Ok(_)) => {}
+        Some(Err(error)) if error.get_ref().is_some_and(|it| it.is::<HandshakeError>()) => {
+            return PeerProbe::TlsMismatch(error.to_string());
+        }
+        Some(Err(_)) | None => return PeerProbe::Absent,
+    }
     // No member has the id 0.
     let identity = Identity { cluster, member: 0, process: 0, max_version: LATEST };
     let settings = Settings { secret: secret.to_vec(), ..Settings::default() };
@@ -54,9 +61,6 @@ pub async fn probe_peer(env: &Env, cluster: ClusterId, secret: &[u8], address: &
         Ok(_) => PeerProbe::Running,
         Err(PeerError::Refused { why, .. }) if why == SECRET_MISMATCH => PeerProbe::WrongSecret,
         Err(PeerError::Refused { why, .. }) if why == TLS_REQUIRED => PeerProbe::TlsMismatch(why),
-        Err(PeerError::NotSent { why, .. }) if why.starts_with(TLS_HANDSHAKE_FAILED) => {
-            PeerProbe::TlsMismatch(why)
-        }
         Err(_) => PeerProbe::Absent,
     }
 }

@@ -4,7 +4,7 @@ use crate::Certificate;
 use crate::config::server_name;
 use crate::handshake::{Opening, PlaintextHandler, TlsListener};
 use headwater_env::{BoxFuture, Connection, Env, Listener, Net};
-use headwater_node_transport::{TLS_HANDSHAKE_FAILED, reject_plaintext};
+use headwater_node_transport::{HandshakeError, reject_plaintext};
 use serde::Serialize;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -64,7 +64,7 @@ impl PeerNet {
         };
         let cause = format!("{error} ({remedy})");
         self.certificate.handshake_failed(address, &cause);
-        io::Error::new(error.kind(), format!("{TLS_HANDSHAKE_FAILED}: {cause}"))
+        io::Error::new(error.kind(), HandshakeError(cause))
     }
 }
 

@@ -29,7 +29,7 @@ pub use dispatch::Service;
 pub use error::PeerError;
 pub use format_version::FormatVersion;
 pub use message::{Body, BoxError, MAX_MESSAGE_BYTES, full, reject, rpc_method};
-pub use plaintext::{TLS_HANDSHAKE_FAILED, TLS_REQUIRED, reject_plaintext};
+pub use plaintext::{HandshakeError, TLS_REQUIRED, reject_plaintext};
 pub use pool::Lane;
 pub use settings::{ClusterId, Identity, Settings};
 

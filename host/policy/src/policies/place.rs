@@ -55,7 +55,7 @@ impl Policies {
     }
 
     /// Counts a failure in apply.
-    fn failed(&self, policy: Digest, Fault { cause, message }: Fault) -> Verdict {
+    fn failed(&self, policy: Digest, Fault { cause, message, .. }: Fault) -> Verdict {
         if let Some(entry) = self.find(policy) {
             entry.fault(cause);
         }
@@ -167,7 +167,7 @@ fn sleep_blocking(pause: Duration) {
 
 /// Omits the compiler's message, which may differ between nodes.
 fn broken() -> Fault {
-    Fault { cause: Cause::Broken, message: "it cannot run in this version of headwater".into() }
+    Fault::of(Cause::Broken, "it cannot run in this version of headwater")
 }
 
 fn summary(request: &PlaceRequest<'_>) -> String {
