@@ -9,7 +9,10 @@ use tokio::time::Instant;
 /// The timeout for a condition that should hold within seconds.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-const PAUSE: Duration = Duration::from_millis(20);
+/// The pause between polls is this fraction of the time waited so far, so that a long wait is cheap.
+const PAUSE_DIVISOR: u32 = 16;
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Polls until the result is `Ok`. After `limit` on the runtime's clock, fails with `what` and the last error.
 pub async fn wait_until<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T>
@@ -25,7 +28,7 @@ where
         if start.elapsed() > limit {
             return Err(anyhow!("timed out after {limit:?} waiting for {what}; last error: {error:#}"));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep((start.elapsed() / PAUSE_DIVISOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }
 

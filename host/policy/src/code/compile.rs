@@ -5,6 +5,8 @@
 //! afterwards. The subprocess has low priority unless the node is waiting for it.
 
 use super::Code;
+#[cfg(feature = "faults")]
+use super::shared::get_or_compile;
 use crate::engine::{self, Limits};
 use headwater_metadata::Digest;
 use parking_lot::Mutex;
@@ -121,9 +123,17 @@ pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, CompileE
     if !USE_SUBPROCESS.load(Relaxed) {
         return compile_shared(component);
     }
-    compile_in_subprocess(component, budget.within(MEMORY_LIMIT_MIB.load(Relaxed))).unwrap_or_else(|error| {
-        Err(CompileError::Host(format!("failed to run the compiler process: {error}")))
+    let budget = budget.within(MEMORY_LIMIT_MIB.load(Relaxed));
+    get_or_compile(component, Some(budget), || {
+        compile_in_subprocess(component, budget).unwrap_or_else(|error| {
+            Err(CompileError::Host(format!("failed to run the compiler process: {error}")))
+        })
     })
+}
+
+#[cfg(not(feature = "faults"))]
+fn get_or_compile<T>(_: &[u8], _: Option<Budget>, compile: impl FnOnce() -> T) -> T {
+    compile()
 }
 
 /// Compiles a component once for all nodes in this process, such as those of a simulation.
@@ -133,7 +143,7 @@ fn compile_shared(component: &[u8]) -> Result<Code, CompileError> {
     if let Some((_, code)) = RECENT.lock().iter().find(|(known, _)| *known == digest) {
         return Ok(code.clone());
     }
-    let code = compile_in_process(component)?;
+    let code = get_or_compile(component, None, || compile_in_process(component))?;
     let mut recent = RECENT.lock();
     recent.push_back((digest, code.clone()));
     while recent.iter().map(|(_, code)| code.0.len()).sum::<usize>() > MAX_CODE_BYTES {
