@@ -186,12 +186,13 @@ fn build() -> Option<u32> {
     static BUILD: OnceLock<Option<u32>> = OnceLock::new();
     *BUILD.get_or_init(|| {
         let mut program = File::open(code::program().ok()?).ok()?;
-        let mut sum = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        let mut sum = 0;
         let mut part = vec![0; 1 << 20];
         loop {
             match program.read(&mut part).ok()? {
-                0 => return Some(crc_fast::Digest::finalize(&sum) as u32),
-                read => crc_fast::Digest::update(&mut sum, &part[..read]),
+                0 => return Some(sum),
+                // `crc_fast` is inlined into its caller, which makes it slow in a debug build.
+                read => sum = crc32c::crc32c_append(sum, &part[..read]),
             }
         }
     })
