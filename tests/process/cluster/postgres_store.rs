@@ -309,6 +309,9 @@ fn a_visible_commit_does_not_count_until_it_is_replicated() {
         let server = Postgres::start().await?;
         let store = open(&server.url("t"))?;
         store.claim_cluster(7).await?;
+        // Each of these alone would let the write succeed.
+        server.sql("ALTER USER headwater SET client_min_messages = error").await?;
+        server.sql("ALTER DATABASE headwater SET synchronous_commit = local").await?;
         server.set("synchronous_standby_names", "absent").await?;
         // The checkpointer applies the setting.
         server.restart().await?;

@@ -18,8 +18,10 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 pub(super) const MAX_OBJECT_BYTES: u64 = 1_000_000_000;
 pub(super) const PAGE_KEYS: usize = 1_000;
 
-/// Makes this transaction wait for its flush, whatever the default is now or at the commit. Always true.
-const SYNCHRONOUS: &str = "set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> ''";
+/// Makes this transaction wait for its flush and for the synchronous standbys, and report an interrupted wait,
+/// whatever the defaults are now or at the commit. Always true.
+const SYNCHRONOUS: &str = "set_config('client_min_messages', 'warning', true) || set_config('synchronous_commit', \
+    CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true) <> ''";
 const HAS_FSYNC: &str = "current_setting('fsync') = 'on'";
 
 /// Objects of up to a page stay in their row. Truncating the file would lock out appends, and a throttled
