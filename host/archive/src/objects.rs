@@ -26,6 +26,11 @@ impl Archive {
         Archive { store: store.clone(), prefix: layout::archive(cluster.0) }
     }
 
+    /// The store that holds it.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Starts the archive of a restored cluster.
     pub async fn initialize(&self, state: &State) -> Result<(), ArchiveError> {
         self.write_snapshot(state).await?;

@@ -84,6 +84,8 @@ impl Writer {
         let head = self.archive.find_head(from).await?;
         // The listing of a database is never stale. Filling the gap would hide the loss of data objects.
         if self.archive.store.is_database() && head.map_or(0, |head| head.last.index) < known {
+            // The next attempt must not ask a former primary again.
+            self.archive.store.reconnect();
             return Err(ArchiveError::StoreReverted(known));
         }
         if let Some(head) = head {

@@ -5,15 +5,15 @@ use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_node_server::input::store_url;
 use headwater_store::Store;
-use headwater_store::internal::Stores;
+use headwater_store::internal::{Stores, is_postgres_url};
 use url::Url;
 
 /// Accepts the URL or path of a store that several processes can share.
 pub fn persistent_url(text: &str) -> Result<String> {
     let text = store_url(text)?;
-    let is_shared =
-        |url: Url| matches!(url.scheme(), "file" | "s3" | "az" | "gs" | "postgres" | "postgresql");
-    let is_valid = Url::parse(&text).is_ok_and(is_shared);
+    let is_shared = |url: Url| matches!(url.scheme(), "file" | "s3" | "az" | "gs");
+    // A list of hosts is not a standard URL.
+    let is_valid = is_postgres_url(&text) || Url::parse(&text).is_ok_and(is_shared);
     ensure!(
         is_valid,
         "expected file:///path or s3://bucket/prefix (or az://, gs:// or postgres://), found {text}"
@@ -23,11 +23,12 @@ pub fn persistent_url(text: &str) -> Result<String> {
 
 /// Opens a store without creating its directory.
 pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
-    let url = Url::parse(&persistent_url(text)?)?;
-    if let ("file", Ok(path)) = (url.scheme(), url.to_file_path()) {
+    let url = persistent_url(text)?;
+    let directory = Url::parse(&url).ok().filter(|url| url.scheme() == "file");
+    if let Some(Ok(path)) = directory.map(|url| url.to_file_path()) {
         env.disk.list(&path).with_context(|| format!("cannot read {}", path.display()))?;
     }
-    Ok(Store::open(url.as_str(), env.clone())?)
+    Ok(Store::open(&url, env.clone())?)
 }
 
 /// Opens the store of a cluster or a backup. `wal_store` is another address for one of the cluster's WAL stores.

@@ -26,8 +26,11 @@ fn utf16(units: &[[u8; 2]], decode: fn([u8; 2]) -> u16) -> Result<String> {
     Ok(char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>()?)
 }
 
-/// Turns a directory path into a `file://` URL. Rejects credentials, and hides the ignored query of a bucket.
+/// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and hides the ignored query of a bucket.
 pub fn store_url(text: &str) -> Result<String> {
+    if let Some(url) = headwater_store::internal::postgres_url_of_keywords(text) {
+        return store_url(&url);
+    }
     let first = Path::new(text).components().next();
     if !matches!(first, Some(Component::RootDir | Component::CurDir | Component::ParentDir)) {
         if let Err(error) = Store::reject_credentials(text) {

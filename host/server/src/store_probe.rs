@@ -46,10 +46,13 @@ pub async fn probe(env: &Env, store: &Store, has_log: bool) -> Result<(), StoreE
                 tracing::warn!(reason, "the store is full: delete or trim streams");
                 Ok(())
             }
+            // Waiting does not correct a password, so this bypasses the retries.
+            Err(error) if store.is_login_rejected() => return Ok(Err(error)),
             probed => probed,
         }
+        .map(Ok)
     };
-    retry(env, request).await
+    retry(env, request).await?
 }
 
 /// Publishes the peer address once the store is verified. Verifying needs a quorum, so a node without one

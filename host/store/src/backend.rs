@@ -57,6 +57,13 @@ impl Backend {
         }
     }
 
+    pub(crate) fn database(&self) -> Option<&Postgres> {
+        match self {
+            Backend::Postgres(database) => Some(database),
+            _ => None,
+        }
+    }
+
     pub(crate) fn default_wal_interval(&self) -> Duration {
         match self {
             Backend::Bucket { is_express: true, .. } => EXPRESS_WAL_INTERVAL,

@@ -29,6 +29,8 @@ pub(crate) enum Cause {
     InvalidRange,
     /// The database is configured to lose commits in a crash.
     NotDurable,
+    /// The database does not accept the credentials.
+    LoginRejected,
     /// The database does not exist.
     MissingDatabase,
     Other,

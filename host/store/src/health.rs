@@ -44,6 +44,8 @@ pub struct StoreCondition {
     pub full: Option<String>,
     /// The latest latency, while small requests are slow.
     pub slow: Option<Duration>,
+    /// What a database has recently warned of or refused.
+    pub warnings: Vec<String>,
 }
 
 /// All times are monotonic.
@@ -113,6 +115,7 @@ impl Health {
                 .filter(|(at, _)| now < *at + FULL_EXPIRY)
                 .map(|(_, error)| error.clone()),
             slow: slow.map(|it| it.end.saturating_sub(it.start)).max(),
+            warnings: Vec::new(),
         }
     }
 
@@ -126,7 +129,8 @@ impl Health {
 impl Store {
     /// What the recent requests of this process show.
     pub fn condition(&self) -> StoreCondition {
-        self.stats().health.lock().condition(self.now())
+        let warnings = self.backend().database().map(|database| database.warnings()).unwrap_or_default();
+        StoreCondition { warnings, ..self.stats().health.lock().condition(self.now()) }
     }
 
     /// Whether reads or writes keep failing, for another reason than space.

@@ -11,6 +11,16 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[doc(hidden)]
 impl Store {
+    /// Makes later requests to a database use new connections, which lead to its current primary.
+    pub fn reconnect(&self) {
+        self.backend().database().into_iter().for_each(|database| database.reconnect());
+    }
+
+    /// Whether a database has rejected the credentials of the last connection.
+    pub fn is_login_rejected(&self) -> bool {
+        self.backend().database().is_some_and(|database| database.is_login_rejected())
+    }
+
     /// Creates an object that no earlier copy of the store can have, and returns its random name.
     pub async fn create_marker(&self) -> Result<u128, StoreError> {
         let marker = self.env().entropy.u128();
@@ -24,7 +34,12 @@ impl Store {
 
     /// Whether this store has a marker that any node created.
     pub async fn has_marker(&self, marker: u128) -> Result<bool, StoreError> {
-        let found = self.read_object(&layout::probe(marker)).await?.is_some();
+        let path = layout::probe(marker);
+        let mut found = self.read_object(&path).await?.is_some();
+        if !found && self.is_database() {
+            self.reconnect();
+            found = self.read_object(&path).await?.is_some();
+        }
         if !found {
             // A gateway may report every object as missing.
             self.check_cluster().await?;

@@ -28,6 +28,10 @@ impl Store {
             if !is_loss(&result) {
                 return Ok(result);
             }
+            // An old connection may lead to a former primary, which lacks what was written since.
+            if retries == 0 || retries == RETRIES - 1 {
+                self.reconnect();
+            }
             self.check_cluster().await?;
             if retries == RETRIES {
                 return Ok(result);

@@ -3,21 +3,26 @@
 //! Every request is one unnamed statement in its own transaction, so it takes one round trip and works through
 //! a transaction pooler.
 //!
-//! - `settings`, `password`, `tls`: how to connect
-//! - `pool`: connections, and what happens to abandoned statements
+//! - `url`, `settings`, `password`, `tls`: how to connect
+//! - `connection`, `primary`, `pool`: connections, the server that they lead to, and abandoned statements
 //! - `table`, `vacuum`: the statements
-//! - `error`: messages and remedies
+//! - `error`, `warnings`: messages and remedies
 
+mod connection;
 mod error;
 mod password;
 mod pool;
+mod primary;
 mod settings;
 mod table;
 mod tls;
+mod url;
 mod vacuum;
+mod warnings;
 
 pub(crate) use error::NETWORK_REMEDY;
-pub(crate) use settings::{check_no_secrets, is_url};
+pub(crate) use url::check_no_secrets;
+pub use url::{is_url, url_of_keywords};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -52,6 +57,25 @@ impl Postgres {
     ) -> Result<Postgres, String> {
         let settings = Settings::parse(url, &variables.into_iter().collect())?;
         Ok(Postgres { table: Arc::new(Table::new(settings, env)) })
+    }
+
+    /// Makes later requests use new connections.
+    pub(crate) fn reconnect(&self) {
+        self.table.pool.primary.reconnect();
+    }
+
+    pub(crate) fn is_login_rejected(&self) -> bool {
+        self.table.pool.primary.is_login_rejected()
+    }
+
+    /// What the server has recently warned of or refused.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.table.pool.primary.warnings.recent()
+    }
+
+    /// The server that runs statements now.
+    pub(crate) async fn server(&self) -> Result<primary::Server> {
+        self.table.pool.server().await.map_err(|error| self.error(error))
     }
 
     /// Waits until an existing object has reached the synchronous standbys. A commit whose wait for them was
@@ -107,8 +131,7 @@ fn unsupported(operation: &str) -> Error {
 
 impl fmt::Display for Postgres {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Settings { host, port, database, .. } = self.table.settings();
-        write!(f, "PostgreSQL database {database} at {host}:{port}")
+        fmt::Display::fmt(self.table.settings(), f)
     }
 }
 

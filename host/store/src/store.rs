@@ -350,7 +350,11 @@ impl Store {
                 Ok(response) => return Ok(Some(response)),
                 Err(Failure::NotFound) => return Ok(None),
                 Err(Failure::Permanent(reason)) => return Err(reason),
-                Err(Failure::Transient(reason)) if backoff.attempts() >= 4 => return Err(reason),
+                Err(Failure::Transient(reason))
+                    if backoff.attempts() >= 4 || reason.cause == Cause::LoginRejected =>
+                {
+                    return Err(reason);
+                }
                 Err(Failure::Transient(reason)) => {
                     backoff.wait(&reason).await;
                     if reason.cause == Cause::KeyThrottled {
@@ -523,7 +527,7 @@ impl Store {
 
     /// Makes an existing object durable, in the backends that can show it earlier: files and PostgreSQL.
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
-        if let Backend::Postgres(database) = self.backend() {
+        if let Some(database) = self.backend().database() {
             let started = self.now();
             let response = self.env().timeout(request_timeout(0), Box::pin(database.flush(path))).await;
             self.record_response(Method::Put, started, 0, response.as_ref());
@@ -575,7 +579,7 @@ impl Store {
     /// Whether the store is a table in PostgreSQL. Its kind is then [`Kind::S3`].
     #[doc(hidden)]
     pub fn is_database(&self) -> bool {
-        matches!(self.backend(), Backend::Postgres(_))
+        self.backend().database().is_some()
     }
 
     /// The minimum time between the writes of a WAL in this store, unless the operator sets one.

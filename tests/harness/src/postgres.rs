@@ -165,6 +165,42 @@ impl Postgres {
         self.base_backup(&["--write-recovery-conf"]).await
     }
 
+    /// Starts a replica, and makes commits wait for it.
+    pub async fn synchronous_standby(&self) -> Result<Postgres> {
+        let standby = self.standby().await?;
+        self.set("synchronous_standby_names", "*").await?;
+        eventually("a synchronous standby", || async {
+            ensure!(self.sql("SELECT sync_state FROM pg_stat_replication").await? == "sync");
+            Ok(())
+        })
+        .await?;
+        Ok(standby)
+    }
+
+    /// Makes this replica stop receiving, so that it falls behind.
+    pub async fn disconnect(&self) -> Result<()> {
+        self.set("primary_conninfo", "").await?;
+        eventually("the end of replication", || async {
+            ensure!(self.sql("SELECT count(*) FROM pg_stat_wal_receiver").await? == "0");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Makes this replica a primary.
+    pub async fn promote(&self) -> Result<()> {
+        ensure!(self.sql("SELECT pg_promote()").await? == "t", "the promotion timed out");
+        Ok(())
+    }
+
+    /// Makes TLS clients log in with a certificate of this CA instead of a password.
+    pub async fn require_client_certificates(&self, authority: &str) -> Result<()> {
+        self.directory.write("data/clients.crt", authority)?;
+        let rules = format!("hostssl all {NAME} all cert\nhost all {SUPERUSER} all scram-sha-256\n");
+        self.directory.write("data/pg_hba.conf", &rules)?;
+        self.set("ssl_ca_file", "clients.crt").await
+    }
+
     async fn base_backup(&self, args: &[&str]) -> Result<Postgres> {
         let copy = Postgres::new()?;
         let mut backup = self.command("pg_basebackup", SUPERUSER)?;

@@ -7,7 +7,7 @@ use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -66,6 +66,7 @@ pub struct PeerProxy {
     address: SocketAddr,
     rules: watch::Sender<Rules>,
     affected: Arc<AtomicU64>,
+    target: Arc<AtomicU16>,
     task: JoinHandle<()>,
 }
 
@@ -76,10 +77,12 @@ impl PeerProxy {
         let address = listener.local_addr()?;
         let (rules, _) = watch::channel(Rules::default());
         let (sender, affected) = (rules.clone(), Arc::new(AtomicU64::new(0)));
-        let counter = affected.clone();
+        let (counter, target) = (affected.clone(), Arc::new(AtomicU16::new(target)));
+        let current = target.clone();
         let task = tokio::spawn(async move {
             while let Ok((stream, peer)) = listener.accept().await {
                 let (rules, sources, affected) = (sender.subscribe(), sources.clone(), counter.clone());
+                let target = current.load(Ordering::Relaxed);
                 tokio::spawn(async move {
                     let ports = (peer.port(), address.port());
                     let connection = Connection { sources, ports, source: None, rules, affected };
@@ -88,7 +91,7 @@ impl PeerProxy {
                 });
             }
         });
-        Ok(PeerProxy { address, rules, affected, task })
+        Ok(PeerProxy { address, rules, affected, target, task })
     }
 
     /// The URL for the node to advertise.
@@ -111,6 +114,11 @@ impl PeerProxy {
         self.rules.send_modify(|rules| {
             rules.cut_from.insert(node);
         });
+    }
+
+    /// Relays new connections to another port, as a changed DNS record does. Existing ones stay.
+    pub fn retarget(&self, port: u16) {
+        self.target.store(port, Ordering::Relaxed);
     }
 
     /// Makes cuts reset connections instead of stalling them.

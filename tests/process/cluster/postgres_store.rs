@@ -1,6 +1,7 @@
 //! The `postgres://` store against a real server: statements, access, durability and connections.
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use headwater_env::Env;
@@ -235,6 +236,87 @@ fn each_sslmode_verifies_what_it_promises() {
     });
 }
 
+/// A self-signed certificate of X.509 version 1, as PostgreSQL's manual makes them with OpenSSL before 3.2.
+fn version_1_identity() -> Result<Identity> {
+    let der = |tag: u8, content: &[u8]| match u8::try_from(content.len()) {
+        Ok(len @ 0..=127) => [&[tag, len], content].concat(),
+        Ok(len) => [&[tag, 0x81, len], content].concat(),
+        Err(_) => [&[tag, 0x82][..], &(content.len() as u16).to_be_bytes(), content].concat(),
+    };
+    let key = rcgen::KeyPair::generate()?;
+    let ecdsa_with_sha256 = der(0x30, &der(6, b"\x2a\x86\x48\xce\x3d\x04\x03\x02"));
+    let common_name = der(0x30, &[der(6, b"\x55\x04\x03"), der(12, b"database")].concat());
+    let name = der(0x30, &der(0x31, &common_name));
+    let validity = der(0x30, &[der(23, b"000101000000Z"), der(23, b"491231000000Z")].concat());
+    let public_key = rcgen::PublicKeyData::subject_public_key_info(&key);
+    let fields = [der(2, &[1]), ecdsa_with_sha256.clone(), name.clone(), validity, name, public_key];
+    let signed = der(0x30, &fields.concat());
+    let signature = der(3, &[&[0][..], &rcgen::SigningKey::sign(&key, &signed)?].concat());
+    let text = BASE64_STANDARD.encode(der(0x30, &[signed, ecdsa_with_sha256, signature].concat()));
+    let cert = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
+    Ok(Identity { cert, key: key.serialize_pem() })
+}
+
+#[test]
+fn the_parameters_of_libpq_take_effect() {
+    run(async {
+        let (server, directory) = (Postgres::start().await?, tempfile::tempdir()?);
+        let with = |query: &str| open(&format!("{}&{query}", server.url("t")));
+        let port = server.port().to_string();
+        let variables = [("PGHOST", "127.0.0.1"), ("PGPORT", &port), ("PGPASSWORD", PASSWORD)];
+        open_with("postgresql://headwater@/headwater?connect_timeout=10", &variables)?.probe().await?;
+        server.sql("CREATE SCHEMA other AUTHORIZATION headwater").await?;
+        with("options=-c%20search_path%3Dother")?.claim_cluster(7).await?;
+        ensure!(server.sql("SELECT key FROM other.t").await? == "cluster");
+        expect_failure(&with("channel_binding=require")?, &["channel binding", "TLS"]).await?;
+
+        server.enable_tls(&version_1_identity()?).await?;
+        with("sslmode=prefer")?.probe().await?;
+        with("sslmode=require")?.probe().await?;
+        expect_failure(&with("sslmode=verify-full")?, &["version 3"]).await?;
+
+        let authority = Authority::new("database")?;
+        server.enable_tls(&authority.issue()?).await?;
+        with("sslmode=require&channel_binding=require")?.probe().await?;
+
+        server.require_client_certificates(&authority.pem()).await?;
+        let client = authority.issue_with(&["client.example"], |params| {
+            params.distinguished_name.push(rcgen::DnType::CommonName, "headwater");
+        })?;
+        let (cert, key) = (directory.path().join("cert"), directory.path().join("key"));
+        fs::write(&cert, client.cert)?;
+        fs::write(&key, client.key)?;
+        expect_failure(&with("sslmode=require")?, &["client certificate", "sslcert"]).await?;
+        let url = format!("{}&sslcert={}&sslkey={}", server.url("t"), cert.display(), key.display());
+        Ok(open_with(&url, &[])?.probe().await?)
+    });
+}
+
+#[test]
+fn warnings_and_refused_background_work_are_reported() {
+    run(async {
+        let server = Postgres::start().await?;
+        let (store, large) = (open(&server.url("t"))?, [Path::from("data/large")]);
+        store.create_object(&large[0], vec![7; 16 << 20].into()).await?;
+        ensure!(store.condition().warnings.is_empty(), "{:?}", store.condition());
+        let expect = async |fragment: &str| {
+            eventually(fragment, || async {
+                let warnings = store.condition().warnings;
+                ensure!(warnings.iter().any(|it| it.contains(fragment)), "{warnings:?}");
+                Ok(())
+            })
+            .await
+        };
+        server.sql("ALTER DATABASE headwater OWNER TO admin; ALTER TABLE t OWNER TO admin").await?;
+        server.sql("GRANT SELECT, INSERT, UPDATE ON t TO headwater").await?;
+        ensure!(store.delete_objects(&large).await.is_err());
+        expect("failed to delete objects: permission denied").await?;
+        server.sql("GRANT DELETE ON t TO headwater").await?;
+        store.delete_objects(&large).await?;
+        expect("vacuum").await
+    });
+}
+
 #[test]
 fn nothing_is_written_while_commits_are_not_durable() {
     run(async {
@@ -245,6 +327,7 @@ fn nothing_is_written_while_commits_are_not_durable() {
         expect_failure(&store, &["not durable", "fsync"]).await?;
         let probed = open(&server.url("t"))?.probe().await;
         ensure!(matches!(probed, Err(StoreError::CannotFence(_))), "startup would retry: {probed:?}");
+        open(&format!("{}&allow_fsync_off=true", server.url("t")))?.probe().await?;
         server.set("fsync", "on").await?;
         server.sql("ALTER TABLE t SET UNLOGGED").await?;
         expect_failure(&store, &["not durable", "SET LOGGED"]).await?;

@@ -1,6 +1,6 @@
 //! Real processes under load, with their WALs in PostgreSQL.
 
-use super::common::{Lines, owned_by};
+use super::common::{Lines, epoch, owned_by};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
@@ -161,4 +161,60 @@ fn a_node_exits_if_its_database_goes_back_in_time() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_switchover_loses_nothing_and_ends_no_session() {
+    // The old primary stays up. It is made read-only, or its commits wait forever for the promoted standby.
+    for (is_read_only, lists_hosts) in [(true, false), (false, false), (false, true)] {
+        run(async {
+            let primary = Postgres::start().await?;
+            let (standby, proxy) = (primary.synchronous_standby().await?, primary.proxy().await?);
+            let url = match lists_hosts {
+                true => format!(
+                    "postgres://headwater@127.0.0.1:{},127.0.0.1:{}/headwater?target_session_attrs=read-write",
+                    standby.port(),
+                    primary.port()
+                ),
+                false => postgres::url_at(proxy.port(), "wal"),
+            };
+            let builder = cluster!().nodes(1).slow_eviction().each(primary.as_wal_store("wal"));
+            let cluster = builder.env(VARIABLE, &url).start().await?;
+            let (node, load) = (cluster.node(1), start_load(&cluster).await?);
+            let session = epoch(&cluster, 1, 1).await?;
+
+            if is_read_only {
+                primary.set("default_transaction_read_only", "on").await?;
+            }
+            standby.promote().await?;
+            proxy.retarget(standby.port());
+            load.progress(30).await?;
+            // The node checks for lost groups every second. That must not go to the old primary.
+            let stale = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'headwater' \
+                AND query_start > now() - interval '2 seconds'";
+            eventually("the old primary to be idle", || async {
+                ensure!(primary.sql(stale).await? == "0");
+                Ok(())
+            })
+            .await?;
+            ensure!(epoch(&cluster, 1, 1).await? == session, "{}", node.last_lines(10));
+            ensure!(node.log().contains("has failed over"), "{}", node.last_lines(10));
+            load.verify(&cluster).await
+        });
+    }
+}
+
+#[test]
+fn a_wrong_password_is_not_retried() {
+    run(async {
+        let database = Postgres::start().await?;
+        let builder = cluster!().nodes(1).each(database.as_wal_store("wal")).env("PGPASSWORD", "wrong");
+        let cluster = builder.prepare().await?;
+        let node = cluster.node(1);
+        node.spawn()?;
+        ensure!(node.wait_exit(WAIT_TIMEOUT).await? == Ended::Code(1));
+        let log = node.log();
+        ensure!(log.contains("password authentication failed") && !log.contains("retrying"), "{log}");
+        Ok(())
+    });
 }

@@ -94,7 +94,11 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         let remedy = "check the load and rate limits of the store, and the network path to it";
         warning("store_slow", format!("the store takes {} for a small request", roughly(latency)), remedy)
     });
-    [failing, full, slow].into_iter().flatten().collect()
+    let warned = (!store.warnings.is_empty()).then(|| {
+        let remedy = "correct the cause in the database; this clears 10 minutes after it last occurred";
+        warning("store_warning", format!("PostgreSQL: {}", store.warnings.join("; ")), remedy)
+    });
+    [failing, full, slow, warned].into_iter().flatten().collect()
 }
 
 fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {

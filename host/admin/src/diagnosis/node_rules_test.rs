@@ -52,7 +52,7 @@ fn store_conditions_are_reported_with_their_cause() {
     let slow = Some(Duration::from_secs(2));
     assert_eq!(finding("2.0 s", |it| it.store.slow = slow), "warning store_slow");
     assert_eq!(finding("quota", |it| it.store.full = Some("quota".into())), "error store_full");
-    let failing = StoreCondition { failing: Some("403".into()), full: None, slow };
+    let failing = StoreCondition { failing: Some("403".into()), slow, ..StoreCondition::default() };
     assert_eq!(finding("403", |it| it.store = failing), "error store_failing");
 }
 

@@ -44,7 +44,11 @@ pub async fn find_end(env: &Env, archive: &Archive, expected: u64) -> Result<Arc
     };
     for _ in 1..ATTEMPTS {
         match crate::store_probe::retry(env, look).await? {
-            ArchiveEnd::Early(_) => env.clock.sleep(RETRY_INTERVAL).await,
+            ArchiveEnd::Early(_) => {
+                // An old connection may lead to a former primary.
+                archive.store().reconnect();
+                env.clock.sleep(RETRY_INTERVAL).await;
+            }
             end => return Ok(end),
         }
     }

@@ -16,7 +16,7 @@ const PRIMARY_REMEDY: &str = "connect to the primary, with default_transaction_r
 const DIAGNOSES: &[(&[&str], Cause, &str)] = &[
     (
         &["28P01", "authentication failed", "password missing"],
-        Cause::Other,
+        Cause::LoginRejected,
         "check the user in the store URL, and set its password in PGPASSWORD or in the file that PGPASSFILE names",
     ),
     (
@@ -24,7 +24,11 @@ const DIAGNOSES: &[(&[&str], Cause, &str)] = &[
         Cause::MissingDatabase,
         "create the database, or correct its name in the store URL",
     ),
-    (&["28000"], Cause::Other, "check the user and sslmode in the store URL, and the server's pg_hba.conf"),
+    (
+        &["28000"],
+        Cause::LoginRejected,
+        "check the user, sslmode and sslcert in the store URL, and the server's pg_hba.conf",
+    ),
     (
         &["3F000"],
         Cause::Other,
@@ -44,6 +48,7 @@ const DIAGNOSES: &[(&[&str], Cause, &str)] = &[
     (&["25006"], Cause::Other, PRIMARY_REMEDY),
     (&["53100"], Cause::Full, "the database has no space left: delete or trim streams, or enlarge its disk"),
     (&["53300", "max_client_conn"], Cause::Other, "raise the connection limit, or connect through PgBouncer"),
+    (&["channel binding"], Cause::Other, "use TLS and a SCRAM password, or set channel_binding=prefer"),
     (&["does not support TLS"], Cause::Other, "turn on ssl in the server, or set sslmode=disable"),
     (
         &["not valid for name"],
@@ -66,8 +71,12 @@ pub(super) enum Error {
     Driver(#[from] tokio_postgres::Error),
     #[error("connection closed")]
     Closed,
-    #[error("the server is a standby")]
+    #[error("timed out connecting")]
+    ConnectTimeout,
+    #[error("the server is a standby or read-only")]
     Standby,
+    #[error("the server is a former primary, on an earlier timeline than one that this process has used")]
+    FormerPrimary,
     #[error("commits are not durable: {0}")]
     NotDurable(String),
     #[error("{0}")]
@@ -82,11 +91,26 @@ impl Error {
         }
     }
 
-    fn reason(&self) -> Reason {
+    pub(super) fn is_login_rejected(&self) -> bool {
+        self.reason().cause == Cause::LoginRejected
+    }
+
+    /// Orders the failures of several endpoints. That one is a standby or is down says least.
+    pub(super) fn relevance(&self) -> u8 {
+        match self {
+            Error::Standby => 0,
+            Error::Closed | Error::ConnectTimeout => 1,
+            Error::Driver(error) if error.code().is_none() && !self.is_login_rejected() => 1,
+            _ => 2,
+        }
+    }
+
+    pub(super) fn reason(&self) -> Reason {
         let (cause, remedy) = match self {
             Error::Driver(error) => return diagnose(error),
-            Error::Closed => (Cause::Other, Some(NETWORK_REMEDY)),
+            Error::Closed | Error::ConnectTimeout => (Cause::Other, Some(NETWORK_REMEDY)),
             Error::Standby => (Cause::Other, Some(PRIMARY_REMEDY)),
+            Error::FormerPrimary => (Cause::Other, Some("make the store URL lead to the promoted server")),
             Error::NotDurable(_) => (Cause::NotDurable, None),
             Error::Other(_) => (Cause::Other, None),
         };

@@ -1,6 +1,6 @@
 //! Finds the password for a new connection. A file is read each time, so that the password can be rotated.
 
-use super::settings::Settings;
+use super::settings::{Endpoint, Settings};
 use headwater_env::Disk;
 use std::path::PathBuf;
 
@@ -14,25 +14,35 @@ pub(super) enum Password {
 }
 
 /// Returns `None` if there is no password, which the server may accept. Blocks.
-pub(super) fn read(settings: &Settings, disk: &dyn Disk) -> Result<Option<String>, String> {
-    let host = if settings.host.starts_with('/') { "localhost" } else { &settings.host };
-    let port = settings.port.to_string();
-    let wanted = [host, &port, &settings.database, &settings.user];
+pub(super) fn read(
+    settings: &Settings,
+    endpoint: &Endpoint,
+    disk: &dyn Disk,
+) -> Result<Option<String>, String> {
+    let port = endpoint.port.to_string();
+    let wanted = [endpoint.host.as_str(), &port, &settings.database, &settings.user];
+    // A line for `localhost` also applies to a Unix socket.
+    let local = endpoint.is_socket().then_some(["localhost", wanted[1], wanted[2], wanted[3]]);
+    let find = |text: &str| find(text, wanted).or_else(|| find(text, local?));
     match &settings.password {
         Password::Given(password) => Ok(Some(password.clone())),
         Password::DefaultFile(file) => {
             let bytes = file.as_ref().and_then(|file| disk.read(file).ok()).unwrap_or_default();
-            Ok(find(&String::from_utf8_lossy(&bytes), wanted))
+            Ok(find(&decode(&bytes)))
         }
         Password::File(file) => {
             let name = file.display();
             let bytes =
                 disk.read(file).map_err(|error| format!("cannot read the password file {name}: {error}"))?;
-            let text = String::from_utf8_lossy(&bytes);
-            let found = find(&text, wanted).or_else(|| bare(&text));
+            let text = decode(&bytes);
+            let found = find(&text).or_else(|| bare(&text));
             found.map(Some).ok_or_else(|| format!("{name} has no line for {}:PASSWORD", wanted.join(":")))
         }
     }
+}
+
+fn decode(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()
 }
 
 /// The password of the first `host:port:database:user:password` line that matches.

@@ -1,31 +1,25 @@
 //! Opens connections on demand and runs one statement at a time on each.
 //!
-//! A connection is reused only after its statement has finished. The task that waits for a statement also
-//! drives the socket, which saves two wakeups per append.
+//! A connection is reused only after its statement has finished.
 
+use super::connection::{Connection, Parameters};
 use super::error::Error;
-use super::password;
+use super::primary::{self, Primary, STARTED, Server};
 use super::settings::Settings;
 use headwater_env::Env;
 use parking_lot::Mutex;
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{AsyncMessage, Client, Config, Row, Socket};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 
 const LANE_CONNECTIONS: usize = 4;
 /// How long an abandoned statement may run, from its start, before it is cancelled.
 const GRACE: Duration = Duration::from_secs(1);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The idle time before the first keepalive, and the time for which data may remain unacknowledged.
-const TCP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Bounds how long a process can stay with a server that its address no longer leads to.
+const MAX_AGE: Duration = Duration::from_secs(60);
 /// The driver's buffers never shrink, so a connection is closed after a larger transfer.
 const MAX_REUSED_BYTES: usize = 4 << 20;
 
@@ -40,25 +34,20 @@ pub(super) enum Lane {
     Other,
 }
 
-pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
-
-type Driver = tokio_postgres::Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>;
-
-struct Connection {
-    client: Client,
-    driver: Driver,
-    tls: MakeRustlsConnect,
+struct Pooled {
+    connection: Connection,
+    generation: u64,
+    expires: Duration,
 }
 
 /// The connections of one lane.
 struct Slots {
     free: Arc<Semaphore>,
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<Pooled>>,
 }
 
 pub(super) struct Pool {
-    pub settings: Arc<Settings>,
-    pub env: Env,
+    pub primary: Primary,
     lanes: [Arc<Slots>; 3],
 }
 
@@ -66,7 +55,7 @@ impl Pool {
     pub(super) fn new(settings: Settings, env: Env) -> Pool {
         let slots =
             |_| Arc::new(Slots { free: Arc::new(Semaphore::new(LANE_CONNECTIONS)), idle: Mutex::default() });
-        Pool { settings: Arc::new(settings), env, lanes: std::array::from_fn(slots) }
+        Pool { primary: Primary::new(settings, env), lanes: std::array::from_fn(slots) }
     }
 
     /// Runs and commits a statement whose parameters have about `sent` bytes.
@@ -77,139 +66,102 @@ impl Pool {
         parameters: Parameters<'_>,
         sent: usize,
     ) -> Result<Vec<Row>, Error> {
-        let slots = &self.lanes[lane as usize];
+        let (primary, slots) = (&self.primary, &self.lanes[lane as usize]);
         let permit = slots.free.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let connection = match slots.take_idle() {
-            Some(connection) => connection,
-            None => Box::pin(self.connect()).await?,
+        let now = || primary.env.clock.monotonic();
+        let pooled = match slots.take_idle(primary.generation(), now()) {
+            Some(pooled) => pooled,
+            None => {
+                let (connection, generation) = Box::pin(primary.connect()).await?;
+                Pooled { connection, generation, expires: now() + MAX_AGE }
+            }
         };
-        let deadline = self.env.clock.monotonic() + GRACE;
-        let mut lease = Lease { env: &self.env, slots, deadline, sent, busy: None };
-        let (Connection { client, driver, .. }, _) = lease.busy.insert((connection, permit));
-        let rows = drive(driver, client.query_typed(statement, parameters)).await;
+        let mut lease = Lease { primary, slots, deadline: now() + GRACE, sent, busy: None };
+        let (pooled, _) = lease.busy.insert((pooled, permit));
+        let rows = pooled.connection.query(statement, parameters).await;
         // After an error the connection is closed: it may lead to a server that is no longer the primary.
-        if let (Some((connection, _permit)), Ok(rows)) = (lease.busy.take(), &rows)
+        if let (Some((pooled, _permit)), Ok(rows)) = (lease.busy.take(), &rows)
             && sent + rows.iter().map(Row::raw_size_bytes).sum::<usize>() <= MAX_REUSED_BYTES
         {
-            slots.idle.lock().push(connection);
+            slots.idle.lock().push(pooled);
+        }
+        if rows.as_ref().is_err_and(|error| error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)) {
+            primary.reconnect();
         }
         rows
     }
 
-    /// Makes the next statements connect again.
-    pub(super) fn close_idle(&self) {
-        self.lanes.iter().for_each(|slots| slots.idle.lock().clear());
+    /// Warns if the server has refused background work, whose failure no client sees.
+    pub(super) fn report_refusal(&self, what: &str, error: &Error) {
+        // Shutdowns and failovers pass, and fail other requests too.
+        let is_lasting = |code: &SqlState| !["08", "25", "57P"].iter().any(|it| code.code().starts_with(it));
+        if error.code().is_some_and(is_lasting) {
+            self.primary.warnings.add(&format!("failed to {what}: {}", error.reason()));
+        }
     }
 
-    async fn connect(&self) -> Result<Connection, Error> {
-        let (settings, disk) = (self.settings.clone(), self.env.disk.clone());
-        let read_files = move || -> Result<_, String> {
-            Ok((password::read(&settings, &*disk)?, settings.tls.connector(&*disk)?))
-        };
-        let (password, tls) = self.env.blocking(read_files).await.map_err(Error::Other)?;
-        let (settings, mut config) = (&self.settings, Config::new());
-        config
-            .host(&settings.host)
-            .port(settings.port)
-            .user(&settings.user)
-            .dbname(&settings.database)
-            .application_name(&settings.application_name)
-            .ssl_mode(settings.tls.mode)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .keepalives_idle(TCP_TIMEOUT)
-            .keepalives_interval(CONNECT_TIMEOUT)
-            .tcp_user_timeout(TCP_TIMEOUT);
-        if let Some(password) = password {
-            config.password(password);
+    /// The server that runs statements now. Behind a pooler, that can change while a connection stays.
+    pub(super) async fn server(&self) -> Result<Server, Error> {
+        for _ in 0..2 {
+            let rows = self.query(Lane::Other, &format!("SELECT {STARTED}"), &[], 0).await?;
+            let started: i64 = primary::only(rows)?.try_get(0)?;
+            match self.primary.server().filter(|known| known.started == started) {
+                Some(server) => return Ok(server),
+                None => self.primary.reconnect(),
+            }
         }
-        let (client, driver) = config.connect(tls.clone()).await?;
-        Ok(Connection { client, driver, tls })
+        Err(Error::Other("statements reach more than one server; connect only to the primary".into()))
     }
 }
 
 impl Slots {
-    /// Skips connections that the server has closed in the meantime.
-    fn take_idle(&self) -> Option<Connection> {
+    /// Skips connections that are outdated, or that the server has closed in the meantime.
+    fn take_idle(&self, generation: u64, now: Duration) -> Option<Pooled> {
+        self.idle.lock().retain(|pooled| pooled.generation == generation && now < pooled.expires);
         loop {
-            let mut connection = self.idle.lock().pop()?;
-            if poll_failure(&mut connection.driver, &mut Context::from_waker(Waker::noop())).is_pending() {
-                return Some(connection);
+            let mut pooled = self.idle.lock().pop()?;
+            if pooled.connection.is_open() {
+                return Some(pooled);
             }
         }
     }
-}
-
-/// Exchanges messages with the server until something goes wrong.
-fn poll_failure(driver: &mut Driver, cx: &mut Context<'_>) -> Poll<Error> {
-    loop {
-        return Poll::Ready(match std::task::ready!(driver.poll_message(cx)) {
-            // After this warning, the server reports a successful commit.
-            Some(Ok(AsyncMessage::Notice(notice))) if notice.routine() == Some("SyncRepWaitForLSN") => {
-                Error::Other("the commit was not confirmed by the synchronous standbys".into())
-            }
-            Some(Ok(_)) => continue,
-            Some(Err(error)) => error.into(),
-            None => Error::Closed,
-        });
-    }
-}
-
-async fn drive<T>(
-    driver: &mut Driver,
-    request: impl Future<Output = Result<T, tokio_postgres::Error>>,
-) -> Result<T, Error> {
-    let mut request = pin!(request);
-    poll_fn(|cx| {
-        // The first poll queues the request for the driver.
-        if let Poll::Ready(result) = request.as_mut().poll(cx) {
-            return Poll::Ready(result.map_err(Error::from));
-        }
-        match (poll_failure(driver, cx), request.as_mut().poll(cx)) {
-            // The server may have said why it closes the connection.
-            (_, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
-            (Poll::Ready(error), _) => Poll::Ready(Err(error)),
-            (Poll::Pending, result) => result.map_err(Error::from),
-        }
-    })
-    .await
 }
 
 /// Cleans up if the caller stops waiting for its statement.
 struct Lease<'a> {
-    env: &'a Env,
+    primary: &'a Primary,
     slots: &'a Arc<Slots>,
     deadline: Duration,
     sent: usize,
-    busy: Option<(Connection, OwnedSemaphorePermit)>,
+    busy: Option<(Pooled, OwnedSemaphorePermit)>,
 }
 
 impl Drop for Lease<'_> {
     fn drop(&mut self) {
-        let (Some((mut connection, permit)), Ok(runtime)) = (self.busy.take(), Handle::try_current()) else {
+        let (Some((mut pooled, permit)), Ok(runtime)) = (self.busy.take(), Handle::try_current()) else {
             return;
         };
-        let (env, slots, sent) = (self.env.clone(), self.slots.clone(), self.sent);
+        let (env, slots, sent) = (self.primary.env.clone(), self.slots.clone(), self.sent);
         let grace = self.deadline.saturating_sub(env.clock.monotonic());
         if grace.is_zero() {
             // If the network dropped this connection silently, the retry must not try the others one by one.
             slots.idle.lock().clear();
+            // A former primary waits forever for the standby that has replaced it.
+            self.primary.rotate();
         }
+        let connect_timeout = self.primary.settings.connect_timeout;
         runtime.spawn(async move {
             // Read-ahead is abandoned all the time, and finishes quickly.
-            let finished =
-                env.timeout(grace, drive(&mut connection.driver, connection.client.check_connection()));
-            match finished.await {
-                Some(Ok(())) if sent <= MAX_REUSED_BYTES => slots.idle.lock().push(connection),
+            match env.timeout(grace, pooled.connection.finish()).await {
+                Some(Ok(())) if sent <= MAX_REUSED_BYTES => slots.idle.lock().push(pooled),
                 Some(_) => {}
                 None => {
                     drop(permit);
                     // A backend that waits for a lock or a standby does not notice that its socket has closed, so
                     // retries would use up the server's connections.
-                    let token = connection.client.cancel_token();
-                    env.timeout(CONNECT_TIMEOUT, token.cancel_query(connection.tls.clone())).await;
+                    env.timeout(connect_timeout, pooled.connection.cancel()).await;
                     // PgBouncer forwards the cancellation only while the client is connected.
-                    env.timeout(GRACE, drive(&mut connection.driver, connection.client.check_connection()))
-                        .await;
+                    env.timeout(GRACE, pooled.connection.finish()).await;
                 }
             }
         });

@@ -1,126 +1,203 @@
-//! Reads a `postgres://` URL and the `PG*` variables, by the conventions of libpq.
-//!
-//! A valid URL holds no secret, so it can be logged and shared with other nodes.
+//! Turns a `postgres://` URL and the `PG*` variables into settings, by the conventions of libpq.
 
 use super::password::Password;
 use super::tls::Tls;
-use crate::redact;
-use percent_encoding::percent_decode_str;
+use super::url::{self, FORM};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use url::{Host, Url};
+use std::time::Duration;
+use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, SslMode};
 
-const PARAMETERS: [&str; 8] =
-    ["table", "sslmode", "sslrootcert", "passfile", "application_name", "host", "port", "user"];
-const FORM: &str = "expected postgres://USER@HOST:PORT/DATABASE";
 const DEFAULT_PORT: u16 = 5432;
 /// PostgreSQL truncates longer names.
 const MAX_NAME_BYTES: usize = 63;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The idle time before the first keepalive, and the time for which data may remain unacknowledged.
+const TCP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Has no `Debug`, because it may hold the password.
 pub(super) struct Settings {
-    /// A name, an address, or the directory of a Unix socket.
-    pub host: String,
-    pub port: u16,
+    /// Never empty. Any of them may be the primary.
+    pub endpoints: Vec<Endpoint>,
     pub user: String,
     pub database: String,
     /// Quoted for SQL, with its schema if one was given.
     pub table: String,
-    pub application_name: String,
     pub password: Password,
     pub tls: Tls,
+    pub connect_timeout: Duration,
+    /// The operator has declared that the storage makes commits durable without `fsync`.
+    pub allows_fsync_off: bool,
+    /// What all endpoints have in common.
+    config: Config,
 }
 
-/// Whether `text` is a PostgreSQL URL, valid or not. It may follow `--flag=`.
-pub(crate) fn is_url(text: &str) -> bool {
-    let scheme = text.split_once("://").and_then(|(before, _)| before.rsplit('=').next()).unwrap_or_default();
-    ["postgres", "postgresql"].iter().any(|it| scheme.eq_ignore_ascii_case(it))
+pub(super) struct Endpoint {
+    /// A name, an address, or the directory of a Unix socket.
+    pub host: String,
+    /// Replaces the lookup of `host`.
+    address: Option<IpAddr>,
+    pub port: u16,
 }
 
-/// Fails if a URL has a password, or an unknown part that might be one.
-pub(crate) fn check_no_secrets(text: &str) -> Result<(), String> {
-    let query = text.split_once('?').map_or("", |(_, query)| query);
-    let names = query.split('&').filter(|pair| !pair.is_empty());
-    let mut names = names.map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
-    let has_password = redact::user_info(text).is_some_and(|range| text[range].contains(':'));
-    if has_password || text.to_ascii_lowercase().contains("password=") {
-        return Err(
-            "it must not hold a password; set PGPASSWORD, or PGPASSFILE to a file that holds it".into()
-        );
+impl Endpoint {
+    pub(super) fn is_socket(&self) -> bool {
+        self.host.starts_with('/')
     }
-    match names.find(|name| !PARAMETERS.contains(name)) {
-        Some(name) => Err(format!("unsupported parameter `{name}`; use {}", PARAMETERS.join(", "))),
-        None if text.contains('#') => Err("it must not have a fragment; write # as %23".into()),
-        None => Ok(()),
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+/// The parts of a URL, and the variables that stand in for missing ones.
+struct Source<'a> {
+    parts: BTreeMap<&'a str, String>,
+    variables: &'a BTreeMap<String, String>,
+}
+
+impl Source<'_> {
+    fn part(&self, part: &str) -> Option<&str> {
+        self.parts.get(part).map(String::as_str)
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        // Values that come from files often end with a line break.
+        Some(self.variables.get(name)?.trim_end_matches(['\r', '\n'])).filter(|value| !value.is_empty())
+    }
+
+    fn get(&self, part: &str, variable: &str) -> Option<&str> {
+        self.part(part).or_else(|| self.variable(variable))
+    }
+
+    fn require(&self, what: &str, part: &str, variable: &str) -> Result<&str, String> {
+        self.get(part, variable).ok_or_else(|| format!("missing {what}: {FORM}, or {variable}"))
+    }
+
+    /// In libpq, 0 selects a default.
+    fn number(&self, part: &str) -> Result<Option<u32>, String> {
+        let number = self.part(part).map(str::parse).transpose();
+        Ok(number.map_err(|_| format!("`{part}` must be a whole number"))?.filter(|number| *number > 0))
+    }
+
+    fn seconds(&self, part: &str, default: Duration) -> Result<Duration, String> {
+        Ok(self.number(part)?.map_or(default, |seconds| Duration::from_secs(seconds.into())))
+    }
+
+    fn endpoints(&self) -> Result<Vec<Endpoint>, String> {
+        let addresses = self.part("hostaddr").map(|list| Vec::from_iter(list.split(',')));
+        let hosts =
+            self.require("host", "host", "PGHOST").or_else(|error| self.part("hostaddr").ok_or(error))?;
+        let hosts = Vec::from_iter(hosts.split(','));
+        let ports = Vec::from_iter(self.get("port", "PGPORT").unwrap_or_default().split(','));
+        if ![1, hosts.len()].contains(&ports.len())
+            || addresses.as_ref().is_some_and(|it| it.len() != hosts.len())
+        {
+            return Err("give one port, or one for each host, and any hostaddr for each host".into());
+        }
+        let endpoint = |(n, host): (usize, &&str)| {
+            let port = match ports[n % ports.len()] {
+                "" => DEFAULT_PORT,
+                port => port.parse().map_err(|_| "the port (or PGPORT) must be a number up to 65535")?,
+            };
+            let address = addresses.as_ref().map(|it| it[n].parse()).transpose();
+            let address = address.map_err(|_| "`hostaddr` must be an IP address")?;
+            match host.trim() {
+                "" => Err(format!("the list of hosts has an empty entry: {FORM}")),
+                host => Ok(Endpoint { host: host.to_owned(), address, port }),
+            }
+        };
+        hosts.iter().enumerate().map(endpoint).collect()
+    }
+
+    fn config(&self) -> Result<Config, String> {
+        let mut config = Config::new();
+        let name = self.get("application_name", "PGAPPNAME").or(self.part("fallback_application_name"));
+        let user_timeout = self.number("tcp_user_timeout")?.map(|ms| Duration::from_millis(ms.into()));
+        config
+            .application_name(name.unwrap_or("headwater"))
+            .channel_binding(match self.get("channel_binding", "PGCHANNELBINDING") {
+                None | Some("prefer") => ChannelBinding::Prefer,
+                Some("require") => ChannelBinding::Require,
+                Some("disable") => ChannelBinding::Disable,
+                Some(_) => return Err("channel_binding must be disable, prefer or require".into()),
+            })
+            .keepalives(self.part("keepalives") != Some("0"))
+            .keepalives_idle(self.seconds("keepalives_idle", TCP_TIMEOUT)?)
+            .keepalives_interval(self.seconds("keepalives_interval", CONNECT_TIMEOUT)?)
+            .tcp_user_timeout(user_timeout.unwrap_or(TCP_TIMEOUT));
+        if let Some(count) = self.number("keepalives_count")? {
+            config.keepalives_retries(count);
+        }
+        // Releases ignored PGOPTIONS, and a `search_path` in it would select another table.
+        if let Some(options) = self.part("options") {
+            config.options(options);
+        }
+        Ok(config)
     }
 }
 
 impl Settings {
-    /// The URL takes precedence over the variables. It must have passed [`check_no_secrets`].
+    /// The URL takes precedence over the variables. It must have passed [`url::check_no_secrets`].
     pub(super) fn parse(url: &str, variables: &BTreeMap<String, String>) -> Result<Settings, String> {
-        let parts = parts(url)?;
-        // Values that come from files often end with a line break.
-        let variable = |name: &str| {
-            let value = variables.get(name)?.trim_end_matches(['\r', '\n']);
-            (!value.is_empty()).then(|| value.to_owned())
-        };
-        let get = |part: &str, name: &str| parts.get(part).cloned().or_else(|| variable(name));
-        let require = |part: &str, name: &str| {
-            get(part, name).ok_or_else(|| format!("missing {part}: {FORM}, or {name}"))
-        };
-        let host = require("host", "PGHOST")?;
-        if host.contains(',') {
-            return Err("only one host is supported; use a name that follows the primary".into());
-        }
-        let port = get("port", "PGPORT").map_or(Ok(DEFAULT_PORT), |port| port.parse());
-        let password = match (variable("PGPASSWORD"), get("passfile", "PGPASSFILE")) {
-            (Some(password), _) => Password::Given(password),
+        let source = Source { parts: url::parts(url)?, variables };
+        let (endpoints, config) = (source.endpoints()?, source.config()?);
+        let password = match (source.variable("PGPASSWORD"), source.get("passfile", "PGPASSFILE")) {
+            (Some(password), _) => Password::Given(password.to_owned()),
             (None, Some(file)) => Password::File(PathBuf::from(file)),
             (None, None) => {
-                Password::DefaultFile(variable("HOME").map(|home| Path::new(&home).join(".pgpass")))
+                Password::DefaultFile(source.variable("HOME").map(|home| Path::new(home).join(".pgpass")))
             }
         };
-        let tls = match host.starts_with('/') {
+        let mut tls = match endpoints.iter().all(Endpoint::is_socket) {
             true => Tls::new(Some("disable"), None),
-            false => Tls::new(get("sslmode", "PGSSLMODE").as_deref(), get("sslrootcert", "PGSSLROOTCERT")),
-        };
+            false => Tls::new(source.get("sslmode", "PGSSLMODE"), source.get("sslrootcert", "PGSSLROOTCERT")),
+        }?;
+        tls.binds_channel = config.get_channel_binding() == ChannelBinding::Require;
+        if let Some(cert) = source.get("sslcert", "PGSSLCERT").filter(|_| tls.mode != SslMode::Disable) {
+            tls.identity = Some((cert.into(), source.get("sslkey", "PGSSLKEY").unwrap_or(cert).into()));
+        }
+        let user =
+            source.require("user", "user", "PGUSER").or_else(|error| source.variable("USER").ok_or(error))?;
         Ok(Settings {
-            host,
-            port: port.map_err(|_| "the port (or PGPORT) must be a number up to 65535")?,
-            user: require("user", "PGUSER")?,
-            database: require("database", "PGDATABASE")?,
-            table: quote_table(parts.get("table").map_or("headwater", String::as_str))?,
-            application_name: get("application_name", "PGAPPNAME").unwrap_or_else(|| "headwater".into()),
+            endpoints,
+            user: user.to_owned(),
+            database: source.get("dbname", "PGDATABASE").unwrap_or(user).to_owned(),
+            table: quote_table(source.part("table").unwrap_or("headwater"))?,
             password,
-            tls: tls?,
+            tls,
+            connect_timeout: source.seconds("connect_timeout", CONNECT_TIMEOUT)?,
+            allows_fsync_off: match source.part("allow_fsync_off") {
+                None | Some("false") => false,
+                Some("true") => true,
+                Some(_) => return Err("`allow_fsync_off` must be true or false".into()),
+            },
+            config,
         })
+    }
+
+    /// The driver's settings for one endpoint, without the password.
+    pub(super) fn config(&self, endpoint: &Endpoint) -> Config {
+        let mut config = self.config.clone();
+        config.host(&endpoint.host).port(endpoint.port).user(&self.user).dbname(&self.database);
+        config.ssl_mode(if endpoint.is_socket() { SslMode::Disable } else { self.tls.mode });
+        if let Some(address) = endpoint.address {
+            config.hostaddr(address);
+        }
+        config
     }
 }
 
-/// The decoded parts and parameters that a URL has.
-fn parts(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let url = Url::parse(text).map_err(|error| format!("{error}: {FORM}"))?;
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let database = url.path().trim_matches('/');
-    if database.contains('/') {
-        return Err("the path must be only the database; to share one, add ?table=NAME".into());
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let endpoints = Vec::from_iter(self.endpoints.iter().map(Endpoint::to_string));
+        write!(f, "PostgreSQL database {} at {}", self.database, endpoints.join(","))
     }
-    let host = match url.host() {
-        Some(Host::Ipv6(address)) => address.to_string(),
-        _ => decode(url.host_str().unwrap_or_default()),
-    };
-    let port = url.port().map(|port| port.to_string()).unwrap_or_default();
-    let parts =
-        [("host", host), ("port", port), ("user", decode(url.username())), ("database", decode(database))];
-    let parts = parts.into_iter().filter(|(_, value)| !value.is_empty());
-    let mut parts: BTreeMap<_, _> = parts.map(|(name, value)| (name.to_owned(), value)).collect();
-    for pair in url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if value.is_empty() || parts.insert(name.to_owned(), decode(value)).is_some() {
-            return Err(format!("`{name}` must have exactly one value"));
-        }
-    }
-    Ok(parts)
 }
 
 fn quote_table(name: &str) -> Result<String, String> {
@@ -141,7 +218,7 @@ mod tests {
     use super::*;
 
     fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Settings, String> {
-        check_no_secrets(url)?;
+        url::check_no_secrets(url)?;
         Settings::parse(url, &variables.iter().map(|&(name, value)| (name.into(), value.into())).collect())
     }
 
@@ -149,13 +226,32 @@ mod tests {
     fn the_url_takes_precedence_over_variables() {
         let variables = [("PGHOST", "other"), ("PGPORT", "7\n"), ("PGUSER", "you"), ("PGDATABASE", "yours")];
         for (url, expected) in [
-            ("postgres://me@db:1/mine", r#"me db 1 mine "headwater""#),
-            ("postgresql://", r#"you other 7 yours "headwater""#),
-            ("postgres://me%40a@[::1]/my%20db/?table=a.b-c", r#"me@a ::1 7 my db "a"."b-c""#),
-            ("postgres:///mine?host=/run/a+b&user=me&port=2", r#"me /run/a+b 2 mine "headwater""#),
+            ("postgres://me@db:1/mine", r#"me mine at db:1 "headwater""#),
+            ("postgresql://", r#"you yours at other:7 "headwater""#),
+            ("postgresql://me@/mine", r#"me mine at other:7 "headwater""#),
+            ("postgres://me%40a@[::1]/my%20db/?table=a.b-c", r#"me@a my db at ::1:7 "a"."b-c""#),
+            ("postgres:///mine?host=/run/a+b&user=me&port=2", r#"me mine at /run/a+b:2 "headwater""#),
+            ("postgres://%2Frun%2Fdb/mine", r#"you mine at /run/db:7 "headwater""#),
+            ("postgres://a:1,[::1]:2,c?dbname=mine", r#"you mine at a:1,::1:2,c:5432 "headwater""#),
+            ("postgres://?host=a,b&port=3", r#"you yours at a:3,b:3 "headwater""#),
         ] {
-            let Settings { user, host, port, database, table, .. } = parse(url, &variables).unwrap();
-            assert_eq!(format!("{user} {host} {port} {database} {table}"), expected);
+            let settings = parse(url, &variables).unwrap();
+            let found = format!("{} {settings} {}", settings.user, settings.table);
+            assert_eq!(found.replace("PostgreSQL database ", ""), expected);
+        }
+    }
+
+    #[test]
+    fn the_strings_of_managed_services_are_accepted() {
+        for query in [
+            "sslmode=require&channel_binding=require&options=endpoint%3Dep-1",
+            "target_session_attrs=read-write&connect_timeout=10&load_balance_hosts=random",
+            "sslmode=verify-full&sslrootcert=system&sslcert=/a.crt&sslkey=/a.key&gssencmode=disable",
+            "ssl=true&pgbouncer=true&keepalives=1&keepalives_idle=30&keepalives_count=3&tcp_user_timeout=0",
+            "sslmode=allow&hostaddr=192.0.2.1&client_encoding=utf8&fallback_application_name=app",
+        ] {
+            let settings = parse(&format!("postgresql://me@db?{query}"), &[]);
+            assert_eq!(settings.map(|it| it.database).as_deref(), Ok("me"), "{query}");
         }
     }
 
@@ -167,8 +263,12 @@ mod tests {
             ("postgres://me@db/mine?table=a&password=hunter2", "PGPASSWORD"),
             ("postgres://me@db/mine?pwd=hunter2", "unsupported parameter `pwd`; use table, sslmode"),
             ("postgres://db/mine", "PGUSER"),
-            ("postgres://me@db", "missing database"),
-            ("postgres://me@a,b/mine", "only one host"),
+            ("postgres://me@/mine", "PGHOST"),
+            ("postgres://me@a,,b/mine", "empty entry"),
+            ("postgres://me@a,b,c/mine?port=1,2", "one for each host"),
+            ("postgres://me@db/mine?target_session_attrs=standby", "read-write or primary"),
+            ("postgres://me@db/mine?gssencmode=require", "disable or prefer"),
+            ("postgres://me@db/mine?connect_timeout=5s", "whole number"),
             ("postgres://me@db/mine/prefix", "?table=NAME"),
             ("postgres://me@db/mine?table=a&table=b", "exactly one value"),
             ("postgres://me@db/mine?table=", "exactly one value"),

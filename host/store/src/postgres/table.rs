@@ -1,7 +1,8 @@
 //! The table of a store, and the statements on it.
 
+use super::connection::Parameters;
 use super::error::Error;
-use super::pool::{Lane, Parameters, Pool};
+use super::pool::{Lane, Pool};
 use super::settings::Settings;
 use super::vacuum::Vacuum;
 use bytes::{Bytes, BytesMut};
@@ -30,7 +31,7 @@ const OPTIONS: &str = "toast_tuple_target = 8160, vacuum_truncate = false, toast
     autovacuum_vacuum_cost_delay = 0, toast.autovacuum_vacuum_cost_delay = 0";
 
 pub(super) struct Table {
-    pool: Arc<Pool>,
+    pub pool: Arc<Pool>,
     vacuum: Vacuum,
     /// Until the table has been seen, it counts as empty and a write creates it. Later its absence is an error,
     /// because a new table would lack the seals.
@@ -44,7 +45,7 @@ impl Table {
     }
 
     pub(super) fn settings(&self) -> &Settings {
-        &self.pool.settings
+        &self.pool.primary.settings
     }
 
     fn name(&self) -> &str {
@@ -83,14 +84,7 @@ impl Table {
             END $$"
         );
         self.pool.query(Lane::Other, &create, &[], 0).await?;
-        let risks_torn_pages = "SELECT 1 WHERE current_setting('full_page_writes') = 'off'";
-        if !self.query(Lane::Other, risks_torn_pages, &[]).await?.is_empty() {
-            // Not an error: ZFS and some managed services make it safe.
-            tracing::warn!(
-                "PostgreSQL runs with full_page_writes off, so a power failure can corrupt the store unless its \
-                 storage writes pages atomically"
-            );
-        }
+        self.was_seen.store(true, Relaxed);
         Ok(())
     }
 
@@ -105,10 +99,11 @@ impl Table {
             self.create().await?;
         }
         let (name, is_logged) = (self.name(), self.is_logged());
+        let has_fsync = if self.settings().allows_fsync_off { "true" } else { HAS_FSYNC };
         let action = if overwrite { "UPDATE SET contents = excluded.contents" } else { "NOTHING" };
         // The settings can change at any time, so each write checks them.
         let insert = format!(
-            "INSERT INTO {name} (key, contents) SELECT $1, $2 WHERE {SYNCHRONOUS} AND {HAS_FSYNC} AND {is_logged} \
+            "INSERT INTO {name} (key, contents) SELECT $1, $2 WHERE {SYNCHRONOUS} AND {has_fsync} AND {is_logged} \
              ON CONFLICT (key) DO {action} RETURNING true"
         );
         let key: &str = key.as_ref();
@@ -118,7 +113,8 @@ impl Table {
             return Ok(true);
         }
         let cause = format!(
-            "SELECT CASE WHEN NOT {HAS_FSYNC} THEN 'fsync is off; turn it on' \
+            "SELECT CASE WHEN NOT {has_fsync} THEN 'fsync is off; turn it on, or add allow_fsync_off=true to the \
+             store URL if the storage is durable without it' \
              WHEN NOT {is_logged} THEN 'the table is unlogged; run ALTER TABLE {name} SET LOGGED' END"
         );
         let rows = self.query(lane, &cause, &[]).await?;
@@ -149,7 +145,7 @@ impl Table {
         let Some(row) = rows.first() else { return Ok(None) };
         // A standby may not have the object yet, which would pass for the end of a WAL.
         if row.try_get::<_, bool>(0)? {
-            self.pool.close_idle();
+            self.pool.primary.reconnect();
             return Err(Error::Standby);
         }
         let Some(size) = row.try_get::<_, Option<i32>>(1)? else { return Ok(None) };
@@ -172,7 +168,8 @@ impl Table {
     pub(super) async fn delete(&self, keys: &[Path]) -> Result<(), Error> {
         let delete = format!("DELETE FROM {} WHERE key = ANY($1) RETURNING length(contents)", self.name());
         let keys: Vec<&str> = keys.iter().map(Path::as_ref).collect();
-        for row in self.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)]).await? {
+        let rows = self.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)]).await;
+        for row in rows.inspect_err(|error| self.pool.report_refusal("delete objects", error))? {
             self.vacuum.record_delete(row.try_get::<_, i32>(0)?.unsigned_abs().into());
         }
         Ok(())

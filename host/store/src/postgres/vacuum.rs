@@ -53,11 +53,11 @@ impl Vacuum {
 }
 
 async fn run(pool: Arc<Pool>, state: Arc<Mutex<State>>) {
-    let (env, vacuum) = (&pool.env, format!("VACUUM (SKIP_LOCKED) {}", pool.settings.table));
+    let (env, vacuum) = (&pool.primary.env, format!("VACUUM (SKIP_LOCKED) {}", pool.primary.settings.table));
     loop {
         let started = env.clock.monotonic();
         if let Some(Err(error)) = env.timeout(TIMEOUT, pool.query(Lane::Bulk, &vacuum, &[], 0)).await {
-            tracing::debug!(?error, "failed to vacuum the store; leaving it to autovacuum");
+            pool.report_refusal("vacuum the table", &error);
         }
         env.clock.sleep(env.clock.monotonic().saturating_sub(started) * PAUSE_FACTOR).await;
         if !state.lock().start() {
