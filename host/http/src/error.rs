@@ -37,6 +37,15 @@ pub(crate) fn hide_store_error(cause: &dyn Display, is_full: bool) -> &'static s
     if is_full { STORE_FULL } else { STORE_FAILED }
 }
 
+/// What a client learns of a peer's error, which quotes its internal address.
+pub(crate) fn hide_peer_error(error: &PeerError) -> &'static str {
+    tracing::debug!(%error, "request failed because of a peer");
+    match error {
+        PeerError::Broken { .. } => "no response to forwarded request; it may have taken effect",
+        _ => "stream owner is unreachable; retry later",
+    }
+}
+
 /// An error response.
 #[derive(Debug)]
 pub struct Problem {
@@ -349,16 +358,25 @@ impl From<BadName> for Problem {
 
 impl From<PeerError> for Problem {
     fn from(error: PeerError) -> Problem {
-        let second = Duration::from_secs(1);
+        let detail = hide_peer_error(&error);
         match error {
             PeerError::UnknownNode(_) | PeerError::NotSent { .. } | PeerError::Refused { .. } => {
-                Problem::unavailable(format!("stream owner is unreachable: {error}"), second)
+                Problem::unavailable(detail, RETRY_AFTER)
             }
-            PeerError::Broken { .. } => Problem::new(
-                StatusCode::BAD_GATEWAY,
-                "relay-broken",
-                format!("no response to forwarded request; it may have taken effect: {error}"),
-            ),
+            PeerError::Broken { .. } => Problem::new(StatusCode::BAD_GATEWAY, "relay-broken", detail),
         }
+    }
+}
+
+#[test]
+fn peer_addresses_are_not_shown_to_clients() {
+    let (peer, why) = (|| "10.1.2.3:4637".to_owned(), || "cannot connect to 10.1.2.3:4637".to_owned());
+    for (error, status) in [
+        (PeerError::NotSent { peer: peer(), why: why() }, 503),
+        (PeerError::Refused { peer: peer(), why: why() }, 503),
+        (PeerError::Broken { peer: peer(), why: why() }, 502),
+    ] {
+        let problem = Problem::from(error);
+        assert!(problem.status == status && !problem.detail.contains("10.1"), "{problem:?}");
     }
 }

@@ -125,6 +125,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn abandoned_responses_and_empty_chunks_do_not_close_a_connection() {
+        let world = World::new(7);
+        let (client, server, _stop) = connected(&world).await;
+        server.register(Service::Forward, |_, _| {
+            let chunks = [Bytes::new(), Bytes::from_static(&[0; 1_000])].into_iter().cycle().take(40);
+            let frames = futures_util::stream::iter(chunks.map(|chunk| Ok(hyper::body::Frame::data(chunk))));
+            Box::pin(async { Response::new(http_body_util::StreamBody::new(frames).boxed_unsync()) })
+        });
+        let to = Peer { member: 2, node: NodeId(2), epoch: 1, address: "n2:7000".to_owned() };
+        for _ in 0..8 {
+            let abandon = || async { client.send(to.clone(), Request::new(full(""))).await.map(drop) };
+            futures_util::future::try_join_all((0..200).map(|_| abandon())).await.unwrap();
+        }
+        assert_eq!(send(&client, Method::GET, "/a").await.unwrap().len(), 20_000);
+        assert_eq!(client.counters().connects, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_service_is_unavailable_until_it_has_a_handler() {
         let world = World::new(7);
         let (client, server, _stop) = connected(&world).await;

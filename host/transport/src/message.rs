@@ -4,6 +4,9 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
+use hyper::body::{Frame, SizeHint};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 /// An error of any kind, for bodies.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,6 +30,34 @@ pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
 pub(crate) const MAX_FRAME_BYTES: u32 = 256 << 10;
 /// Above the client header limit, to allow for headers added by forwarding.
 pub(crate) const MAX_HEADER_BYTES: u32 = 256 << 10;
+
+/// A body without its empty chunks. hyper sends each as a frame, and h2 closes a connection at the 101st.
+pub(crate) struct NonEmpty(pub Body);
+
+impl hyper::body::Body for NonEmpty {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        loop {
+            match ready!(Pin::new(&mut self.0).poll_frame(cx)) {
+                Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
+                next => return Poll::Ready(next),
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
 
 /// The HTTP method of node RPCs. The frontend never forwards it, so clients cannot send one.
 pub fn rpc_method() -> Method {

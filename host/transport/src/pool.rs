@@ -1,13 +1,13 @@
-//! Peer connection pool: one persistent HTTP/2 connection per address and lane. Snapshots and forwarded
-//! client requests use the bulk lane, so that they never delay votes or heartbeats.
+//! Peer connection pool: one persistent HTTP/2 connection per address and lane. Forwarded requests have
+//! their own lanes, so that nothing a client does affects Raft.
 
 use crate::auth::Auth;
 use crate::book::Peer;
 use crate::counters::Counters;
 use crate::error::PeerError;
 use crate::message::{
-    Body, CONNECTION_WINDOW, FORWARD_PREFIX, MAX_FRAME_BYTES, MAX_HEADER_BYTES, MAX_MESSAGE_BYTES,
-    REJECTED_HEADER, STREAM_WINDOW, full,
+    Body, CONNECTION_WINDOW, FORWARD_PREFIX, MAX_FRAME_BYTES, MAX_HEADER_BYTES, MAX_MESSAGE_BYTES, NonEmpty,
+    REJECTED_HEADER, RPC_METHOD, STREAM_WINDOW, full,
 };
 use bytes::Bytes;
 use headwater_env::{Env, count};
@@ -26,8 +26,12 @@ use std::time::Duration;
 pub enum Lane {
     /// Small requests that must be quick.
     Control,
-    /// Bodies of any size.
+    /// Snapshots and node RPCs.
     Bulk,
+    /// Forwarded reads. Clients that stop reading can use up the connection's flow control window.
+    Reads,
+    /// Other forwarded requests.
+    Forwarded,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,6 +40,9 @@ const CONNECT_TIMED_OUT: &str = "connection timed out";
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// A connection is discarded if a request fails after this long without any response.
 const STALE_AFTER: Duration = Duration::from_millis(1_500);
+
+/// A connection is replaced before it runs out of its 2^30 stream ids. Requests in flight finish on it.
+const MAX_REQUESTS: u32 = 1 << 29;
 
 /// Connections to other members.
 pub(crate) struct Pool {
@@ -47,7 +54,8 @@ pub(crate) struct Pool {
 
 #[derive(Default)]
 struct Slot {
-    open: tokio::sync::Mutex<Option<SendRequest<Body>>>,
+    /// The connection, and how many requests it has carried.
+    open: tokio::sync::Mutex<Option<(SendRequest<NonEmpty>, u32)>>,
     responded: Mutex<Duration>,
 }
 
@@ -120,7 +128,7 @@ impl Pool {
         })
     }
 
-    /// Sends a request on the bulk lane, streaming both bodies.
+    /// Sends a node RPC or a forwarded request, streaming both bodies.
     pub(crate) async fn send(
         &self,
         peer: Peer,
@@ -132,7 +140,12 @@ impl Pool {
         *request.uri_mut() = uri(&address, &format!("{FORWARD_PREFIX}{path}")).map_err(not_sent)?;
         *request.version_mut() = http::Version::HTTP_2;
         self.auth.sign(request.headers_mut(), Some(peer.member));
-        let slot = self.slot(&address, Lane::Bulk);
+        let lane = match request.method().as_str() {
+            RPC_METHOD => Lane::Bulk,
+            "GET" | "HEADWATER-FOLLOW" => Lane::Reads,
+            _ => Lane::Forwarded,
+        };
+        let slot = self.slot(&address, lane);
         match self.send_on(&slot, &address, request).await {
             Ok(response) if response.headers().contains_key(REJECTED_HEADER) => {
                 Err(PeerError::Refused { peer: address, why: response.status().to_string() })
@@ -164,7 +177,7 @@ impl Pool {
         let connection = connection.unwrap_or_else(|| Err(CONNECT_TIMED_OUT.to_owned()));
         let mut connection = connection.map_err(Failure::NotSent)?;
         connection.ready().await.map_err(|e| Failure::NotSent(e.to_string()))?;
-        match connection.try_send_request(request).await {
+        match connection.try_send_request(request.map(NonEmpty)).await {
             Ok(response) => {
                 *slot.responded.lock() = self.env.clock.monotonic();
                 Ok(response)
@@ -176,9 +189,13 @@ impl Pool {
         }
     }
 
-    async fn connection(&self, slot: &Slot, address: &str) -> Result<SendRequest<Body>, String> {
+    async fn connection(&self, slot: &Slot, address: &str) -> Result<SendRequest<NonEmpty>, String> {
         let mut open = slot.open.lock().await;
-        if let Some(connection) = open.as_ref().filter(|connection| !connection.is_closed()) {
+        if let Some((connection, requests)) = &mut *open
+            && !connection.is_closed()
+            && *requests < MAX_REQUESTS
+        {
+            *requests += 1;
             return Ok(connection.clone());
         }
         count(&self.counters.connects);
@@ -190,6 +207,8 @@ impl Pool {
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .max_frame_size(MAX_FRAME_BYTES)
                 .max_header_list_size(MAX_HEADER_BYTES)
+                // Each late frame of a cancelled response counts as an error, for the life of the connection.
+                .max_local_error_reset_streams(None)
                 .keep_alive_interval(KEEP_ALIVE)
                 .keep_alive_timeout(KEEP_ALIVE)
                 .handshake(TokioIo::new(stream))
@@ -203,7 +222,7 @@ impl Pool {
             }
         });
         *slot.responded.lock() = self.env.clock.monotonic();
-        *open = Some(sender.clone());
+        *open = Some((sender.clone(), 1));
         Ok(sender)
     }
 

@@ -3,7 +3,9 @@
 use crate::auth::{Auth, AuthError};
 use crate::counters::Counters;
 use crate::dispatch::Handlers;
-use crate::message::{Body, CONNECTION_WINDOW, MAX_FRAME_BYTES, MAX_HEADER_BYTES, STREAM_WINDOW, reject};
+use crate::message::{
+    Body, CONNECTION_WINDOW, MAX_FRAME_BYTES, MAX_HEADER_BYTES, NonEmpty, STREAM_WINDOW, reject,
+};
 use headwater_env::{Connection, Env, Listener, count};
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -20,9 +22,6 @@ use tokio::sync::watch;
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Effectively unlimited, because forwarded live reads are long-lived.
 const MAX_REQUESTS: u32 = 1 << 20;
-/// Limit on streams reset before they are accepted. A busy or paused node accumulates many, and the library's
-/// default of 20 would disconnect it.
-const MAX_PENDING_RESETS: usize = 4096;
 /// How often a repeated rejection is logged.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -74,10 +73,11 @@ impl Server {
             let (server, checked) = (self.clone(), self.auth.check(request.headers_mut()));
             authenticated.fetch_or(checked.is_ok(), Relaxed);
             async move {
-                Ok::<_, Infallible>(match checked {
+                let response = match checked {
                     Ok(sender) => server.handlers.dispatch(sender, request, &server.counters).await,
                     Err(error) => server.reject_unauthenticated(request.uri().path(), error),
-                })
+                };
+                Ok::<_, Infallible>(response.map(NonEmpty))
             }
         });
         let serving = http2::Builder::new(TokioExecutor::new())
@@ -87,7 +87,9 @@ impl Server {
             .max_frame_size(MAX_FRAME_BYTES)
             .max_header_list_size(MAX_HEADER_BYTES)
             .max_concurrent_streams(MAX_REQUESTS)
-            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+            // Clients cause both kinds of resets by giving up, which must not close the connection.
+            .max_pending_accept_reset_streams(MAX_REQUESTS as usize)
+            .max_local_error_reset_streams(None)
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
             .auto_date_header(false)

@@ -34,7 +34,7 @@ pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadRes
     encode(request.headers_mut(), &query);
     let response = shared.peers.forward(node, request).await;
     let response =
-        response.map_err(|error| ReadError::Unavailable(format!("stream owner is unreachable: {error}")))?;
+        response.map_err(|error| ReadError::Unavailable(crate::error::hide_peer_error(&error).to_owned()))?;
     let Some(result) = decode::<Result<Extent, ReadError>>(response.headers()) else {
         return Err(ReadError::Unavailable(format!("stream owner responded {}", response.status())));
     };
