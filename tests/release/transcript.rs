@@ -4,10 +4,11 @@ use crate::compare::differences;
 use crate::sandbox::{Sandbox, Server};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
+use headwater_metadata::version::V17;
 use headwater_node::http::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 /// The digest of the policy embedded in the releases. Later builds may embed a recompiled one.
@@ -30,15 +31,25 @@ struct Step {
     file: String,
     /// The step waits for background work.
     poll: bool,
+    /// Its streams were created by this build.
+    #[serde(skip)]
+    is_new: bool,
     expect: Value,
 }
 
-/// Converts recorded offsets to those of a new stream, which differ only in the separator.
-fn respell_offsets(value: &mut Value) {
+/// Keeps only the positions in offsets and entity tags. For a new stream, the rest differs between clusters.
+fn keep_positions(value: &mut Value) {
     match value {
-        Value::String(text) if offset::parse(text).is_ok() => *text = text.replace('_', "-"),
-        Value::Array(items) => items.iter_mut().for_each(respell_offsets),
-        Value::Object(fields) => fields.values_mut().for_each(respell_offsets),
+        Value::String(text) if text.len() == offset::TOKEN_LEN && offset::parse(text).is_ok() => {
+            text.truncate(16)
+        }
+        Value::Array(items) => items.iter_mut().for_each(keep_positions),
+        Value::Object(fields) => {
+            if let Some(Value::String(tag)) = fields.get_mut("etag") {
+                tag.drain(..tag.find(':').unwrap_or(0));
+            }
+            fields.values_mut().for_each(keep_positions);
+        }
         _ => {}
     }
 }
@@ -72,10 +83,16 @@ impl Replay<'_> {
         let steps = self.sandbox.release.jsonl::<Step>(name)?;
         let is_read = |step: &&Step| step.http.starts_with("GET ") || step.http.starts_with("HEAD ");
         let reads = steps.iter().take_while(is_read).count();
+        // The other transcripts begin with an empty cluster.
+        let has_recorded_streams = name.starts_with("wal-") || name.starts_with("backup");
+        let is_salted = self.server.is_some_and(|server| server.parts.metadata.view().version() >= V17);
+        let mut created = BTreeSet::new();
         for (line, mut step) in (1..).zip(steps).filter(|(line, _)| include(*line, reads)) {
-            // Only the `wal-*` transcripts use streams that were created at cluster version 14.
-            if !name.starts_with("wal-") {
-                respell_offsets(&mut step.expect);
+            let (method, path) = step.http.split_once(' ').unwrap_or_default();
+            created.extend((method == "PUT").then(|| path.to_owned()));
+            step.is_new = is_salted && (!has_recorded_streams || created.contains(path));
+            if step.is_new {
+                keep_positions(&mut step.expect);
             }
             let result = match step.poll {
                 true => eventually("the recorded state", || self.check(&step)).await,
@@ -102,8 +119,11 @@ impl Replay<'_> {
             None => self.command(step).await?,
         };
         let actual = actual.to_string().replace(&headwater_policy::builtin().0.to_string(), RELEASED_BUILTIN);
-        let actual = actual.replace(&self.root(), ROOT);
-        let differences = differences(&step.expect, &actual.parse()?, self.volatile);
+        let mut actual = actual.replace(&self.root(), ROOT).parse()?;
+        if step.is_new {
+            keep_positions(&mut actual);
+        }
+        let differences = differences(&step.expect, &actual, self.volatile);
         ensure!(differences.is_empty(), "{}", differences.join("; "));
         Ok(())
     }

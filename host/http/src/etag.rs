@@ -11,7 +11,7 @@ pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
         (false, true) => ":u",
         (false, false) => "",
     };
-    let text = format!("\"{}:{}:{}{tail}\"", lineage.id(), read.start, read.next);
+    let text = format!("\"{}:{}:{}{tail}\"", lineage.tag(), read.start, read.next);
     HeaderValue::try_from(text).expect("digits and colons are a header value")
 }
 

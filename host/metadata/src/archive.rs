@@ -28,7 +28,7 @@ impl Command {
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,
-            Pin(_) | PruneSessions { .. } | Advertise { .. } | Merge { .. } => false,
+            Pin(_) | PruneSessions { .. } | Advertise { .. } | Merge { .. } | SeeWalServer { .. } => false,
             _ => true,
         }
     }
@@ -56,6 +56,11 @@ impl State {
     /// All stream ids and offset lineages in this state are below this id.
     pub fn next_stream_id(&self) -> StreamId {
         self.next_stream
+    }
+
+    /// The salt of offsets. Before the cluster has one, it changes nothing.
+    pub fn offset_salt(&self) -> crate::salt::OffsetSalt {
+        self.salt.unwrap_or_default()
     }
 
     /// How far the archive may be pruned.

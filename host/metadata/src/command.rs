@@ -393,6 +393,14 @@ pub enum Command {
         /// `None` removes the prefix.
         defaults: Option<Defaults>,
     },
+    /// Records the database server on which a session has found its own WAL whole, or from which a successor has read
+    /// it.
+    SeeWalServer {
+        /// The proposer, or a session that it recovers.
+        session: Session,
+        /// The server.
+        server: crate::wal_server::WalServer,
+    },
 }
 
 impl Command {

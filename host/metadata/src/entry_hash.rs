@@ -210,6 +210,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if let Some(id) = state.first_v15_stream {
         fencing.add(hash("first v15 stream", &id));
     }
+    if let Some(salt) = state.salt {
+        fencing.add(hash("salt", &salt));
+    }
     if !is_default(&state.archive_floor) {
         fencing.add(hash("archive floor", &state.archive_floor));
     }

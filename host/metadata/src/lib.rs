@@ -13,6 +13,7 @@
 //! - `subscription/`: subscription types, commands, indexes and path matching
 //! - `access.rs`: access tokens and the keys of signed URLs
 //! - `defaults.rs`: the TTL and retention of new streams, by prefix
+//! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
 #[doc(hidden)]
 pub mod access;
@@ -42,6 +43,7 @@ mod records;
 mod removal;
 mod retention;
 mod runs;
+mod salt;
 pub mod snapshot;
 mod state;
 mod subscription;
@@ -52,6 +54,7 @@ mod tests;
 #[doc(hidden)]
 pub mod version;
 mod view;
+mod wal_server;
 mod wal_store;
 
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
@@ -77,4 +80,8 @@ pub use subscription::glob;
 pub use subscription::model::*;
 pub use view::{Assigned, Effective, View};
 #[doc(hidden)]
-pub use wal_store::{MAX_WAL_STORE_URL, WalStore};
+pub use {
+    salt::OffsetSalt,
+    wal_server::WalServer,
+    wal_store::{MAX_WAL_STORE_URL, WalStore},
+};

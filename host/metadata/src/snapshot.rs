@@ -17,9 +17,11 @@ use crate::model::*;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
+use crate::salt::OffsetSalt;
 use crate::state::State;
 use crate::subscription::model::{SigningKey, Subscription};
 use crate::version::{self, V14, V15};
+use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -91,6 +93,9 @@ pub fn encode(state: &State) -> Vec<u8> {
             revocations: state.revocations,
             url_keys: state.url_keys.map().clone().into_iter().collect(),
             wal_stores: state.wal_stores.map().clone().into_iter().collect(),
+            salt: state.salt,
+            wal_servers: state.wal_servers.map().clone().into_iter().collect(),
+            doubts: state.doubts.map().clone().into_iter().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -201,6 +206,9 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.revocations = image.added.revocations;
     state.url_keys = image.added.url_keys.into_iter().collect();
     state.wal_stores = image.added.wal_stores.into_iter().collect();
+    state.salt = image.added.salt;
+    state.wal_servers = image.added.wal_servers.into_iter().collect();
+    state.doubts = image.added.doubts.into_iter().collect();
     state
 }
 
@@ -269,6 +277,9 @@ extension! {
         20 => groups: Vec<(StreamId, Member)>,
         23 => defaults: Vec<(String, Defaults)>,
         24 => default_ttls: Vec<StreamId>,
+        25 => salt: Option<OffsetSalt>,
+        26 => wal_servers: Vec<(Session, WalServers)>,
+        27 => doubts: Vec<(StreamId, Doubt)>,
     }
 }
 

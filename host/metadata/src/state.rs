@@ -18,9 +18,11 @@ use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
+use crate::salt::OffsetSalt;
 use crate::subscription::follow::Following;
 use crate::subscription::model::{SigningKey, Subscription};
 use crate::version::V14;
+use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
 use imbl::{OrdMap, OrdSet};
 use std::ops::Range;
@@ -34,6 +36,7 @@ pub struct State {
     pub(crate) next_stream: StreamId,
     /// The value of `next_stream` when the cluster left version 14.
     pub(crate) first_v15_stream: Option<StreamId>,
+    pub(crate) salt: Option<OffsetSalt>,
     pub(crate) active: Active,
     pub(crate) deployment: Deployment,
     /// The node that may open each stream under the current constraints.
@@ -48,6 +51,8 @@ pub struct State {
     pub(crate) removed: Table<NodeId, Removal>,
     pub(crate) addresses: Table<NodeId, Addresses>,
     pub(crate) wal_stores: Table<Session, WalStore>,
+    pub(crate) wal_servers: Table<Session, WalServers>,
+    pub(crate) doubts: Table<StreamId, Doubt>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     pub(crate) unlinked: Table<ObjectKey, ()>,
@@ -147,6 +152,7 @@ impl State {
             version: V14,
             next_stream: StreamId(1),
             first_v15_stream: None,
+            salt: None,
             active: Active::default(),
             deployment: Deployment::default(),
             approvals: Table::new(),
@@ -160,6 +166,8 @@ impl State {
             removed: Table::new(),
             addresses: Table::new(),
             wal_stores: Table::new(),
+            wal_servers: Table::new(),
+            doubts: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             unlinked: Table::new(),
@@ -200,6 +208,8 @@ impl State {
         sums.add(self.removed.sums());
         sums.add(self.addresses.sums());
         sums.add(self.wal_stores.sums());
+        sums.add(self.wal_servers.sums());
+        sums.add(self.doubts.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());
@@ -349,6 +359,7 @@ impl State {
         self.derived.expiring(id, expires_at(&stream), None);
         self.retentions.remove(&id);
         self.default_ttls.remove(&id);
+        self.doubts.remove(&id);
         if let Some(fork) = stream.fork {
             self.derived.forks.remove(&(fork.source, id));
         }

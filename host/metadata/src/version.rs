@@ -12,8 +12,10 @@ pub const V14: u32 = 14;
 pub const V15: u32 = 15;
 /// Adds separate WAL stores, batched forwarding and shared live reads.
 pub const V16: u32 = 16;
+/// Adds offsets that differ between clusters, and notices a change of database under a WAL.
+pub const V17: u32 = 17;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V16;
+pub const LATEST: u32 = V17;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {
@@ -101,6 +103,7 @@ impl Command {
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,
             SetDefaults { .. } => V16,
+            SeeWalServer { .. } => V17,
         }
     }
 }

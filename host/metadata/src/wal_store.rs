@@ -1,8 +1,9 @@
 //! The location of a session's WAL, if that is not the shared store.
 
 use crate::digest::{EntryHash, Sums, hash};
-use crate::model::Session;
+use crate::model::{Session, StreamId};
 use crate::state::State;
+use crate::wal_server::WalServer;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a WAL store's URL.
@@ -28,6 +29,17 @@ impl State {
     /// Where a session's WAL is. `None` means the shared store. Known until the session is pruned.
     pub fn wal_store(&self, session: Session) -> Option<&WalStore> {
         self.wal_stores.get(&session)
+    }
+
+    /// The last database server on which a session found its whole WAL.
+    pub fn wal_server(&self, session: Session) -> Option<WalServer> {
+        self.wal_servers(session).writer
+    }
+
+    /// The streams that may have lost appends in a failover of the database at `since_ms` or later.
+    pub fn doubtful(&self, since_ms: u64) -> impl Iterator<Item = StreamId> {
+        let recent = self.doubts.map().iter().filter(move |(_, doubt)| doubt.since_ms >= since_ms);
+        recent.map(|(id, _)| *id).filter(|id| self.stream(*id).is_some_and(|stream| !stream.deleted))
     }
 
     /// All live and retired sessions that have a separate WAL store.

@@ -2,12 +2,12 @@
 //!
 //! A token is the position as 16 hex digits, a separator, and an 8-digit checksum that ties it to the stream.
 //! The fixed width makes tokens sort by position. The checksum rejects altered tokens and those of other or
-//! deleted streams. It guards against mistakes and is not a secret.
+//! deleted streams, and from cluster version 17 those of other clusters. It guards against mistakes and is not a secret.
 //!
 //! The shape is the version: another format must differ in length or separator, so that it is never misread.
 
 use crate::hex;
-use headwater_metadata::{Position, Stream, StreamId, View};
+use headwater_metadata::{OffsetSalt, Position, Stream, StreamId, View};
 use http::HeaderValue;
 use std::fmt;
 
@@ -146,6 +146,7 @@ pub struct Lineage {
     /// How many leading sources are this stream before a data loss.
     losses: usize,
     separator: Separator,
+    salt: OffsetSalt,
 }
 
 #[doc(hidden)]
@@ -163,12 +164,24 @@ impl Lineage {
             part = source;
         }
         let separator = if view.predates_v15(part.id) { Separator::Underscore } else { Separator::Hyphen };
-        Lineage { stream: stream.offsets, sources, losses: stream.losses.len(), separator }
+        Lineage {
+            stream: stream.offsets,
+            sources,
+            losses: stream.losses.len(),
+            separator,
+            salt: view.offset_salt(),
+        }
     }
 
     /// Identifies the lineage. Changes after each data loss.
     pub fn id(&self) -> StreamId {
         self.stream
+    }
+
+    /// Like [`Lineage::id`], but also differs between clusters.
+    #[doc(hidden)]
+    pub fn tag(&self) -> u64 {
+        self.salt.key(self.stream)
     }
 
     /// Whether the offset of `position` comes from a fork's source, and so is valid in its other forks too.
@@ -182,7 +195,7 @@ impl Lineage {
     }
 
     fn token_of(&self, issuer: StreamId, position: Position) -> Token {
-        Token { position, separator: self.separator, check: check(issuer, position) }
+        Token { position, separator: self.separator, check: check(self.salt.key(issuer), position) }
     }
 
     /// The stream that issued the offset of this position.
@@ -209,8 +222,8 @@ pub fn header(lineage: &Lineage, position: Position) -> HeaderValue {
     lineage.token(position).into()
 }
 
-fn check(stream: StreamId, position: Position) -> u32 {
-    let mixed = mix(mix(stream.0) ^ position.0);
+fn check(key: u64, position: Position) -> u32 {
+    let mixed = mix(mix(key) ^ position.0);
     u32::try_from(mixed >> 32).unwrap_or_default()
 }
 

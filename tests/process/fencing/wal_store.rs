@@ -218,3 +218,55 @@ fn a_wrong_password_is_not_retried() {
         Ok(())
     });
 }
+
+#[test]
+fn offsets_that_a_failover_has_lost_name_no_other_data() {
+    for is_lossy in [true, false] {
+        run(async {
+            let primary = Postgres::start().await?;
+            let (replica, proxy) = (primary.synchronous_standby().await?, primary.proxy().await?);
+            let builder = cluster!().arg("--evict-after", "3s").each(primary.as_wal_store("wal"));
+            let cluster = builder.env(VARIABLE, &postgres::url_at(proxy.port(), "wal")).start().await?;
+            let (node, owner, client) = (cluster.node(1), cluster.node(3), cluster.client());
+            let append = async |text: &'static str| {
+                let response = client.append(node.url("/s"), text).await?;
+                anyhow::Ok(response.next_offset().context("no offset")?.to_owned())
+            };
+            let read =
+                async |offset: &str| client.get(node.url(&format!("/s?offset={offset}"))).follow().await;
+            owned_by(&cluster, 3, "/s").await?;
+            let kept = append("kept;").await?;
+            eventually("the node to record its server", || async {
+                ensure!(owner.log().contains("recorded the server"), "not in the log");
+                Ok(())
+            })
+            .await?;
+            if is_lossy {
+                primary.set("synchronous_standby_names", "").await?;
+                replica.disconnect().await?;
+            }
+            let last = append("last;").await?;
+
+            owner.kill().await?;
+            primary.stop().await?;
+            replica.promote().await?;
+            proxy.retarget(replica.port());
+            wait_for_takeover(&cluster, owner).await?;
+            append("other data;").await?;
+            let (from_kept, from_last) = (read(&kept).await?.expect(200)?, read(&last).await?);
+            // A commit between the append and the kill also saves it.
+            if from_kept.text() == "last;other data;" {
+                ensure!(from_last.expect(200)?.text() == "other data;");
+            } else {
+                ensure!(is_lossy && from_kept.text() == "other data;", "{}", from_kept.describe());
+                ensure!(from_last.expect(410)?.header("headwater-earliest-offset") == Some(kept.as_str()));
+            }
+            let report = wait_for_problem(node, "appends_in_doubt").await?;
+            ensure!(report.contains("1 stream: /s"), "{report}");
+            node.command(&["stream", "/s", "--accept-loss"]).await?;
+            let report = String::from_utf8(node.try_command(&["doctor"]).await?.stdout)?;
+            ensure!(report.contains("node_unreachable") && !report.contains("appends_in_doubt"), "{report}");
+            Ok(())
+        });
+    }
+}

@@ -140,3 +140,23 @@ fn long_polls_ignore_last_event_id() {
         Ok(())
     });
 }
+
+#[test]
+fn offsets_and_entity_tags_of_another_cluster_are_rejected() {
+    run(async {
+        let start = || headwater_harness::cluster!().nodes(1).slow_eviction().start();
+        let (old, new) = tokio::try_join!(start(), start())?;
+        let (client, url) = (new.client(), new.url(1, "/chat"));
+        for (url, text) in [(old.url(1, "/chat"), "old"), (url.clone(), "new")] {
+            client.create(&url).await?;
+            client.append(&url, text).await?;
+        }
+        let read = client.get(old.url(1, "/chat")).send().await?.expect(200)?;
+        let (offset, etag) =
+            (read.next_offset().context("no offset")?, read.header("etag").context("no tag")?);
+        client.get(format!("{url}?offset={offset}")).send().await?.expect(400)?;
+        client.post(format!("{url}/__ds/trim?before={offset}")).send().await?.expect(400)?;
+        assert_eq!(client.get(&url).header("if-none-match", etag).send().await?.expect(200)?.text(), "new");
+        Ok(())
+    });
+}

@@ -14,6 +14,10 @@ use std::time::Duration;
 /// The skew that expiry and retention tolerate without correction.
 const MAX_SKEW_MS: i128 = 2_000;
 const MAX_LISTED_STREAMS: usize = 3;
+/// How long a possible loss in a database failover is reported.
+const DOUBT_MS: u64 = 24 * 3_600_000;
+/// No other command lists these streams.
+const MAX_LISTED_DOUBTS: usize = 100;
 
 /// The outcome of requesting a node's report.
 pub enum Response {
@@ -42,6 +46,7 @@ pub struct Evidence<'a> {
     pub leader: Option<NodeId>,
     pub durations: &'a Durations,
     pub responses: &'a BTreeMap<NodeId, Response>,
+    pub now_ms: u64,
 }
 
 impl Evidence<'_> {
@@ -235,12 +240,20 @@ fn clock_skew(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
 
 fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let view = evidence.view;
-    let damaged = list_streams(view, view.damaged()).map(|list| {
+    let damaged = list_streams(view, view.damaged(), MAX_LISTED_STREAMS).map(|list| {
         let remedy =
             "run `headwater verify`, then accept each loss with `headwater stream NAME --accept-loss`";
         error("streams_damaged", format!("records were lost, so appends are rejected for {list}"), remedy)
     });
-    let refused = list_streams(view, view.refused()).map(|list| {
+    let doubtful = Vec::from_iter(view.doubtful(evidence.now_ms.saturating_sub(DOUBT_MS)));
+    let doubtful = list_streams(view, doubtful.into_iter(), MAX_LISTED_DOUBTS).map(|list| {
+        let message =
+            format!("the database failed over while a node was down, which may have lost the last appends to {list}");
+        let remedy = "a synchronous standby loses nothing; otherwise have the writers resend. This clears after a day, \
+                      or with `headwater stream NAME --accept-loss`";
+        warning("appends_in_doubt", message, remedy)
+    });
+    let refused = list_streams(view, view.refused(), MAX_LISTED_STREAMS).map(|list| {
         let remedy = "see the reasons in `headwater rebalance --status`, then start, undrain or label a node";
         warning("streams_refused", format!("the policy permits no available node for {list}"), remedy)
     });
@@ -261,7 +274,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
         warning("upgrade_unfinalized", message, remedy)
     });
-    let findings = [damaged, no_candidate, refused, unfinalized].into_iter().flatten();
+    let findings = [damaged, doubtful, no_candidate, refused, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());
     recoveries.chain(findings.map(|finding| problem(None, finding))).collect()
@@ -287,10 +300,10 @@ fn stuck_recoveries(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProb
 }
 
 /// `5 streams: /a, /b, /c, ...`, or `None` if there are none.
-fn list_streams(view: &View, ids: impl ExactSizeIterator<Item = StreamId>) -> Option<String> {
+fn list_streams(view: &View, ids: impl ExactSizeIterator<Item = StreamId>, most: usize) -> Option<String> {
     let count = ids.len();
-    let names = ids.take(MAX_LISTED_STREAMS).filter_map(|id| Some(&*view.stream(id)?.name));
-    let names: Vec<&str> = names.chain((count > MAX_LISTED_STREAMS).then_some("...")).collect();
+    let names = ids.take(most).filter_map(|id| Some(&*view.stream(id)?.name));
+    let names: Vec<&str> = names.chain((count > most).then_some("...")).collect();
     (count > 0).then(|| format!("{}: {}", streams(count as u64), names.join(", ")))
 }
 

@@ -57,6 +57,7 @@ impl Case {
 
     fn problems(&self) -> Vec<ClusterProblem> {
         problems(&Evidence {
+            now_ms: 0,
             here: NodeId(2),
             view: &self.cluster.state.view(),
             is_current: self.is_current,

@@ -36,7 +36,7 @@ impl Revision {
         Revision {
             version: view.version(),
             activation: view.active_policy().index,
-            damaged_streams: view.damaged().len(),
+            damaged_streams: view.damaged().len() + view.doubtful(0).count(),
             has_candidate: view.has_candidate(),
             removed_nodes: view.nodes().filter(|node| view.is_removed(node.id)).count(),
         }
@@ -67,6 +67,7 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
     );
     let (view, responses) = (metadata.view(), BTreeMap::from_iter(responses));
     let problems = cluster_rules::problems(&Evidence {
+        now_ms: state.env.now_ms(),
         here: state.node,
         view: &view,
         is_current: matches!(barrier, Some(Ok(()))),

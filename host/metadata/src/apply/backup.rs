@@ -41,6 +41,7 @@ impl State {
         }
         self.retired = Table::new();
         self.wal_stores = Table::new();
+        self.wal_servers = Table::new();
         self.derived.unrecovered.clear();
         self.unlinked = Table::new();
         self.clear_pins();

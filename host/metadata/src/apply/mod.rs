@@ -271,6 +271,7 @@ impl Apply<'_> {
             PruneSessions { sessions } => self.prune_sessions(sessions),
             Advertise { addresses } => self.advertise(addresses),
             UseWalStore(store) => self.use_wal_store(store),
+            SeeWalServer { session, server } => self.see_wal_server(*session, *server),
             Access(command) => self.access(command),
             Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),

@@ -73,6 +73,8 @@ impl Apply<'_> {
         });
         if found.damaged {
             self.state.record_loss(found.run.stream);
+        } else {
+            self.doubt_lost_tail(session, found.run.stream);
         }
         Ok(())
     }

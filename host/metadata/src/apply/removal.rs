@@ -37,6 +37,7 @@ impl Apply<'_> {
             if self.state.retired(*session).is_some_and(|ended| self.state.is_prunable(ended)) {
                 self.state.retired.remove(session);
                 self.state.wal_stores.remove(session);
+                self.state.wal_servers.remove(session);
                 done = Done::Applied(Answer::Done);
             }
         }

@@ -49,6 +49,7 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
     let live = Some(Arc::new(live));
     state.put_node(Node { id: session.node, highest: session.epoch, live, slots, labels, draining });
     state.live.insert(session, Progress::default());
+    state.choose_salt();
     Ok(Done::Applied(Answer::Done))
 }
 

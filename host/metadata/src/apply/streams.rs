@@ -135,8 +135,10 @@ impl Apply<'_> {
 
     /// Clears the damaged flag at an operator's request.
     pub(super) fn accept_loss(&mut self, id: StreamId, epoch: StreamEpoch, now_ms: u64) -> CommandResult {
-        if !self.stream_at(id, epoch)?.damaged {
-            return Err(Rejection::NotDamaged);
+        let is_damaged = self.stream_at(id, epoch)?.damaged;
+        let was_doubted = self.state.doubts.remove(&id).is_some();
+        if !is_damaged {
+            return if was_doubted { Ok(Done::Applied(Answer::Done)) } else { Err(Rejection::NotDamaged) };
         }
         self.state.change_stream(id, |stream| {
             stream.damaged = false;

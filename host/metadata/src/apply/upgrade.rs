@@ -19,6 +19,7 @@ pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
         state.reindex_subscriptions(&before);
         state.first_v15_stream = Some(state.next_stream);
     }
+    state.choose_salt();
     Ok(Done::Applied(Answer::Done))
 }
 

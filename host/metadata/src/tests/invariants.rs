@@ -19,6 +19,8 @@ pub(crate) fn check(state: &State) {
     sums.add(state.removed.recomputed());
     sums.add(state.addresses.recomputed());
     sums.add(state.wal_stores.recomputed());
+    sums.add(state.wal_servers.recomputed());
+    sums.add(state.doubts.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
     sums.add(state.unlinked.recomputed());

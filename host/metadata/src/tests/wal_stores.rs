@@ -50,3 +50,34 @@ fn the_location_is_kept_until_the_session_is_pruned() {
     applied(cluster.propose(one, Command::PruneSessions { sessions: vec![old] }));
     assert_eq!(cluster.state.wal_store(old), None);
 }
+
+#[test]
+fn only_a_recovery_from_another_server_starts_a_new_lineage() {
+    let first = WalServer::new(1, Some(1));
+    for (writer, reader, branches, is_doubted) in [
+        (Some(first), first, false, false),
+        (Some(first), WalServer::new(2, Some(1)), true, false),
+        (Some(first), WalServer::new(2, Some(2)), true, true),
+        (None, first, true, false),
+    ] {
+        let (mut cluster, one, two) = two_nodes_at(version::V17);
+        let id = cluster.opened(two, "/a");
+        if let Some(server) = writer {
+            applied(cluster.propose(two, Command::SeeWalServer { session: two, server }));
+        }
+        let read = Command::SeeWalServer { session: two, server: reader };
+        assert_eq!(rejected(cluster.propose(one, read.clone())), Rejection::NotRetired(two));
+        applied(cluster.propose(one, Command::Evict { session: two, silent: false }));
+        cluster.propose(one, read);
+        applied(cluster.recover(one, two, vec![recovered(id, 1, Some(run(one, 0, 0, 5)))], true));
+
+        let stream = cluster.state.stream(id).unwrap().clone();
+        assert_eq!((stream.offsets != id, stream.damaged), (branches, false));
+        assert_eq!(stream.losses.first(), branches.then_some(&(Position(5), id)));
+        assert_eq!(cluster.state.doubtful(0).next(), is_doubted.then_some(id));
+        let accepted =
+            cluster.propose(one, Command::AcceptLoss { stream: id, epoch: stream.epoch, now_ms: 0 });
+        assert_eq!(matches!(accepted, Outcome::Applied(_)), is_doubted);
+        assert_eq!(cluster.state.doubtful(0).next(), None);
+    }
+}

@@ -266,8 +266,10 @@ impl StateMachine {
         }
         let puts = matches!(&*proposal.0, metadata::Entry::Batch(batch)
             if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
+        let next_id = self.state.next_stream_id();
         let outcomes = self.apply_entry(id.index, proposal.0.clone()).await?;
-        if proposal.0.is_observable(&outcomes) {
+        // A recovery can start offset lineages without its command showing that.
+        if proposal.0.is_observable(&outcomes) || self.state.next_stream_id() != next_id {
             self.published.record_observable(&self.state);
         }
         self.published.recent.record(&self.state);

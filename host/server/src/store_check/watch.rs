@@ -6,11 +6,13 @@
 
 use super::position::{self, ArchiveEnd};
 use crate::Components;
-use headwater_metadata::{WalFormat, WalSeq};
+use headwater_metadata::version::V17;
+use headwater_metadata::{Command, WalFormat, WalSeq};
 use headwater_node_archive::Archive;
 use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -23,7 +25,40 @@ pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
         biased;
         error = wal_loss(parts, streams) => error,
         error = archive_loss(parts) => error,
+        never = follow_server(parts, streams) => match never {},
     }
+}
+
+/// Keeps the metadata's record of the database server up to date, so that a successor notices a change.
+async fn follow_server(parts: &Components, streams: &Streams) -> Infallible {
+    while parts.stores.wal().is_database() {
+        if let Err(why) = record_server(parts, streams).await {
+            tracing::debug!(%why, "failed to record the server that holds the WAL");
+        }
+        parts.env.clock.sleep(WAL_INTERVAL).await;
+    }
+    pending().await
+}
+
+/// Records the current server once it has everything of the WAL that is not committed.
+async fn record_server(parts: &Components, streams: &Streams) -> anyhow::Result<()> {
+    let (store, session) = (parts.stores.wal(), streams.session());
+    if parts.metadata.view().version() < V17 {
+        return Ok(());
+    }
+    let is_new = |server: &_| parts.metadata.view().wal_server(session).as_ref() != Some(server);
+    let Some(server) = store.wal_server().await?.filter(is_new) else { return Ok(()) };
+    // Afterwards, every group that went to the former server is below `end`.
+    streams.wal().prove().await?;
+    let end = streams.wal().durable();
+    let uncommitted = || parts.metadata.view().progress(session).map_or(0, |it| it.trim.0)..end.0;
+    if store.has_groups(session, uncommitted).await? {
+        parts.metadata.under(session).propose(Command::SeeWalServer { session, server }).await?;
+        tracing::info!(%session, ?server, "recorded the server that holds the WAL");
+    } else {
+        streams.request_commit();
+    }
+    Ok(())
 }
 
 async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {

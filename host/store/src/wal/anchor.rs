@@ -5,9 +5,10 @@
 
 use super::{folder, format};
 use crate::header::Version;
-use crate::request::Created;
+use crate::request::{Created, request_timeout};
 use crate::{Store, StoreError, layout};
-use headwater_metadata::{Session, WalFormat, WalSeq};
+use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
+use std::ops::Range;
 
 #[doc(hidden)]
 impl Store {
@@ -29,6 +30,30 @@ impl Store {
     /// Whether an object WAL here keeps its anchor.
     pub fn keeps_anchors(&self) -> bool {
         self.is_separate() || self.is_database()
+    }
+
+    /// The server that a database runs on now. `None` for other stores.
+    pub async fn wal_server(&self) -> Result<Option<WalServer>, StoreError> {
+        let Some(database) = self.backend().database() else { return Ok(None) };
+        let identify = || async {
+            let server = self.env().timeout(request_timeout(0), Box::pin(database.server())).await;
+            let server = server.ok_or_else(|| self.timed_out(|| "request timed out".to_owned()))?;
+            server.map_err(|error| self.classify_foreground(error))
+        };
+        let server = self.retry(identify).await.map_err(|reason| reason.failed("identify its server"))?;
+        Ok(server.map(|it| WalServer::new(it.started, it.timeline.map(|(_, timeline)| timeline))))
+    }
+
+    /// Whether a listing of an object WAL has all groups in the range that `wanted` returns afterwards.
+    pub async fn has_groups(
+        &self,
+        session: Session,
+        wanted: impl FnOnce() -> Range<u64>,
+    ) -> Result<bool, StoreError> {
+        let listed = self.list(layout::wal_of(session)).await?;
+        let wanted = wanted();
+        let found = listed.iter().filter_map(layout::parse_wal).filter(|(_, seq)| wanted.contains(&seq.0));
+        Ok(found.count() == wanted.clone().count())
     }
 
     /// Looks for the last group before `end` in an object WAL.

@@ -21,6 +21,7 @@ use crate::write::checkpoint::DecodeError;
 use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_env::{add, count, fail_point};
+use headwater_metadata::version::V17;
 use headwater_metadata::{Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, WalFormat};
 use headwater_store::recover::{Replayed, delete_log, try_replay};
 use headwater_store::wal::reaches;
@@ -111,6 +112,11 @@ impl Inner {
         if matches!(fenced, FencedWal::Recovered) {
             return Ok(Recovery::default());
         }
+        if let FencedWal::Sealed(store, _) = &fenced
+            && view.open_count(retired) > 0
+        {
+            self.record_server(store, retired).await?;
+        }
         let unknown = replay.unknown;
         if unknown > 0 {
             add(&self.counters.unknown_records, unknown);
@@ -135,6 +141,22 @@ impl Inner {
         count(&self.counters.recoveries);
         tracing::info!(session = %retired, ?recovery, "recovered a session");
         Ok(recovery)
+    }
+
+    /// Makes the recovery start new offset lineages if the WAL was read from another server than it was written to.
+    async fn record_server(&self, store: &Store, session: Session) -> Result<(), RecoverError> {
+        let view = self.log.view();
+        let server = if view.version() >= V17 { store.wal_server().await? } else { None };
+        let written = view.wal_server(session);
+        if let Some(server) = server.filter(|server| Some(*server) != written) {
+            tracing::warn!(
+                %session, streams = view.open_count(session), ?written, ?server,
+                "the database was restarted or has failed over since the session last checked its WAL; if it lost \
+                 commits, the last appends to the session's streams are lost and their offsets get 410"
+            );
+            self.settle(Command::SeeWalServer { session, server }).await?;
+        }
+        Ok(())
     }
 
     fn is_recovered(&self, retired: Session) -> bool {

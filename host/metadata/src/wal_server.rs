@@ -1,0 +1,67 @@
+//! The database server that holds a session's WAL. See `docs/design/store-identity.md`.
+//!
+//! A server that has taken over from another may lack the end of a WAL, and nothing in the WAL shows that. So if a
+//! session is recovered from another server than it wrote to, its streams get a new offset lineage.
+
+use crate::digest::{EntryHash, Sums, hash};
+use crate::model::{Session, StreamId};
+use crate::state::State;
+use serde::{Deserialize, Serialize};
+
+/// One run of a database server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WalServer {
+    /// When it started, in Unix microseconds.
+    pub started: i64,
+    /// Its timeline, which a promotion changes. `None` if the server does not tell.
+    pub timeline: Option<u32>,
+}
+
+impl WalServer {
+    /// The server with this start time and timeline.
+    pub fn new(started: i64, timeline: Option<u32>) -> WalServer {
+        WalServer { started, timeline }
+    }
+}
+
+/// The servers on which a session's WAL was seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WalServers {
+    /// The last one on which the session found its whole WAL.
+    pub writer: Option<WalServer>,
+    /// A different one, from which a successor has read it.
+    pub reader: Option<WalServer>,
+}
+
+impl WalServers {
+    /// Whether the reader's server was promoted, and not just restarted.
+    pub(crate) fn has_failed_over(self) -> bool {
+        let timeline = |server: Option<WalServer>| server?.timeline;
+        timeline(self.writer).zip(timeline(self.reader)).is_some_and(|(writer, reader)| writer != reader)
+    }
+}
+
+/// A stream may have lost its last appends in a failover of the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubt {
+    pub since_ms: u64,
+}
+
+impl EntryHash<Session> for WalServers {
+    fn hash_entry(&self, session: &Session) -> Sums {
+        Sums::fencing(hash("wal servers", &(session, self)))
+    }
+}
+
+impl EntryHash<StreamId> for Doubt {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("doubt", &(stream, self)))
+    }
+}
+
+impl State {
+    pub(crate) fn wal_servers(&self, session: Session) -> WalServers {
+        self.wal_servers.get(&session).copied().unwrap_or_default()
+    }
+}
