@@ -98,18 +98,6 @@ impl Encoder {
         out
     }
 
-    /// Encodes a piece without the final `control` event.
-    #[doc(hidden)]
-    pub fn data(&mut self, piece: &[u8], closed: bool, cursor: u64) -> String {
-        let mut out = String::with_capacity(piece.len() + FRAMING_SIZE);
-        match self.encoding {
-            Encoding::Binary => self.binary(piece, &mut out),
-            Encoding::Text => self.text(piece, closed, &mut out),
-            Encoding::Json => self.json(piece, cursor, &mut out),
-        }
-        out
-    }
-
     fn binary(&mut self, piece: &[u8], out: &mut String) {
         if !piece.is_empty() {
             out.push_str("event: data\ndata:");
@@ -189,9 +177,36 @@ impl Encoder {
         out.push_str(&offset::encode(&self.lineage, self.sent));
         out.push_str("\n\n");
     }
+}
+
+#[doc(hidden)]
+impl Encoder {
+    /// How many bytes before its first piece the encoder needs to [`resume`](Encoder::resume).
+    pub fn lookback(&self, piece: &[u8]) -> u64 {
+        // It may complete a CRLF or a character.
+        let continues = self.encoding == Encoding::Text && matches!(piece.first(), Some(b'\n' | 0x80..=0xbf));
+        if continues { self.sent.0.min(3) } else { 0 }
+    }
+
+    /// Makes a new encoder continue like one that has encoded the bytes `before` its position.
+    pub fn resume(&mut self, before: &[u8]) {
+        self.cut = before[whole_characters(before)..].to_vec();
+        self.sent.0 -= self.cut.len() as u64;
+        self.returned = before.ends_with(b"\r");
+    }
+
+    /// Encodes a piece without the final `control` event.
+    pub fn data(&mut self, piece: &[u8], closed: bool, cursor: u64) -> String {
+        let mut out = String::with_capacity(piece.len() + FRAMING_SIZE);
+        match self.encoding {
+            Encoding::Binary => self.binary(piece, &mut out),
+            Encoding::Text => self.text(piece, closed, &mut out),
+            Encoding::Json => self.json(piece, cursor, &mut out),
+        }
+        out
+    }
 
     /// Appends a `control` event, unless a `data` event is incomplete.
-    #[doc(hidden)]
     pub fn control(&self, state: State, out: &mut String) {
         if self.begun > 0 {
             return;

@@ -152,3 +152,37 @@ fn headers_disable_proxy_buffering() {
         Ok(())
     });
 }
+
+#[test]
+fn a_reader_that_reconnects_gets_the_same_text() {
+    run(async {
+        let cluster =
+            headwater_harness::cluster!().slow_eviction().arg("--routing", "forward").start().await?;
+        create(&cluster, "/text", "text/plain").await?;
+        // The second append of each pair completes a line break or a character.
+        for (first, second, expected) in [
+            (&b"a\r"[..], &b"\nb"[..], "b"),
+            (b"c", b"\nd", "\nd"),
+            (b"\xf0\x9f\x98", b"\x80e", "\u{1f600}e"),
+        ] {
+            let request = cluster.client().post(cluster.url(1, "/text")).content_type("text/plain");
+            let appended = request.body(first).follow().await?.expect(204)?;
+            let path = format!("/text?live=sse&offset={}", appended.next_offset().unwrap_or_default());
+            // Readers that connect before and after that append, through the owner and through other nodes.
+            let mut waiting = Vec::new();
+            for node in cluster.nodes() {
+                let mut events = Events::open(&node.base(), &path).await?;
+                events.up_to_date().await?;
+                waiting.push(events);
+            }
+            append(&cluster, "/text", "text/plain", second).await?;
+            for node in cluster.nodes() {
+                waiting.push(Events::open(&node.base(), &path).await?);
+            }
+            for mut events in waiting {
+                assert_eq!(events.up_to_date().await?.data.concat(), expected);
+            }
+        }
+        Ok(())
+    });
+}

@@ -3,7 +3,8 @@
 use crate::access::{Credential, limit_wait};
 use crate::body::{Body, BoxError};
 use crate::counters::Gauge;
-use crate::fanout::{MAX_PIECE, Next, Reader};
+use crate::error::RETRY_AFTER;
+use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
 use crate::handlers::live;
 use crate::shared::Shared;
 use crate::target::Target;
@@ -13,7 +14,7 @@ use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, count};
 use headwater_metadata::Position;
 use headwater_node_protocol::sse::{Encoder, Encoding, State};
-use headwater_node_stream::{Read, StreamError};
+use headwater_node_stream::{Read, ReadFrom, StreamError};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub const EVENTS: u64 = 256 << 10;
 /// The state of one SSE response.
 pub struct Follower {
     encoder: Encoder,
+    /// Where the response begins, until it has encoded a byte.
+    start: Option<Position>,
     /// Where the read in flight ends, or the next one begins.
     position: Position,
     /// Whether that position is the tail.
@@ -67,6 +70,7 @@ impl Follower {
         reader.is_confirmed |= read.up_to_date;
         Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
+            start: Some(read.start),
             position: read.next,
             up_to_date: read.up_to_date,
             read: Some(read),
@@ -129,6 +133,7 @@ impl Follower {
             self.unsent = piece?;
         }
         let piece = self.unsent.split_to(self.unsent.len().min(MAX_PIECE));
+        self.look_back(&piece).await?;
         read.start.0 += piece.len() as u64;
         if read.start == read.next {
             self.over = read.eof;
@@ -136,6 +141,40 @@ impl Follower {
         }
         self.read = Some(read);
         Ok(self.encoder.piece(&piece, None, self.cursor))
+    }
+
+    /// Before the first bytes, gives the encoder the state of a reader that had stayed connected.
+    async fn look_back(&mut self, piece: &[u8]) -> Result<(), StreamError> {
+        let Some(start) = self.start.take_if(|_| !piece.is_empty()) else { return Ok(()) };
+        match self.encoder.lookback(piece) {
+            0 => Ok(()),
+            len => Box::pin(self.resume(Position(start.0 - len), start)).await,
+        }
+    }
+
+    async fn resume(&mut self, mut from: Position, start: Position) -> Result<(), StreamError> {
+        let mut before = Vec::new();
+        while from < start {
+            match self.reader.current(ReadFrom::At(from), start.0 - from.0, None).await {
+                Ok(mut read) if !read.is_empty() => {
+                    while from < start
+                        && let Some(bytes) = read.body.next().await.transpose()?
+                    {
+                        let len = bytes.len().min((start.0 - from.0) as usize);
+                        before.extend_from_slice(&bytes[..len]);
+                        from.0 += len as u64;
+                    }
+                }
+                Err(ReadError::Gone(earliest)) if earliest > from => (from, before) = (earliest, Vec::new()),
+                // The client reconnects.
+                _ => {
+                    let reason = "failed to read the bytes before the offset";
+                    return Err(StreamError::Unavailable { reason, retry_after: RETRY_AFTER });
+                }
+            }
+        }
+        self.encoder.resume(&before);
+        Ok(())
     }
 
     /// Waits for data. Keep-alive comments detect disconnected readers.
@@ -150,6 +189,7 @@ impl Follower {
         match next {
             Ok(Next::Append(append)) => {
                 (self.position, self.up_to_date) = (append.extent.next, true);
+                self.look_back(&append.bytes).await.ok()?;
                 Some(append.events(&mut self.encoder, self.cursor))
             }
             Ok(Next::Read(read)) if !is_news(&read) => Some(Bytes::from_static(b":\n\n")),
