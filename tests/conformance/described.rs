@@ -370,6 +370,9 @@ fn client_responses_are_documented_and_allow_cors() {
         let owner = cluster.node(placed_stream(&cluster, redirects, stream).await?);
         let mut coverage = Coverage::default();
         cover_owner(&mut coverage, owner).await?;
+        owner.command(&["defaults", "set", "/kept/", "--retain-age", "1d", "--retain-bytes", "1MiB"]).await?;
+        coverage.request(owner, 201, "PUT", "/kept/a", &[BYTES], "").await?;
+        coverage.request(owner, 200, "HEAD", "/kept/a", &[], "").await?;
         cover_subscriptions(&mut coverage, redirects).await?;
         cover_bodies(&mut coverage, owner, stream).await?;
         cover_forwarding(&mut coverage, forwards).await?;

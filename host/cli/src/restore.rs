@@ -88,7 +88,14 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     }
     let mut loss = restore.loss()?;
     let say = |line: &str| if args.json { note!("{line}") } else { out!("{line}") };
+    let wal_stores = restore.idle_wal_stores().await?;
     describe(&restore, node, &say);
+    for url in wal_stores {
+        say(&format!(
+            "Restoring seals the WAL store {}, and stops any node that still uses it.",
+            sanitize(&url)
+        ));
+    }
     if !args.older_copy && !restore.is_from_backup() && loss.causes.is_empty() {
         say(
             "If the cluster went on after this store was copied, add --older-copy so that no offset is reused.",

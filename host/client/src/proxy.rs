@@ -70,9 +70,8 @@ async fn open_tunnel(socket: &mut Box<dyn Connection>, proxy: &Intercept, target
     let credentials = proxy.basic_auth().and_then(|value| value.to_str().ok());
     let credentials =
         credentials.map(|value| format!("proxy-authorization: {value}\r\n")).unwrap_or_default();
-    socket
-        .write_all(format!("CONNECT {target} HTTP/1.1\r\nhost: {target}\r\n{credentials}\r\n").as_bytes())
-        .await?;
+    let headers = format!("host: {target}\r\nuser-agent: {}\r\n{credentials}", crate::transport::USER_AGENT);
+    socket.write_all(format!("CONNECT {target} HTTP/1.1\r\n{headers}\r\n").as_bytes()).await?;
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEAD {
         head.push(socket.read_u8().await?);

@@ -15,6 +15,9 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use std::error::Error as _;
 use std::time::Duration;
 
+/// Some firewalls reject requests without one.
+pub(crate) const USER_AGENT: &str = concat!("headwater/", env!("CARGO_PKG_VERSION"));
+
 /// Below the idle timeouts of nodes and common proxies. A write that is sent just as the server closes the
 /// connection could not be retried safely.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,6 +59,10 @@ impl Transport {
         if let Some(credentials) = proxy.as_ref().filter(|_| is_plain).and_then(|proxy| proxy.basic_auth()) {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, credentials.clone());
         }
+        request
+            .headers_mut()
+            .entry(header::USER_AGENT)
+            .or_insert(header::HeaderValue::from_static(USER_AGENT));
         // hyper omits a length of zero, which some load balancers reject with 411.
         if request.body().is_empty() && matches!(*request.method(), Method::POST | Method::PUT) {
             request.headers_mut().insert(header::CONTENT_LENGTH, 0.into());

@@ -19,7 +19,8 @@ store:
 # A faster store for the write-ahead log, such as PostgreSQL or S3 Express. See docs/stores.md.
 walStore:
   url: ""
-  # Like store.secretName. The nodes need it until all have moved to another WAL store.
+  # Like store.secretName, but only for WAL stores. If it has one AWS_* key, it must have all that they need. The
+  # nodes need it until all have moved to another WAL store.
   secretName: ""
 
 # For postgres:// URLs. Both files are read for each new connection, so rotating them needs no restart.

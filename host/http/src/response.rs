@@ -21,7 +21,8 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
     "stream-next-offset, stream-up-to-date, stream-closed, stream-cursor, stream-ttl, stream-expires-at, \
      stream-sse-data-encoding, producer-epoch, producer-seq, producer-expected-seq, producer-received-seq, \
      location, retry-after, etag, content-type, content-encoding, vary, x-request-id, headwater-owner, \
-     headwater-policy, headwater-earliest-offset, headwater-no-quorum, stream-offset",
+     headwater-policy, headwater-earliest-offset, headwater-no-quorum, stream-offset, headwater-retain-age, \
+     headwater-retain-bytes",
 );
 /// The subset that a successful append can have. The full list would be over half of the response.
 pub const EXPOSED_APPEND_HEADERS: HeaderValue = HeaderValue::from_static(

@@ -142,7 +142,7 @@ async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
                     return ReadIndexResponse::Rejected("the leader has changed".to_owned());
                 }
             };
-            let response = response.map_err(|e| e.to_string());
+            let response = response.map_err(crate::error::leader_failure);
             let read =
                 response.and_then(|bytes| wire::read_message::<Result<ReadIndexResponse, String>>(&bytes)?);
             read.unwrap_or_else(ReadIndexResponse::Rejected)

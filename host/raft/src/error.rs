@@ -2,7 +2,7 @@
 
 use headwater_metadata::snapshot::DecodeError as SnapshotError;
 use headwater_metadata::{NodeId, Rejection, RetiredBy};
-use headwater_node_transport::ClusterId;
+use headwater_node_transport::{ClusterId, PeerError};
 use std::io;
 use std::path::PathBuf;
 
@@ -218,7 +218,7 @@ pub enum ProposeError {
     #[error("metadata write timed out; the outcome is unknown")]
     Unknown,
     /// The session has ended. The outcome is unknown unless the local view has it.
-    #[error("the session has ended ({0:?})")]
+    #[error("the node {} during the request; retry it", describe_end(*.0))]
     SessionEnded(RetiredBy),
     /// The command is too large for a log entry.
     #[error("command of {size} bytes exceeds the log entry limit of {limit} bytes")]
@@ -266,4 +266,21 @@ pub enum Fatal {
     /// session.
     #[error("another process is using this session: {0}")]
     Cloned(String),
+}
+
+fn describe_end(why: RetiredBy) -> &'static str {
+    match why {
+        RetiredBy::Silent => "was evicted for missed heartbeats",
+        RetiredBy::Replaced => "was replaced by a later process",
+        RetiredBy::Evicted => "was evicted or shut down",
+    }
+}
+
+/// Why a request to the leader failed. Clients see this, so it must not quote an internal address.
+pub(crate) fn leader_failure(error: PeerError) -> String {
+    tracing::debug!(%error, "request to the leader failed");
+    match error {
+        PeerError::Refused { why, .. } => format!("the leader rejected the request: {why}"),
+        _ => "the leader is unreachable".to_owned(),
+    }
 }

@@ -43,6 +43,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// How often a node that cannot join logs why.
+const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long shutdown waits for the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -222,7 +225,7 @@ impl Metadata {
         }
         let last_error = Mutex::new("no peer responded".to_owned());
         let joining = async {
-            let mut rounds = 0;
+            let (mut rounds, mut next_warning) = (0, core.env.clock.monotonic() + JOIN_WARNING_INTERVAL);
             loop {
                 rounds += 1;
                 let round = hello::round(core, &BTreeSet::new(), rounds).await;
@@ -248,6 +251,10 @@ impl Metadata {
                 let timeout = if round.member { Duration::from_secs(5) } else { Duration::from_millis(300) };
                 if core.env.timeout(timeout, arrived).await.is_some() {
                     return Ok(());
+                }
+                if core.env.clock.monotonic() >= next_warning {
+                    next_warning = core.env.clock.monotonic() + JOIN_WARNING_INTERVAL;
+                    tracing::warn!("cannot join the cluster yet: {}", last_error.lock());
                 }
             }
         };

@@ -15,6 +15,7 @@ use headwater_node_archive::{Archive, ArchiveError};
 use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
 use headwater_store::internal::Stores;
 use headwater_store::{Generation, Store, StoreError};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use wals::Wals;
@@ -22,6 +23,8 @@ use wals::Wals;
 /// How long running nodes get to elect a leader before they count as having no quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a WAL must not grow to count as idle.
+const WAL_OBSERVATION: Duration = Duration::from_secs(2);
 
 /// The first node of the restored cluster.
 #[derive(Clone)]
@@ -100,6 +103,23 @@ impl Restore {
     /// damaged.
     pub fn missing_wals(&self) -> &[Damage] {
         &self.wals.missing
+    }
+
+    /// The URLs of the WAL stores that the restore will take over. Fails if a node is still writing to one: its
+    /// cluster may be the original of which this store is a copy.
+    pub async fn idle_wal_stores(&self) -> Result<BTreeSet<String>> {
+        let before = self.wals.separate_ends(&self.state).await?;
+        if !before.is_empty() {
+            self.env.clock.sleep(WAL_OBSERVATION).await;
+        }
+        let after = self.wals.separate_ends(&self.state).await?;
+        if let Some((url, _)) = after.iter().find(|end| !before.contains(end)) {
+            bail!(
+                "a node is still writing to the WAL store {url}, which a restore would seal. Nothing was changed. \
+                 If --store is a copy, pass --older-copy; otherwise stop that node first"
+            );
+        }
+        Ok(after.into_iter().map(|(url, _)| url).collect())
     }
 
     /// The state found in the store. Surviving nodes can still add to it until they are fenced.

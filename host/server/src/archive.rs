@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node looks for a quorum before it suggests a restore.
+/// How long a node looks for another before it suggests a restore.
 const HINT_DELAY: Duration = Duration::from_secs(5);
 
 /// The last entry that the store knows to be committed. Fails if a restore has replaced the cluster, or if the
@@ -51,15 +51,15 @@ pub async fn flush(parts: &Components) {
     }
 }
 
-/// Runs a startup step that needs other nodes, and names `headwater restore` if it takes long.
+/// Waits for the address of another node, and names `headwater restore` if it takes long.
 pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T {
     let mut step = Box::pin(step);
     if let Some(done) = env.timeout(HINT_DELAY, &mut step).await {
         return done;
     }
     tracing::warn!(
-        "the store holds a cluster, but this node has not reached a quorum of its peers yet. Start the other \
-         nodes. If a majority of the voters' data directories is lost, run `headwater restore`"
+        "the store holds a cluster, but lists no other node of it. Pass --join, or start this node with its \
+         original data directory. If it was the only node and that is lost, run `headwater restore`"
     );
     step.await
 }

@@ -281,10 +281,7 @@ async fn catch_up(parts: &Components) {
     let mut logged = false;
     while let Err(why) = parts.metadata.barrier().await {
         if !std::mem::replace(&mut logged, true) {
-            tracing::warn!(%why,
-                "cannot register yet: waiting for the metadata log. If a majority of the voters' data \
-                 directories is lost, run `headwater restore`"
-            );
+            tracing::warn!(%why, "cannot register yet: waiting for the metadata log; see `headwater doctor`");
         }
         parts.env.clock.sleep(RETRY_INTERVAL / 2).await;
     }

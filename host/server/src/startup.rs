@@ -257,18 +257,15 @@ impl Startup {
         let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
         let mut raft = settings.raft(storage.peers.clone())?;
         raft.reached = storage.reached;
-        // Other directories may take long for another reason: they replay their log.
-        let may_join = !bootstrapped && !dir.has_snapshot();
-        let starting = Metadata::open(
+        let metadata = Metadata::open(
             dir,
             raft,
             transport.clone(),
             peer_env.clone(),
             policies.clone(),
             callbacks.clone(),
-        );
-        let metadata =
-            if may_join { archive::with_restore_hint(env, starting).await } else { starting.await }?;
+        )
+        .await?;
         let peer_address = settings.advertise_peer_for(metadata.listening())?;
         let compiled = callbacks.compiled.clone();
         let follow = policy_sync::follow(

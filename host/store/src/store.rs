@@ -166,9 +166,7 @@ impl Store {
     /// `AWS_*`, `AZURE_*` or `GOOGLE_*`), or `postgres://user@host/database` (password from `PGPASSWORD` or
     /// `PGPASSFILE`).
     pub fn open(url: &str, env: Env) -> Result<Store, StoreError> {
-        let text =
-            |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-        Store::open_with(url, env, std::env::vars_os().filter_map(text))
+        Store::open_with(url, env, variables())
     }
 
     /// Like [`Store::open`], with explicit settings instead of environment variables.
@@ -608,6 +606,13 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Store({})", self.inner.objects)
     }
+}
+
+/// The environment variables of this process.
+pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
+    let text =
+        |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
+    std::env::vars_os().filter_map(text)
 }
 
 pub(crate) fn parse_cluster(path: &Path, text: &Bytes) -> Result<u128, StoreError> {

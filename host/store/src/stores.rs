@@ -8,12 +8,15 @@ use crate::store::parse_cluster;
 use crate::{Store, StoreError, layout};
 use headwater_env::BoxFuture;
 use headwater_metadata::WalStore;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
 /// A store that was switched off may not respond at all.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const WAL_PREFIX: &str = "HEADWATER_WAL_";
 
 /// Opens a WAL store by its URL.
 pub type StoreOpener = Arc<dyn Fn(&str) -> Result<Store, StoreError> + Send + Sync>;
@@ -31,6 +34,21 @@ impl From<Store> for Stores {
     fn from(main: Store) -> Stores {
         Stores { main, separate: None, opener: None }
     }
+}
+
+/// The variables of a WAL store. `HEADWATER_WAL_NAME` replaces `NAME`. One for a bucket replaces all of its
+/// provider's, so that the main store's endpoint or session token cannot mix with the WAL store's keys.
+fn wal_variables(all: impl Iterator<Item = (String, String)>) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::from_iter(all);
+    let own = variables.iter().filter_map(|(name, value)| Some((name.strip_prefix(WAL_PREFIX)?, value)));
+    let own = Vec::from_iter(own.map(|(name, value)| (name.to_owned(), value.clone())));
+    for provider in ["AWS_", "AZURE_", "GOOGLE_"] {
+        if own.iter().any(|(name, _)| name.starts_with(provider)) {
+            variables.retain(|name, _| !name.to_ascii_uppercase().starts_with(provider));
+        }
+    }
+    variables.extend(own);
+    variables
 }
 
 fn invalid(url: &str, reason: impl Into<String>) -> StoreError {
@@ -62,7 +80,7 @@ impl Stores {
     pub fn open_wal_store(&self, url: &str) -> Result<Store, StoreError> {
         let store = match &self.opener {
             Some(open) => open(url)?,
-            None => Store::open(url, self.main.env().clone())?,
+            None => Store::open_with(url, self.main.env().clone(), wal_variables(crate::store::variables()))?,
         };
         Ok(store.with_memory(self.main.memory()).for_wals_only())
     }

@@ -3,7 +3,6 @@ use crate::Kind;
 use headwater_env::sim::World;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 
 /// Stores that come into being when their URL is first opened.
 type Network = Arc<Mutex<BTreeMap<String, Arc<InMemory>>>>;
@@ -64,4 +63,20 @@ async fn a_location_resolves_only_to_the_store_with_its_id() {
     assert!(id_at(&store, Some(&location)).await.unwrap_err().contains("another store"));
     let redirected = store.with_wal_store("s3://moved").await.unwrap();
     assert_eq!(id_at(&redirected, Some(&location)).await, Ok(location.id));
+}
+
+#[test]
+fn a_wal_store_can_have_its_own_variables() {
+    let select = |all: &str| {
+        let pairs = all.split(' ').filter_map(|pair| pair.split_once('='));
+        let selected = wal_variables(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let selected = selected.iter().filter(|(name, _)| !name.starts_with(WAL_PREFIX));
+        Vec::from_iter(selected.map(|(name, value)| format!("{name}={value}"))).join(" ")
+    };
+    let main = "AWS_ENDPOINT=main AWS_REGION=main PGPASSFILE=main PGSSLMODE=main";
+    assert_eq!(select(&format!("{main} HEADWATER_WAL_STORE=url")), format!("{main} STORE=url"));
+    assert_eq!(
+        select(&format!("{main} HEADWATER_WAL_AWS_REGION=wal HEADWATER_WAL_PGPASSFILE=wal")),
+        "AWS_REGION=wal PGPASSFILE=wal PGSSLMODE=main"
+    );
 }

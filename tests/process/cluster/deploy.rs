@@ -232,14 +232,18 @@ fn the_helm_chart_mounts_the_password_and_ca_of_a_wal_store() {
         let directory = tempfile::tempdir()?;
         let values = [
             "walStore.url=postgres://me@db:5433/mine?table=wal,walStore.secretName=variables",
-            "postgres.passwordSecretName=login,postgres.caSecretName=authority",
+            "postgres.passwordSecretName=login,postgres.caSecretName=authority,store.secretName=bucket",
         ];
         let objects = parse_yaml(&helm(directory.path(), &["template", "prod"], &values).await?).await?;
         let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
         let pod = &set["spec"]["template"]["spec"];
         let container = &pod["containers"][0];
         ensure!(items(&container["args"]).any(|it| it == "--wal-store=postgres://me@db:5433/mine?table=wal"));
-        ensure!(container["envFrom"] == json!([{ "secretRef": { "name": "variables" } }]), "{container}");
+        let wal_store = json!({ "secretRef": { "name": "variables" }, "prefix": "HEADWATER_WAL_" });
+        ensure!(
+            container["envFrom"] == json!([{ "secretRef": { "name": "bucket" } }, wal_store]),
+            "{container}"
+        );
         for (variable, secret) in [("PGPASSFILE", "login"), ("PGSSLROOTCERT", "authority")] {
             let volume =
                 items(&pod["volumes"]).find(|it| it["secret"]["secretName"] == secret).context(secret)?;

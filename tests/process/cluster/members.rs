@@ -237,3 +237,21 @@ fn an_internal_raft_error_hangs_no_request() {
         Ok(())
     });
 }
+
+#[test]
+fn a_node_names_its_unreachable_peer_address() {
+    run(async {
+        let mut cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let (node, closed) =
+            (cluster.add(2).await?, format!("127.0.0.1:{}", headwater_harness::ports::reserve()));
+        node.configure(|settings| settings.advertise_peer = Some(closed.clone()));
+        node.spawn()?;
+        eventually("the address in the log", || async {
+            ensure!(node.log().contains(&format!("receives nothing at {closed}")), "{}", node.last_lines(5));
+            Ok(())
+        })
+        .await?;
+        ensure!(!node.log().contains("restore"), "{}", node.log());
+        Ok(())
+    });
+}

@@ -33,6 +33,7 @@ fn commands_work_under_a_path_prefix_when_the_owner_is_unreachable() {
         let (client, admin) = (cluster.node(1).base(), cluster.node(1).admin().base().to_owned());
         let config = format!(
             "server {{ listen 127.0.0.1:{port};
+                if ($http_user_agent = '') {{ return 403; }}
                 location /data/ {{ proxy_pass {client}/; }}
                 location /ops/ {{ proxy_pass {admin}/; add_header Access-Control-Expose-Headers etag; }}
                 location /login/ {{ default_type text/html; return 200 '<title>Sign in</title>'; }} }}"

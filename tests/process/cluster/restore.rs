@@ -172,3 +172,33 @@ fn a_running_node_leaves_no_gap_in_a_database_that_went_back_in_time() {
         Ok(())
     });
 }
+
+#[test]
+fn restoring_a_copy_does_not_seal_a_wal_store_in_use() {
+    run(async {
+        let builder = || headwater_harness::cluster!().nodes(1).slow_eviction();
+        let (cluster, copy) = (builder().prepare().await?, builder().prepare().await?);
+        let url = format!("file://{}/wal", cluster.dir().display());
+        cluster.node(1).configure(|settings| settings.args.push(format!("--wal-store={url}")));
+        cluster.start_all().await?;
+        let load = Load::start(&cluster, Shape::default()).await?;
+        load.progress(10).await?;
+        cluster.node(1).pause()?;
+        headwater_harness::node::copy_dir(&cluster.store_dir(), &copy.store_dir())?;
+        // The rehearsal cannot reach the original's nodes.
+        for peer in
+            files_below(&copy.store_dir()).iter().filter(|file| file.to_string_lossy().contains("/peers/"))
+        {
+            std::fs::remove_file(peer)?;
+        }
+        let plan = copy.node(1).restore(&["--dry-run"], "").await?;
+        cluster.node(1).resume()?;
+        let plan = String::from_utf8(plan.stdout)?;
+        ensure!(plan.contains(&format!("seals the WAL store {url}")), "{plan}");
+
+        let refusal = expect_exit(copy.node(1).restore(&["--yes"], "").await?, 1)?;
+        ensure!(refusal.contains(&url) && refusal.contains("copy"), "{refusal}");
+        load.progress(10).await?;
+        load.verify(&cluster).await
+    });
+}

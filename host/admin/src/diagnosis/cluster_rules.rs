@@ -117,7 +117,7 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
         nodes(&missing)
     );
     let remedy = format!(
-        "start {} or repair the network; if half of the voters' data directories are lost, run `headwater restore`",
+        "start {} or repair the network; if a data directory is lost, start that node with an empty one",
         nodes(&missing)
     );
     evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))

@@ -144,6 +144,7 @@ impl Connection {
             .method(method)
             .uri(uri.path_and_query().context("URL has no path")?.clone())
             .header(header::HOST, uri.authority().context("URL has no host")?.as_str())
+            .header(header::USER_AGENT, concat!("headwater/", env!("CARGO_PKG_VERSION")))
             .header(header::CONTENT_TYPE, "application/octet-stream");
         // hyper omits a length of zero, which some servers reject with 411.
         if method == Method::PUT {

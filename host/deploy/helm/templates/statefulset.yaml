@@ -131,6 +131,9 @@ spec:
           envFrom:
             {{- range . }}
             - secretRef: { name: {{ quote . }} }
+              {{- if ne . $.Values.store.secretName }}
+              prefix: HEADWATER_WAL_
+              {{- end }}
             {{- end }}
           {{- end }}
           ports:

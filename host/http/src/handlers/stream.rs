@@ -14,8 +14,8 @@ use crate::target::Target;
 use crate::upload::Upload;
 use futures_util::future::Either;
 use headwater_metadata::decision::Cause;
-use headwater_metadata::{Digest, NodeId, Position};
-use headwater_node_protocol::headers::{self, Fork};
+use headwater_metadata::{Digest, NodeId, Position, Retention};
+use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::History;
 use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::media::is_json;
@@ -249,6 +249,10 @@ impl Handler<'_> {
         let info = info.map_err(|e| self.failed(e, Some(target)))?;
         let mut response = response::empty(StatusCode::OK);
         data::describe(&info, &self.lineage(target), &mut response);
+        let Retention { age, bytes } = self.shared.log.view().retention(target.id);
+        for (name, limit) in [(names::RETAIN_AGE, age), (names::RETAIN_BYTES, bytes)] {
+            response.headers_mut().extend(limit.map(|limit| (name, limit.into())));
+        }
         response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
         Ok(response)
     }

@@ -145,12 +145,17 @@ impl Round {
         if self.member {
             return Some(format!(
                 "this node was admitted but receives nothing at {address}: can the other nodes reach that \
-                 address?"
+                 address? If not, correct --advertise-peer"
             ));
         }
-        let leaderless =
-            "no leader among the responding nodes: is a majority of voters running and reachable?";
-        let leaderless = (!self.reached.is_empty()).then(|| leaderless.to_owned());
+        // A node that did not respond may be the leader.
+        let restore = match self.missed.is_none() && self.rejected.is_none() {
+            true => " If a majority of their data directories is lost, run `headwater restore`",
+            false => "",
+        };
+        let leaderless = (!self.reached.is_empty()).then(|| {
+            format!("no leader among the responding nodes: is a majority of voters running and reachable?{restore}")
+        });
         let why: Vec<String> =
             leaderless.into_iter().chain(self.rejected.clone()).chain(self.missed.clone()).collect();
         (!why.is_empty()).then(|| why.join("; "))

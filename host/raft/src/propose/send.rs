@@ -80,7 +80,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> At
     headwater_env::fail_point!("raft.propose.answer", {
         return Attempt::Retry("fail point raft.propose.answer".to_owned());
     });
-    let attempt = response.map_err(|error| error.to_string());
+    let attempt = response.map_err(crate::error::leader_failure);
     let attempt = attempt.and_then(|bytes| wire::read_message::<Result<Attempt, String>>(&bytes)?);
     match attempt {
         // Only the other member has stopped.

@@ -7,7 +7,7 @@ use crate::scan::damage::Damage;
 use crate::scan::wal::{self, PendingWal};
 use crate::scan::wal_stores::WalStores;
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::{Session, State};
+use headwater_metadata::{Session, State, WalSeq};
 use headwater_node_archive::{Archive, Extended};
 use headwater_store::Store;
 use headwater_store::internal::Stores;
@@ -65,6 +65,18 @@ impl Wals {
             }
         }
         Ok(())
+    }
+
+    /// The WALs that a restore would seal in separate stores: the URL of each one's store, and where it ends now.
+    pub async fn separate_ends(&self, state: &State) -> Result<Vec<(String, Option<WalSeq>)>> {
+        let mut ends = Vec::new();
+        for wal in wal::pending(state).into_iter().filter(|wal| !self.lost.contains_key(&wal.session)) {
+            if let Some(location) = &wal.location {
+                let range = wal.locate(self.stores.get(&wal)?).await?;
+                ends.push((location.url.clone(), range.map(|range| range.end)));
+            }
+        }
+        Ok(ends)
     }
 
     /// Gives up all separate WAL stores. They have moved on, and the original cluster may still use them.
