@@ -19,12 +19,6 @@ fn adapt(page: &str, port: u16) -> Result<String> {
         .fold(page, |page, node| page.replace(&format!(":{}/", 4437 + node), &format!(":{}/", port + node))))
 }
 
-/// The process id of node 2, from the output of `headwater dev`.
-fn second_node(banner: &str) -> Result<u32> {
-    let line = banner.lines().find(|line| line.starts_with("node 2  ")).context("no node 2")?;
-    Ok(line.rsplit_once("pid ").context("no process id")?.1.parse()?)
-}
-
 #[test]
 fn the_commands_print_what_the_page_shows() {
     run(async {
@@ -51,9 +45,8 @@ fn the_commands_print_what_the_page_shows() {
                     running[0].prints("Ctrl-C").await?;
                 }
                 "sh" => {
-                    let script = block.replace("PID", &second_node(&running[0].output())?.to_string());
-                    let mut shell = Shell::start(&script, directory.path(), &variables)?;
-                    ensure!(shell.exit().await?.success(), "{script}{}", shell.output());
+                    let mut shell = Shell::start(block, directory.path(), &variables)?;
+                    ensure!(shell.exit().await?.success(), "{block}{}", shell.output());
                     last_output = shell.output();
                 }
                 "text" => {
@@ -68,7 +61,8 @@ fn the_commands_print_what_the_page_shows() {
             }
         }
         let [dev, watcher] = &mut running[..] else { bail!("expected a cluster and a watcher") };
-        dev.prints("node 2 exited").await?;
+        dev.prints("node 2 was killed").await?;
+        dev.prints("node 2 is ready").await?;
         ensure!(watcher.exit().await?.success(), "{}", watcher.output());
         let printed = watcher.output();
         ensure!(printed == "To do: milk, tea\nTo do: tea\nTo do: tea, bread\n", "{printed}");

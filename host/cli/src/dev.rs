@@ -1,18 +1,20 @@
 //! `headwater dev`: runs a local development cluster.
 
 use crate::demo::Demo;
-use crate::local_cluster::{LocalCluster, LocalNode};
+use crate::dev_control::{self, Control, NodeCommand};
+use crate::local_cluster::LocalCluster;
 use crate::output::out;
 use crate::shutdown::stop_signal;
 use anyhow::{Context, bail};
 use clap::Args;
+use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
+use futures_util::stream::FuturesUnordered;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_server::MemoryLimit;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use tokio::process::Child;
 
 /// Matches the default URL of the other commands.
 const DEFAULT_PORT: u16 = 4437;
@@ -22,11 +24,13 @@ const DEMO_FAILED: &str =
 /// Arguments of `headwater dev`.
 #[derive(Args, Clone, Debug)]
 pub struct DevArgs {
+    #[command(subcommand)]
+    command: Option<NodeCommand>,
     /// Number of nodes.
     #[arg(long, env = "HEADWATER_NODES", value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     nodes: u16,
     /// Directory for all cluster data. It is kept on exit and reused by the next run.
-    #[arg(long, env = "HEADWATER_DIR", value_name = "DIR", default_value = "headwater-dev")]
+    #[arg(long, global = true, env = "HEADWATER_DIR", value_name = "DIR", default_value = "headwater-dev")]
     dir: PathBuf,
     /// Client port of the first node. Its admin port is PORT+100 and its peer port PORT+200. Each further
     /// node adds 1.
@@ -46,28 +50,33 @@ pub struct DevArgs {
     /// Label the nodes, and append about 35 small messages a second to 60 streams of three tenants.
     #[arg(long, env = "HEADWATER_DEV_DEMO", value_parser = clap::builder::FalseyValueParser::new())]
     demo: bool,
-    /// Extra `serve` flags for every node, for example `-- --evict-after 1s`.
+    /// Extra `serve` flags for every node, for example `-- --long-poll 10s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
 }
 
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
+    if let Some(command) = args.command {
+        return dev_control::request(&args.dir, command).await;
+    }
     headwater_env::stderr::start_queue();
     // Before the nodes start, so that a signal never leaves them behind.
     let signalled = stop_signal();
-    let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve } = args;
+    let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve, command: _ } = args;
     let memory_limit = memory_limit.per_node(&env, nodes)?;
     let mut cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
     check_node_count(&env, &cluster.dir, nodes)?;
     if tls {
         cluster.enable_tls()?;
     }
+    // Not the absolute path, which may be too long for a socket.
+    let control = Control::listen(&env, &dir).await;
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         biased;
         () = signalled => None,
-        result = supervise(&env, &mut cluster, demo) => Some(result),
+        result = supervise(&env, &mut cluster, control, demo) => Some(result),
     };
     if let Some(result) = result {
         cluster.stop().await;
@@ -86,7 +95,12 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
 }
 
 /// Returns only if a node fails to start or all nodes exit.
-async fn supervise(env: &Env, cluster: &mut LocalCluster, demo: bool) -> anyhow::Result<Exit> {
+async fn supervise(
+    env: &Env,
+    cluster: &mut LocalCluster,
+    control: Control,
+    demo: bool,
+) -> anyhow::Result<Exit> {
     cluster.wait_ready().await?;
     let demo = match demo {
         true => Some(Demo::prepare(env, &cluster.nodes).await.context(DEMO_FAILED)?),
@@ -95,7 +109,7 @@ async fn supervise(env: &Env, cluster: &mut LocalCluster, demo: bool) -> anyhow:
     print_banner(cluster, demo.as_ref());
     crate::output::note_if_unoptimised();
     tokio::select! {
-        () = all_exited(&cluster.nodes, &mut cluster.children) => {}
+        result = watch_nodes(cluster, control) => result?,
         Some(()) = OptionFuture::from(demo.as_ref().map(|demo| demo.run(env))) => {}
     }
     note!("all nodes have exited");
@@ -144,7 +158,10 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
     if let Some(ca) = ca {
         out!("  export HEADWATER_CA_FILE={ca}");
     }
-    out!("\nPress Ctrl-C to stop the cluster.");
+    out!(
+        "\nTo see a failover, run `headwater dev kill ID` and `headwater dev restart ID` with the same --dir."
+    );
+    out!("Press Ctrl-C to stop the cluster.");
 }
 
 /// Quotes a path for a POSIX shell, if needed.
@@ -154,14 +171,29 @@ fn shell_word(path: &Path) -> String {
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Reports each node's exit, and resolves when all have exited.
-async fn all_exited(nodes: &[LocalNode], children: &mut [Child]) {
-    let exits = nodes.iter().zip(children).map(|(node, child)| async move {
-        if let Ok(status) = child.wait().await {
-            note!("node {} exited ({}); any other nodes keep running", node.id, describe(status));
+/// Executes commands and reports exits, until no node runs or awaits a restart.
+async fn watch_nodes(cluster: &mut LocalCluster, mut control: Control) -> anyhow::Result<()> {
+    while cluster.running() > 0 || control.expects_restart() {
+        tokio::select! {
+            Some((id, status)) = next_exit(cluster) => {
+                let status = status.with_context(|| format!("cannot wait for node {id}"))?;
+                note!("node {id} exited ({}); any other nodes keep running", describe(status));
+            }
+            stream = control.accept() => control.serve(stream, cluster).await,
         }
-    });
-    futures_util::future::join_all(exits).await;
+    }
+    Ok(())
+}
+
+/// Waits for a node to exit, and returns its id and status. `None` if no node runs. Cancel safe.
+async fn next_exit(cluster: &mut LocalCluster) -> Option<(u16, std::io::Result<ExitStatus>)> {
+    let mut exits = FuturesUnordered::new();
+    for (node, child) in cluster.nodes.iter().zip(&mut cluster.children) {
+        if child.id().is_some() {
+            exits.push(async move { (node.id, child.wait().await) });
+        }
+    }
+    exits.next().await
 }
 
 fn describe(status: ExitStatus) -> String {

@@ -22,6 +22,7 @@ mod credentials;
 mod defaults;
 mod demo;
 mod dev;
+mod dev_control;
 mod dev_tls;
 mod doctor;
 mod local_cluster;

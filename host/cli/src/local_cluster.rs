@@ -149,41 +149,45 @@ impl LocalCluster {
 
     /// Waits until every node is ready. Fails if one exits first.
     pub async fn wait_ready(&mut self) -> anyhow::Result<()> {
-        let env = &self.env;
-        for (node, child) in self.nodes.iter().zip(&mut self.children) {
-            let client = node.admin_client(env)?.timeout(Duration::from_secs(2));
-            let (started, mut warned) = (env.clock.monotonic(), false);
-            loop {
-                if let Some(status) = child.try_wait()? {
-                    bail!(
-                        "node {} failed to start ({status}); see its log above. If another cluster is \
-                         using this directory, choose a different --dir",
-                        node.id
-                    );
-                }
-                match client
-                    .request(Method::GET, "/ready", Bytes::new())
-                    .await
-                    .map(|response| response.status)
-                {
-                    Ok(StatusCode::OK) => break,
-                    Ok(StatusCode::BAD_REQUEST) => {
-                        bail!(
-                            "node {} requires TLS; use `headwater dev --tls` instead of --tls-cert",
-                            node.id
-                        )
-                    }
-                    _ => {}
-                }
-                let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
-                if late && !std::mem::replace(&mut warned, true) {
-                    // Keep waiting: recovery can be slow, and a restart would repeat it.
-                    note!("node {} is not ready yet; set HEADWATER_LOG=info to see its progress", node.id);
-                }
-                env.clock.sleep(Duration::from_millis(50)).await;
-            }
+        for index in 0..self.children.len() {
+            self.wait_node_ready(index).await?;
         }
         Ok(())
+    }
+
+    /// Waits until one node is ready. Fails if it exits first.
+    pub async fn wait_node_ready(&mut self, index: usize) -> anyhow::Result<()> {
+        let (env, node, child) = (&self.env, &self.nodes[index], &mut self.children[index]);
+        let client = node.admin_client(env)?.timeout(Duration::from_secs(2));
+        let (started, mut warned) = (env.clock.monotonic(), false);
+        loop {
+            if let Some(status) = child.try_wait()? {
+                bail!(
+                    "node {} failed to start ({status}); see its log above. If another cluster is \
+                     using this directory, choose a different --dir",
+                    node.id
+                );
+            }
+            match client.request(Method::GET, "/ready", Bytes::new()).await.map(|response| response.status) {
+                Ok(StatusCode::OK) => break,
+                Ok(StatusCode::BAD_REQUEST) => {
+                    bail!("node {} requires TLS; use `headwater dev --tls` instead of --tls-cert", node.id)
+                }
+                _ => {}
+            }
+            let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
+            if late && !std::mem::replace(&mut warned, true) {
+                // Keep waiting: recovery can be slow, and a restart would repeat it.
+                note!("node {} is not ready yet; set HEADWATER_LOG=info to see its progress", node.id);
+            }
+            env.clock.sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    /// The number of nodes whose exit has not been seen.
+    pub fn running(&self) -> usize {
+        self.children.iter().filter_map(Child::id).count()
     }
 
     /// Stops every node gracefully, and kills those that exceed the timeout.

@@ -206,6 +206,46 @@ fn dev_serves_and_exits_cleanly() {
 }
 
 #[test]
+fn dev_kills_and_restarts_a_node() {
+    run(async {
+        let directory = directory("restart");
+        let dir = directory.join("dev").display().to_string();
+        let mut dev = Dev::start_with(&directory, reserve_ports(), &["--nodes", "1"])?;
+        eventually("the banner", || async {
+            dev.printed().contains("Ctrl-C").then_some(()).context(dev.printed())
+        })
+        .await?;
+        let control =
+            |dev: &Dev, verb: &str, id: &str| headwater(dev, &["dev", verb, id, "--dir", &dir], None);
+        headwater(&dev, &["create", "/kept"], None)?;
+        headwater(&dev, &["append", "/kept"], Some("hello\n"))?;
+
+        ensure!(control(&dev, "kill", "2").is_err_and(|error| error.to_string().contains("no such node")));
+        ensure!(control(&dev, "kill", "1")?.contains("was killed"));
+        ensure!(std::net::TcpStream::connect(("127.0.0.1", dev.port)).is_err(), "the node still runs");
+        ensure!(control(&dev, "kill", "1")?.contains("already down"));
+        ensure!(control(&dev, "restart", "1")?.contains("is ready"));
+        let restarted = control(&dev, "restart", "1")?;
+        ensure!(headwater(&dev, &["read", "/kept"], None)?.contains("hello"));
+
+        // Any other exit of the last node ends `dev`.
+        let pid = restarted.rsplit_once("pid ").context("no process id")?.1.trim_end_matches([')', '\n']);
+        kill_process(Pid::from_raw(pid.parse()?).context("invalid process id")?, Signal::KILL)?;
+        ensure!(
+            dev.ended().await? == Some(1) && dev.printed().contains("node 1 exited"),
+            "{}",
+            dev.printed()
+        );
+        ensure!(
+            control(&dev, "restart", "1")
+                .is_err_and(|error| error.to_string().contains("no running cluster"))
+        );
+        drop(dev);
+        Ok(fs::remove_dir_all(directory)?)
+    });
+}
+
+#[test]
 fn dev_reports_a_port_in_use() {
     run(async {
         let directory = directory("taken");
