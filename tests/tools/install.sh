@@ -96,6 +96,14 @@ install_packaging_tools() {
     has dh || install_package debhelper
 }
 
+# What tests/tools/bench/network.py needs.
+install_network_tools() {
+    # Debian leaves it out for other users than root.
+    PATH=$PATH:/usr/sbin
+    has ip || install_package iproute2
+    has nft || install_package nftables
+}
+
 # Takes one program from a system package, because installing the package would start a server.
 # Arguments: package, path of the program.
 unpack_program() {

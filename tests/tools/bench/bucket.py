@@ -2,6 +2,7 @@
 
 import os
 import time
+from glob import glob
 
 import load
 from servers import Testbed, free_port
@@ -21,7 +22,8 @@ class Bucket(Testbed):
 
     async def start(self) -> None:
         port, minio = free_port(), free_port()
-        self.endpoint = f"http://127.0.0.1:{port}"
+        host = self.store_host
+        self.port, self.endpoint = port, f"http://{host}:{port}"
         self.store = "s3://bench"
         self.env = {
             "HOME": str(self.path),
@@ -40,8 +42,8 @@ class Bucket(Testbed):
         self.spawn(
             "minio", [program, "server", f"--address=127.0.0.1:{minio}", data], minio
         )
-        proxy = ["node", str(HERE / "proxy.mjs"), str(port), str(minio), str(DELAY_MS)]
-        await self.spawn("proxy", proxy, port).ready("/minio/health/cluster")
+        proxy = ["node", str(HERE / "proxy.mjs"), host, str(port), str(minio), str(DELAY_MS)]
+        await self.spawn("proxy", proxy, port, host=host).ready("/minio/health/cluster")
         url = f"{self.endpoint}/bench"
         await load.output("curl", *CURL_OPTIONS, "--retry", 5, "-XPUT", url)
 
@@ -55,6 +57,22 @@ class Bucket(Testbed):
         """The longest sequence of reads of data objects since the last call of `requests`."""
         async with load.session() as http:
             return float(await (await http.get(f"{self.endpoint}/round-trips")).text())
+
+    async def wal_reads(self) -> Row:
+        """GETs of each WAL object since the last call of `requests`."""
+        async with load.session() as http:
+            response = await http.get(f"{self.endpoint}/wal-reads")
+            return dict(await response.json(content_type=None))
+
+    def wal_objects(self, node: int) -> list[str]:
+        """Looks at MinIO's directories, because a listing would be delayed and counted."""
+        root = self.path / "store"
+        return [f"/{key}" for key in glob(f"bench/wal/{node}/*/*", root_dir=root)]
+
+    async def throttle(self, delay_ms: int, limit: int = 0, client: str = "all") -> None:
+        """Sets the delay for a client address, and how many requests are served at a time."""
+        async with load.session() as http:
+            await http.get(f"{self.endpoint}/throttle/{client}/{delay_ms}/{limit}")
 
     async def range_read_rate(self) -> float:
         """MB/s of reading 64 MiB with 16 parallel range requests."""

@@ -1,13 +1,22 @@
 """Draws the charts of docs/performance.md from the saved results."""
 
 import json
+from statistics import median
 
+from matplotlib import rc_context
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from settings import HERE, RESULTS, Row
 
 IMAGES = HERE.parents[2] / "docs/images"
 BLUE, GREY = "#1769aa", "#a0a7b0"
+FAILOVERS = {
+    "disk": "kill -9, local disk",
+    "database": "kill -9, WAL in PostgreSQL",
+    "bucket": "kill -9, S3 at 30 ms",
+    "vanish": "Host vanishes",
+    "backlog": "kill -9, 2,000 streams, throttled S3",
+}
 
 
 def results(name: str) -> list[Row]:
@@ -18,7 +27,9 @@ def save(figure: Figure, name: str) -> None:
     for axes in figure.axes:
         axes.spines[["top", "right"]].set_visible(False)
     IMAGES.mkdir(exist_ok=True)
-    figure.savefig(IMAGES / f"{name}.png", dpi=110)
+    # Keeps an SVG small, and the same for the same results.
+    with rc_context({"svg.fonttype": "none", "svg.hashsalt": name}):
+        figure.savefig(IMAGES / name, dpi=110, metadata={"Date": None})
 
 
 def bars(axes: Axes, rows: list[Row], key: str, title: str) -> None:
@@ -42,7 +53,7 @@ def draw() -> None:
     rate.set_ylabel("Connections / streams")
     rate.invert_yaxis()
     latency.legend(frameon=False, loc="upper right")
-    save(figure, "appends")
+    save(figure, "appends.png")
 
     rows = results("s3-interval")
     figure = Figure((7, 3.2), layout="constrained")
@@ -55,4 +66,20 @@ def draw() -> None:
     axes.margins(0.12)
     axes.set(xlabel="Median append latency, ms", ylabel="Dollars per month")
     axes.set(title="One node at 100 appends/s, by --wal-interval", xlim=0, ylim=0)
-    save(figure, "s3-cost")
+    save(figure, "s3-cost.png")
+
+
+def draw_failover() -> None:
+    figure = Figure((7, 3.2), layout="constrained")
+    axes = figure.subplots()
+    cases = [results(f"failover-{name}") for name in FAILOVERS]
+    for leader, (label, colour) in enumerate([("Follower", BLUE), ("Leader", GREY)]):
+        values = [median(r["pause_s"] for r in rows if r["leader"] == leader) for rows in cases]
+        positions = [index - 0.2 + 0.4 * leader for index in range(len(cases))]
+        drawn = axes.barh(positions, values, 0.4, color=colour, label=label)
+        axes.bar_label(drawn, fmt="%.2f", padding=3)
+    axes.set(title="Seconds without an acknowledged append", xticks=[], xmargin=0.2)
+    axes.set_yticks(range(len(cases)), FAILOVERS.values())
+    axes.invert_yaxis()
+    axes.legend(frameon=False, loc="upper right")
+    save(figure, "failover.svg")

@@ -1,4 +1,4 @@
-"""PostgreSQL on loopback, with its default durability settings."""
+"""PostgreSQL with its default durability settings."""
 
 import asyncio
 import os
@@ -12,7 +12,7 @@ from statistics import median
 
 import load
 from servers import Testbed, free_port
-from settings import RESULTS, TARGET
+from settings import TARGET
 
 PROGRAMS = (TARGET / "tools/postgresql/bin").resolve()
 INSERT = (
@@ -27,7 +27,7 @@ class Database:
     def __init__(self, testbed: Testbed) -> None:
         self.testbed, self.port = testbed, free_port()
         self.password = secrets.token_hex()
-        self.url = f"postgres://bench@127.0.0.1:{self.port}/postgres?sslmode=disable"
+        self.url = f"postgres://bench@{testbed.store_host}:{self.port}/postgres?sslmode=disable"
         # Another user must reach it, and /tmp may be in memory.
         directory = tempfile.TemporaryDirectory(dir="/var/tmp")
         self.path = Path(testbed.enter_context(directory))
@@ -42,8 +42,9 @@ class Database:
         (self.path / "password").write_text(self.password)
         login = ["--username=bench", "--pwfile=password", "--auth=scram-sha-256"]
         await load.output(*launch, PROGRAMS / "initdb", *login, "--no-sync", data)
+        (data / "pg_hba.conf").write_text("host all bench all scram-sha-256\n")
         os.sync()
-        listen = ["-h127.0.0.1", f"-p{self.port}", "-k", ""]
+        listen = [f"-h{self.testbed.store_host}", f"-p{self.port}", "-k", ""]
         command = [*launch, str(PROGRAMS / "postgres"), f"-D{data}", *listen]
         process = self.testbed.spawn("postgres", command, self.port).process
         # Unlike SIGKILL, this also ends its children and frees its shared memory.
@@ -55,7 +56,7 @@ class Database:
                 await self.client("pg_isready", "-d")
                 return
             await asyncio.sleep(0.05)
-        raise RuntimeError(f"PostgreSQL did not start: see {RESULTS}/postgres.log")
+        raise RuntimeError(f"PostgreSQL did not start: see {self.testbed.logs}/postgres.log")
 
     async def client(self, program: str, *options: object) -> None:
         password = f"PGPASSWORD={self.password}"

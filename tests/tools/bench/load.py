@@ -4,7 +4,7 @@ import asyncio
 import json
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 
 import aiohttp
@@ -75,6 +75,18 @@ async def fill(url: str, mebibytes: int, connections: int = 4) -> None:
 
 async def read(url: str, mebibytes: int, times: int = 1) -> Row:
     return await measure("node", HERE / "catch-up.mjs", url, mebibytes * MIB, times)
+
+
+async def verify(http: aiohttp.ClientSession, url: str, acknowledged: Iterable[int]) -> None:
+    """Checks that a stream of numbered lines has all of these numbers."""
+    data, offset, done = b"", "-1", False
+    while not done:
+        response = await http.get(url, params={"offset": offset})
+        data += await response.read()
+        offset = response.headers["stream-next-offset"]
+        done = "stream-up-to-date" in response.headers
+    if lost := set(acknowledged) - set(map(int, data.split())):
+        raise RuntimeError(f"{url} lost {len(lost)} acknowledged records")
 
 
 @asynccontextmanager

@@ -7,7 +7,9 @@ from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 
+import detector
 import disk
+import failover
 import footprint
 import forwarding
 import history
@@ -44,6 +46,15 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "database-rate": wal_store.database_rate,
     "first-token-s3": wal_store.first_token_s3,
     "first-token-disk": wal_store.first_token_disk,
+    "failover-disk": partial(failover.rounds, failover.kill, "disk"),
+    "failover-database": partial(failover.rounds, failover.kill, "database"),
+    "failover-bucket": partial(failover.rounds, failover.kill, "s3"),
+    "failover-vanish": partial(failover.rounds, failover.vanish, "disk"),
+    "failover-backlog": partial(failover.rounds, failover.kill_with_backlog, "s3"),
+    "alarms-busy": partial(detector.false_alarms, detector.busy_host, 600),
+    "alarms-network": partial(detector.false_alarms, detector.poor_network, 600),
+    "alarms-stopped": partial(detector.false_alarms, detector.all_stopped, 10),
+    "idle-cpu": detector.idle_cpu,
 }
 
 
@@ -57,19 +68,19 @@ async def run(name: str, settings: Settings) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/tools/bench/run", description=__doc__)
-    parser.add_argument("names", nargs="+", choices=[*BENCHMARKS, "charts"])
+    parser.add_argument("names", nargs="+", choices=[*BENCHMARKS, "charts", "failover-chart"])
     parser.add_argument("--binary", type=Path, default=TARGET / "release/headwater")
     parser.add_argument("--baseline", type=Path, help="another build to compare with")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
-    parser.add_argument("--streams", type=int, help="for `streams`, `appends` and `traffic`")
+    parser.add_argument("--streams", type=int, help="for `streams`, `appends`, `traffic` and `failover-backlog`")
     parser.add_argument(
         "--only",
         type=int,
         nargs="+",
         default=(),
         metavar="N",
-        help="only the rows with this many connections, readers, streams or MiB",
+        help="only the rows with this many connections, readers, streams, nodes or MiB",
     )
     parser.add_argument("--quick", action="store_true", help="fewer and shorter runs")
     args = parser.parse_args()
@@ -87,11 +98,11 @@ def main() -> None:
     )
     RESULTS.mkdir(parents=True, exist_ok=True)
     for name in args.names:
-        if name == "charts":
+        if name not in BENCHMARKS:
             # matplotlib takes a second to import.
             import charts
 
-            charts.draw()
+            (charts.draw if name == "charts" else charts.draw_failover)()
         else:
             asyncio.run(run(name, settings))
 

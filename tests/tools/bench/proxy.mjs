@@ -1,9 +1,17 @@
-// Delays and counts requests to a store on loopback. Arguments: port, the store's port, delay in milliseconds.
+// Delays and counts requests to a store on loopback. Arguments: host, port, the store's port, delay in milliseconds.
 // `GET /counts` returns the counts by method and top-level prefix, and resets them.
 // `GET /round-trips` returns the longest sequence of reads of data objects since then.
+// `GET /wal-reads` returns the number of reads of each WAL object since then.
+// `GET /throttle/CLIENT/DELAY/LIMIT` sets the delay for an address or `all`, and the requests at a time (0: any).
 import { createServer, request } from "node:http";
 
-const [port, storePort, delay] = process.argv.slice(2).map(Number);
+const host = process.argv[2];
+const [port, storePort, delay] = process.argv.slice(3).map(Number);
+const delays = { all: delay };
+const waiting = [];
+let limit = Infinity;
+let active = 0;
+let walReads = {};
 let counts = {};
 let roundTrips = 0;
 
@@ -17,10 +25,25 @@ function forward(incoming, outgoing) {
   outgoing.on("close", () => outgoing.writableFinished || upstream.destroy());
 }
 
+// A request holds its place only during the delay, so the speed of the store behind does not change the rate.
+function admit() {
+  while (active < limit && waiting.length > 0) {
+    const [incoming, outgoing] = waiting.shift();
+    if (outgoing.destroyed) continue;
+    active += 1;
+    setTimeout(() => {
+      active -= 1;
+      if (!outgoing.destroyed) forward(incoming, outgoing);
+      admit();
+    }, delays[incoming.socket.remoteAddress] ?? delays.all);
+  }
+}
+
 createServer({ keepAliveTimeout: 60_000 }, (incoming, outgoing) => {
   if (incoming.url === "/counts") {
     outgoing.end(JSON.stringify(counts));
     counts = {};
+    walReads = {};
     roundTrips = 0;
     return;
   }
@@ -28,11 +51,24 @@ createServer({ keepAliveTimeout: 60_000 }, (incoming, outgoing) => {
     outgoing.end(String(roundTrips));
     return;
   }
+  if (incoming.url === "/wal-reads") {
+    outgoing.end(JSON.stringify(walReads));
+    return;
+  }
+  if (incoming.url.startsWith("/throttle/")) {
+    const [client, milliseconds, requests] = incoming.url.split("/").slice(2);
+    delays[client] = Number(milliseconds);
+    limit = Number(requests) || Infinity;
+    outgoing.end();
+    return;
+  }
   const key = `${incoming.method}_${incoming.url.split("?")[0].split("/")[2] || "bucket"}`;
   counts[key] = (counts[key] ?? 0) + 1;
+  if (key === "GET_wal") walReads[incoming.url] = (walReads[incoming.url] ?? 0) + 1;
   if (key === "GET_data") {
     const number = roundTrips + 1;
     outgoing.on("finish", () => (roundTrips = Math.max(roundTrips, number)));
   }
-  setTimeout(() => outgoing.destroyed || forward(incoming, outgoing), delay);
-}).listen(port, "127.0.0.1");
+  waiting.push([incoming, outgoing]);
+  admit();
+}).listen(port, host);

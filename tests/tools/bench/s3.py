@@ -135,14 +135,7 @@ class Writer:
             self.acknowledged += 1
 
     async def verify(self, http: aiohttp.ClientSession) -> None:
-        data, offset, done = b"", "-1", False
-        while not done:
-            response = await http.get(self.url, params={"offset": offset})
-            data += await response.read()
-            offset = response.headers["stream-next-offset"]
-            done = "stream-up-to-date" in response.headers
-        if lost := set(range(self.acknowledged)) - set(map(int, data.split())):
-            raise RuntimeError(f"{self.url} lost {len(lost)} acknowledged records")
+        await load.verify(http, self.url, range(self.acknowledged))
 
 
 async def failover(settings: Settings) -> AsyncIterator[Row]:

@@ -1,4 +1,4 @@
-"""Starts servers on loopback and removes them and their data afterwards."""
+"""Starts servers, by default on loopback, and removes them and their data afterwards."""
 
 import asyncio
 import itertools
@@ -17,6 +17,8 @@ from settings import RESULTS, TARGET
 
 # Below the ephemeral range, so a restarted node finds its ports free.
 PORTS = itertools.count(21000)
+LOOPBACK = "127.0.0.1"
+DIES_WITH_PARENT = "setpriv", "--pdeathsig=KILL"
 
 
 def free_port() -> int:
@@ -31,22 +33,22 @@ class Server:
     """A child process that serves HTTP at `url` and its status at `admin`."""
 
     def __init__(
-        self, command: list[str], env: dict[str, str], log: Path, port: int, admin: int
+        self, command: list[str], env: dict[str, str], log: Path, host: str, port: int, admin: int
     ) -> None:
         self.command, self.log = command, log
         # Real cloud credentials and node settings must not reach a benchmark.
         ignored = ("AWS_", "MINIO_", "HEADWATER_")
         self.env = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
-        self.env |= {"NO_PROXY": "127.0.0.1"} | env
+        self.env |= {"NO_PROXY": f"{LOOPBACK},10.0.0.0/8"} | env
         has_tls = any(argument.startswith("--tls-cert") for argument in command)
-        host = f"{'https' if has_tls else 'http'}://127.0.0.1"
-        self.url, self.admin = f"{host}:{port}", f"{host}:{admin}"
+        base = f"{'https' if has_tls else 'http'}://{host}"
+        self.url, self.admin = f"{base}:{port}", f"{base}:{admin}"
         self.start()
 
     def start(self) -> None:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self.command, env=self.env, stdout=log, stderr=log
+                [*DIES_WITH_PARENT, *self.command], env=self.env, stdout=log, stderr=log
             )
 
     def kill(self) -> None:
@@ -86,8 +88,9 @@ class Server:
 class Testbed(ExitStack):
     """A temporary directory and the servers that use it. Logs are kept."""
 
-    def __init__(self) -> None:
+    def __init__(self, store_host: str = LOOPBACK, logs: Path = RESULTS) -> None:
         super().__init__()
+        self.store_host, self.logs = store_host, logs
         # Writeback from the previous run would slow this one.
         os.sync()
         self.path = Path(self.enter_context(tempfile.TemporaryDirectory(dir=RESULTS)))
@@ -96,10 +99,12 @@ class Testbed(ExitStack):
         self.store = (self.path / "store").as_uri()
         self.env: dict[str, str] = {}
 
-    def spawn(self, name: str, command: list[str], port: int, admin: int = 0) -> Server:
-        log = RESULTS / f"{name}.log"
+    def spawn(
+        self, name: str, command: list[str], port: int, admin: int = 0, host: str = LOOPBACK
+    ) -> Server:
+        log = self.logs / f"{name}.log"
         log.unlink(missing_ok=True)
-        server = Server(command, self.env, log, port, admin or port)
+        server = Server(command, self.env, log, host, port, admin or port)
         self.callback(server.kill)
         return server
 
@@ -111,6 +116,17 @@ class Testbed(ExitStack):
         await server.ready()
         return server
 
+    def serve(self, binary: Path, number: int) -> list[str]:
+        """A node's command, without its addresses."""
+        return [
+            str(binary),
+            "serve",
+            f"--node-id={number}",
+            f"--data={self.path / str(number)}",
+            f"--store={self.store}",
+            f"--cluster-secret-file={self.path / 'secret'}",
+        ]
+
     async def cluster(
         self, binary: Path, size: int, *flags: str, joining: Sequence[str] = ()
     ) -> list[Server]:
@@ -120,15 +136,10 @@ class Testbed(ExitStack):
         for number, peer in enumerate(peers, 1):
             port, admin = free_port(), free_port()
             command = [
-                str(binary),
-                "serve",
-                f"--node-id={number}",
-                f"--data={self.path / str(number)}",
-                f"--store={self.store}",
+                *self.serve(binary, number),
                 f"--listen=127.0.0.1:{port}",
                 f"--admin=127.0.0.1:{admin}",
                 f"--peer={peer}",
-                f"--cluster-secret-file={self.path / 'secret'}",
                 *([f"--join={peers[0]}", *joining] if number > 1 else []),
                 *flags,
             ]
