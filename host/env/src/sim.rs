@@ -138,6 +138,11 @@ impl World {
         self.inner.net.set_delay(from, to, delay);
     }
 
+    /// Filters the connections that `from` opens to `to`. Those that `to` opens are not affected.
+    pub fn firewall(&self, from: &str, to: &str, firewall: Firewall) {
+        self.inner.net.set_firewall(from, to, firewall);
+    }
+
     /// Breaks every connection between two machines, once.
     pub fn reset(&self, a: &str, b: &str) {
         self.inner.net.reset(a, b);
@@ -175,6 +180,7 @@ impl World {
 }
 
 pub use disk::SimDisk;
+pub use net::Firewall;
 
 struct SimClock {
     timeline: Arc<Timeline>,

@@ -17,6 +17,21 @@ use tokio::task::AbortHandle;
 struct Link {
     cut: bool,
     delay: Duration,
+    /// Applies to the connections that are opened in this direction.
+    firewall: Firewall,
+}
+
+/// What happens to the connections that one machine opens to another.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Firewall {
+    /// They work.
+    #[default]
+    Accept,
+    /// They stall.
+    Drop,
+    /// They are reset, and new ones are refused.
+    Reject,
 }
 
 type Incoming = (Box<dyn Connection>, SocketAddr);
@@ -57,6 +72,12 @@ impl SimNet {
 
     pub(super) fn set_delay(&self, from: &str, to: &str, delay: Duration) {
         self.state.lock().link(from, to).send_modify(|link| link.delay = delay);
+    }
+
+    pub(super) fn set_firewall(&self, from: &str, to: &str, firewall: Firewall) {
+        let mut state = self.state.lock();
+        state.link(from, to).send_modify(|link| link.firewall = firewall);
+        state.abort(|a, b| firewall == Firewall::Reject && a == from && b == to);
     }
 
     pub(super) fn crash(&self, name: &str) {
@@ -127,11 +148,15 @@ async fn pump(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     mut link: watch::Receiver<Link>,
+    mut opened_on: watch::Receiver<Link>,
 ) {
     let mut buffer = Vec::with_capacity(64 << 10);
     loop {
         buffer.clear();
         let Ok(n) = from.read_buf(&mut buffer).await else { return };
+        if opened_on.wait_for(|link| link.firewall != Firewall::Drop).await.is_err() {
+            return;
+        }
         let Ok(state) = link.wait_for(|link| !link.cut).await.map(|link| *link) else { return };
         if !state.delay.is_zero() {
             timeline.sleep(state.delay).await;
@@ -194,6 +219,11 @@ impl Net for SimHost {
                     self.net.timeline.sleep(delay).await;
                 }
             }
+            let firewall =
+                out.wait_for(|link| link.firewall != Firewall::Drop).await.map(|link| link.firewall);
+            if !matches!(firewall, Ok(Firewall::Accept)) {
+                return Err(refused("connection refused"));
+            }
             let mut state = self.net.state.lock();
             self.check_alive(&state)?;
             let (mine, my_end) = duplex(64 << 10);
@@ -205,8 +235,15 @@ impl Net for SimHost {
             let ((my_read, my_write), (their_read, their_write)) = (split(my_end), split(their_end));
             let (timeline, local) = (&self.net.timeline, &self.name);
             for pump in [
-                pump(timeline.clone(), format!("{local} > {remote}:{port}"), my_read, their_write, out),
-                pump(timeline.clone(), format!("{remote}:{port} > {local}"), their_read, my_write, back),
+                pump(
+                    timeline.clone(),
+                    format!("{local} > {remote}:{port}"),
+                    my_read,
+                    their_write,
+                    out.clone(),
+                    out.clone(),
+                ),
+                pump(timeline.clone(), format!("{remote}:{port} > {local}"), their_read, my_write, back, out),
             ] {
                 state.pumps.push((local.clone(), remote.clone(), timeline.spawn(pump)));
             }
