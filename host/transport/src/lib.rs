@@ -5,7 +5,7 @@
 //!
 //! - `settings`, `auth`, `format_version`: who a process is, and how it proves that
 //! - `book`: the addresses of the members
-//! - `pool`: outgoing requests
+//! - `pool`, `severable`: outgoing requests
 //! - `server`, `dispatch`: incoming requests
 //! - `plaintext`: rejecting peers without TLS
 //! - `message`, `error`, `counters`: what both directions share
@@ -21,6 +21,7 @@ mod plaintext;
 mod pool;
 mod server;
 mod settings;
+mod severable;
 
 pub use auth::{SECRET_MISMATCH, Sender, equivalent_secret};
 pub use book::{AddressBook, Peer};
@@ -44,7 +45,7 @@ use pool::Pool;
 use server::Server;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 /// A process's connections to and from other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -117,6 +118,16 @@ impl Transport {
         request: Request<Body>,
     ) -> BoxFuture<'_, Result<Response<Incoming>, PeerError>> {
         Box::pin(self.inner.pool.send(to, request))
+    }
+
+    /// Reports the address of each outgoing connection that ends.
+    pub fn closures(&self) -> broadcast::Receiver<String> {
+        self.inner.pool.closures.subscribe()
+    }
+
+    /// Fails the requests in flight to `address`, except those on [`Lane::Control`].
+    pub fn sever(&self, address: &str) {
+        self.inner.pool.sever(address);
     }
 
     /// Drops all outgoing connections.

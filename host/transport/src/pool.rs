@@ -9,6 +9,7 @@ use crate::message::{
     Body, CONNECTION_WINDOW, FORWARD_PREFIX, MAX_FRAME_BYTES, MAX_HEADER_BYTES, MAX_MESSAGE_BYTES, NonEmpty,
     REJECTED_HEADER, RPC_METHOD, STREAM_WINDOW, full,
 };
+use crate::severable::Severable;
 use bytes::Bytes;
 use headwater_env::{Env, count};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{broadcast, watch};
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,12 +46,16 @@ const STALE_AFTER: Duration = Duration::from_millis(1_500);
 /// A connection is replaced before it runs out of its 2^30 stream ids. Requests in flight finish on it.
 const MAX_REQUESTS: u32 = 1 << 29;
 
+/// Unread reports of closed connections beyond this are dropped.
+const MAX_CLOSURES: usize = 64;
+
 /// Connections to other members.
 pub(crate) struct Pool {
     env: Env,
     auth: Arc<Auth>,
     counters: Arc<Counters>,
     slots: Mutex<BTreeMap<(String, Lane), Arc<Slot>>>,
+    pub closures: broadcast::Sender<String>,
 }
 
 #[derive(Default)]
@@ -57,6 +63,7 @@ struct Slot {
     /// The connection, and how many requests it has carried.
     open: tokio::sync::Mutex<Option<(SendRequest<NonEmpty>, u32)>>,
     responded: Mutex<Duration>,
+    severed: watch::Sender<bool>,
 }
 
 /// Checks the connection when a request ends without a response, including by cancellation. Raft drops a vote
@@ -83,7 +90,7 @@ enum Failure {
 
 impl Pool {
     pub(crate) fn new(env: Env, auth: Arc<Auth>, counters: Arc<Counters>) -> Pool {
-        Pool { env, auth, counters, slots: Mutex::default() }
+        Pool { env, auth, counters, slots: Mutex::default(), closures: broadcast::Sender::new(MAX_CLOSURES) }
     }
 
     /// Posts a message and buffers the response.
@@ -211,15 +218,23 @@ impl Pool {
                 .max_local_error_reset_streams(None)
                 .keep_alive_interval(KEEP_ALIVE)
                 .keep_alive_timeout(KEEP_ALIVE)
-                .handshake(TokioIo::new(stream))
+                .handshake(TokioIo::new(Severable::new(stream, slot.severed.subscribe())))
                 .await
                 .map_err(|e| e.to_string())
         };
-        let (sender, connection) = dial.await?;
+        let mut severed = slot.severed.subscribe();
+        let (sender, connection) = tokio::select! {
+            biased;
+            _ = severed.wait_for(|severed| *severed) => return Err(CONNECT_TIMED_OUT.to_owned()),
+            dialled = dial => dialled?,
+        };
+        let (closures, address) = (self.closures.clone(), address.to_owned());
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "peer connection ended");
             }
+            // There may be no subscriber.
+            let _ = closures.send(address);
         });
         *slot.responded.lock() = self.env.clock.monotonic();
         *open = Some((sender.clone(), 1));
@@ -233,6 +248,14 @@ impl Pool {
             && let Ok(mut open) = slot.open.try_lock()
         {
             *open = None;
+        }
+    }
+
+    pub(crate) fn sever(&self, address: &str) {
+        for lane in [Lane::Bulk, Lane::Reads, Lane::Forwarded] {
+            if let Some(slot) = self.slots.lock().remove(&(address.to_owned(), lane)) {
+                slot.severed.send_replace(true);
+            }
         }
     }
 
