@@ -22,6 +22,7 @@ mod readiness;
 mod resources;
 mod router;
 mod routes;
+mod set_aside;
 mod state;
 mod wal_stores;
 

@@ -41,13 +41,38 @@ pub struct Node {
     /// The latest load report.
     #[schema(required)]
     pub load: Option<Load>,
-    /// Null unless the node is draining or stopping.
+    /// Null unless the node is draining, stopping or set aside as unfit.
     #[schema(required)]
     pub drain: Option<Drain>,
     /// URL of the separate store that holds its WAL. Null if that is the shared store, or without a session.
     pub wal_store: Option<String>,
     /// Version of its binary. Null without a session, or if the node has not responded.
     pub version: Option<String>,
+    /// Null unless the cluster has set the node aside.
+    pub set_aside: Option<SetAside>,
+}
+
+/// Why the cluster keeps streams away from a node. The node returns by itself after a period without faults.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SetAside {
+    /// What happens to its streams.
+    pub grade: SetAsideGrade,
+    /// `broken_link`, `unreachable`, `slow_store`, `failing_store` or `lagging_log`. Later versions may add more.
+    pub evidence: String,
+    /// The evidence in words.
+    pub message: String,
+    /// When it was set aside, in milliseconds since the Unix epoch.
+    pub since: u64,
+}
+
+string_enum! {
+    /// What happens to the streams of a node that is set aside.
+    SetAsideGrade {
+        /// It gets no new streams.
+        Doubtful = "doubtful",
+        /// It also hands its streams over.
+        Unfit = "unfit",
+    }
 }
 
 string_enum! {

@@ -4,7 +4,7 @@
 
 use super::maintenance::Job;
 use super::plan::{Action, Facts, plan};
-use super::{auto_rebalance, drain, gc, prune, recheck, report, rollback, shadow, violations};
+use super::{auto_rebalance, drain, gc, prune, recheck, recovery, report, rollback, shadow, violations};
 use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::task::critical;
@@ -36,6 +36,8 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
     let mut views = controller.metadata.views();
     let mut background = JoinSet::new();
     background.spawn(critical("gc", gc::run(controller.clone())));
+    background.spawn(critical("store-timing", crate::store_timing::run(controller.clone(), streams.clone())));
+    background.spawn(critical("seal-watch", recovery::watch_for_seal(controller.clone(), streams.clone())));
     background.spawn(critical("prune", prune::run(controller.clone())));
     background.spawn(critical("relocation", gc::relocate(controller.clone(), streams.clone())));
     for work in [Job::Sweep, Job::Trim] {
@@ -158,7 +160,7 @@ async fn catch_panic(performing: impl Future<Output = bool>) -> bool {
 /// Performs an action. Returns false if it must be retried.
 async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action) -> bool {
     match action {
-        Action::Recover(session) => recover(controller, streams, session).await,
+        Action::Recover(session) => recovery::run(controller, streams, session).await,
         Action::Disown(session) => {
             let proposed = controller.metadata.propose(Command::Disown { session }).await;
             matches!(proposed, Ok(Outcome::Applied(_) | Outcome::Redundant(_)))
@@ -229,28 +231,6 @@ async fn pre_open(controller: &Controller, streams: &Streams, stream: StreamId) 
         }
         Err(why) => {
             tracing::debug!(%stream, %why, "failed to pre-open a transferred stream");
-            false
-        }
-    }
-}
-
-async fn recover(controller: &Controller, streams: &Streams, session: Session) -> bool {
-    // The seal position depends on the metadata, so do not act on state that no other node has.
-    if let Err(why) = controller.metadata.barrier().await {
-        tracing::warn!(%session, %why, "cannot start session recovery; will retry");
-        return false;
-    }
-    tracing::info!(%session, "recovering a retired session");
-    // Reopening the streams waits for the archive, whose end a new leader must find first. Polling once requests
-    // a write, which gets that done during the recovery.
-    controller.metadata.archive(controller.metadata.view().index()).now_or_never();
-    match streams.recover(session).await {
-        Ok(_) => {
-            gc::delete_orphans(controller, session).await;
-            true
-        }
-        Err(why) => {
-            tracing::warn!(%session, %why, "session recovery failed; will retry");
             false
         }
     }

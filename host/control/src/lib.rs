@@ -3,13 +3,13 @@
 //! Safety does not depend on them. If two nodes act concurrently, the metadata log applies the change once.
 //!
 //! - `plan`, `planner`, `assignment`: pure decisions
-//! - `execute`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
+//! - `execute`, `recovery`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
 //! - `preview`, `simulation`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
-//! - `health`, `report`: store health and load reports
+//! - `health`, `store_timing`, `report`: store health and load reports
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
@@ -30,10 +30,12 @@ pub mod preview;
 mod prune;
 pub mod rebalance;
 mod recheck;
+mod recovery;
 mod report;
 mod rollback;
 mod shadow;
 pub mod simulation;
+mod store_timing;
 mod violations;
 
 pub use evaluate::EvaluateError;

@@ -68,22 +68,27 @@ pub fn plan(facts: &Facts<'_>) -> Vec<Action> {
 ///
 /// The session's lease may last two more lease periods, unless it was evicted for missed heartbeats or this
 /// process holds its data directory lock, which proves that its process is gone. A restarted node goes first
-/// for its own session. The others follow one eviction period apart, in an order that rotates by session. All
-/// periods come from the retired session's configuration, which may differ from this node's.
+/// for its own session. The others follow one eviction period apart, in an order that rotates by session.
+/// A node that is set aside never goes first. All periods come from the retired session's configuration, which may differ from this node's.
 fn recovery_delay(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
-    // A session evicted for missed heartbeats has no lease left.
-    let leases = if ended.why == RetiredBy::Silent { Duration::ZERO } else { ended.evict_after / 3 * 2 };
+    // A session evicted for missed heartbeats has no lease left. For one with a lease bound, the recovery waits.
+    let starts_at_once = ended.why == RetiredBy::Silent || facts.view.lease_bound(ended.session).is_some();
+    let leases = if starts_at_once { Duration::ZERO } else { ended.evict_after / 3 * 2 };
+    let is_aside = |node| facts.view.set_aside(node).is_some();
     if ended.session.node == facts.me.node {
         let same_lock = ended.lock == *facts.lock;
-        return Some(if same_lock { Duration::ZERO } else { leases });
+        let turn = ended.evict_after * u32::from(is_aside(facts.me.node));
+        return Some(turn + if same_lock { Duration::ZERO } else { leases });
     }
     let registered = facts.view.sessions().map(|live| live.session.node);
-    let others: Vec<NodeId> = registered.filter(|node| *node != ended.session.node).collect();
-    let place = others.iter().position(|node| *node == facts.me.node)?;
-    let first = usize::try_from(ended.session.epoch.0 % others.len() as u64).unwrap_or(0);
-    let turn = u32::try_from((place + others.len() - first) % others.len()).unwrap_or(u32::MAX);
+    let mut others: Vec<NodeId> = registered.filter(|node| *node != ended.session.node).collect();
+    let first = usize::try_from(ended.session.epoch.0.checked_rem(others.len() as u64)?).unwrap_or(0);
+    others.rotate_left(first);
+    others.sort_by_key(|node| is_aside(*node));
+    let turn = u32::try_from(others.iter().position(|node| *node == facts.me.node)?).unwrap_or(u32::MAX);
     // A restarted node recovers its own session first.
-    let own_first = ended.why == RetiredBy::Replaced || facts.view.session_of(ended.session.node).is_some();
+    let is_back = ended.why == RetiredBy::Replaced || facts.view.session_of(ended.session.node).is_some();
+    let own_first = is_back && !is_aside(ended.session.node);
     Some(leases + ended.evict_after.saturating_mul(turn.saturating_add(u32::from(own_first))))
 }
 

@@ -58,6 +58,16 @@ groups:
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} does not respond to a peer"
           description: Start the node or check the network. If it is gone for good, run `headwater remove`.
+      - alert: HeadwaterNodeSetAside
+        # A node without a quorum may report an old verdict.
+        expr: >
+          max by (job, node_id, evidence) (
+            headwater_node_set_aside unless on (job, instance) headwater_raft_quorum == 0) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node_id }} of {{ $labels.job }} is set aside: {{ $labels.evidence }}"
+          description: Run `headwater doctor` to see why and since when. The node returns by itself once the fault ends.
       - alert: HeadwaterFrequentElections
         expr: max by (job) (changes(headwater_raft_term[15m])) > 5
         for: 5m

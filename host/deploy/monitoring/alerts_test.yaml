@@ -18,6 +18,22 @@ tests:
           - { labels: '{alertname="HeadwaterNoQuorum",job="headwater"}', value: 1 }
       - { expr: *firing, eval_time: 13m, exp_samples: [] }
 
+  - name: a node that stays set aside is reported once, and not from a stale view
+    interval: 1m
+    input_series:
+      - { series: 'headwater_node_set_aside{job="headwater",instance="a",node_id="1",evidence="none"}', values: '0x10' }
+      - { series: 'headwater_node_set_aside{job="headwater",instance="a",node_id="3",evidence="slow_store"}', values: '1x4 stale' }
+      - { series: 'headwater_node_set_aside{job="headwater",instance="b",node_id="3",evidence="slow_store"}', values: '1x10' }
+      - { series: 'headwater_raft_quorum{job="headwater",instance="a"}', values: '1x10' }
+      - { series: 'headwater_raft_quorum{job="headwater",instance="b"}', values: '1x3 0x6' }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 1m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterNodeSetAside",job="headwater",node_id="3",evidence="slow_store"}', value: 1 }
+      - { expr: *firing, eval_time: 6m, exp_samples: [] }
+
   - name: only scrapes of Headwater count
     interval: 1m
     input_series:

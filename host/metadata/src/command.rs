@@ -401,6 +401,20 @@ pub enum Command {
         /// The server.
         server: crate::wal_server::WalServer,
     },
+    /// Sets a node aside, or returns it to service.
+    SetHealth {
+        /// The node's registered session.
+        session: Session,
+        /// The new grade.
+        grade: crate::health::Grade,
+        /// Why the node is or was set aside.
+        evidence: crate::health::Evidence,
+    },
+    /// Declares how long the proposer's lease can outlast its retirement, and allows its eviction at any time.
+    BoundLease {
+        /// That duration.
+        bound: std::time::Duration,
+    },
 }
 
 impl Command {
@@ -623,7 +637,7 @@ pub enum Rejection {
     #[error("the stream is already on node {0}")]
     SameNode(NodeId),
     /// The target has no slots or is draining.
-    #[error("node {0} cannot accept streams: it has no slots or is draining")]
+    #[error("node {0} cannot accept streams: it has no slots or is draining, or is set aside")]
     NoSlots(NodeId),
     /// No node can accept the stream.
     #[error("no node can accept streams: each has no slots, is draining or is not registered")]

@@ -13,6 +13,7 @@
 //! - `subscription/`: subscription types, commands, indexes and path matching
 //! - `access.rs`: access tokens and the keys of signed URLs
 //! - `defaults.rs`: the TTL and retention of new streams, by prefix
+//! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
 #[doc(hidden)]
@@ -33,6 +34,7 @@ mod defaults;
 mod digest;
 mod entry_hash;
 mod extension;
+pub mod health;
 pub mod least_ratio;
 pub mod model;
 mod names;

@@ -3,6 +3,8 @@
 //! Plain data, stored in `state.rs`. `entry_hash.rs` assigns each field to a digest.
 
 use crate::command::Outcome;
+use crate::extension::{extension, is_default};
+use crate::health::Grade;
 use crate::model::*;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -33,14 +35,17 @@ impl Node {
         self.live.as_ref().map(|live| live.session)
     }
 
-    /// Whether it can be assigned streams: registered, not draining or leaving, and with at least one slot.
+    /// Whether it can be assigned streams: registered, not draining, leaving or set aside, and with at least one slot.
     pub fn takes_streams(&self) -> bool {
-        self.live.is_some() && !self.empties() && self.slots > 0
+        self.live.as_ref().is_some_and(|live| live.added.grade == Grade::Healthy)
+            && !self.empties()
+            && self.slots > 0
     }
 
-    /// Whether its streams must move away, because it is draining or shutting down.
+    /// Whether its streams must move away, because it is draining, shutting down or unfit.
     pub fn empties(&self) -> bool {
-        self.draining || self.live.as_ref().is_some_and(|live| live.leaving)
+        self.draining
+            || self.live.as_ref().is_some_and(|live| live.leaving || live.added.grade == Grade::Unfit)
     }
 }
 
@@ -59,6 +64,17 @@ pub struct Live {
     pub(crate) registration: Digest,
     /// Whether it has announced its shutdown.
     pub leaving: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) added: LiveExtension,
+}
+
+extension! {
+    /// Fields added after version 14.
+    #[derive(Eq)]
+    pub(crate) struct LiveExtension {
+        /// A copy of the node's grade, so that a [`Node`] alone says whether it takes streams.
+        1 => pub grade: Grade,
+    }
 }
 
 /// The session state that changes with each of its entries.

@@ -13,6 +13,7 @@ use crate::decision::{Deployment, Event, Member};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::Digests;
 use crate::extension::{extension, is_default};
+use crate::health::{Health, LeaseBound};
 use crate::model::*;
 use crate::pin::Pin;
 use crate::records::*;
@@ -95,6 +96,8 @@ pub fn encode(state: &State) -> Vec<u8> {
             wal_stores: state.wal_stores.map().clone().into_iter().collect(),
             salt: state.salt,
             wal_servers: state.wal_servers.map().clone().into_iter().collect(),
+            health: state.health.map().clone().into_iter().collect(),
+            lease_bounds: state.lease_bounds.map().clone().into_iter().collect(),
             doubts: state.doubts.map().clone().into_iter().collect(),
         },
     };
@@ -208,6 +211,8 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.wal_stores = image.added.wal_stores.into_iter().collect();
     state.salt = image.added.salt;
     state.wal_servers = image.added.wal_servers.into_iter().collect();
+    state.health = image.added.health.into_iter().collect();
+    state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state
 }
@@ -280,6 +285,8 @@ extension! {
         25 => salt: Option<OffsetSalt>,
         26 => wal_servers: Vec<(Session, WalServers)>,
         27 => doubts: Vec<(StreamId, Doubt)>,
+        28 => health: Vec<(NodeId, Health)>,
+        29 => lease_bounds: Vec<(Session, LeaseBound)>,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::decision::{Deployment, Groups, History};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::{hash_run, hash_scalars};
+use crate::health::{Health, LeaseBound};
 use crate::model::*;
 use crate::names::Names;
 use crate::packed::StreamTable;
@@ -53,6 +54,8 @@ pub struct State {
     pub(crate) wal_stores: Table<Session, WalStore>,
     pub(crate) wal_servers: Table<Session, WalServers>,
     pub(crate) doubts: Table<StreamId, Doubt>,
+    pub(crate) health: Table<NodeId, Health>,
+    pub(crate) lease_bounds: Table<Session, LeaseBound>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     pub(crate) unlinked: Table<ObjectKey, ()>,
@@ -168,6 +171,8 @@ impl State {
             wal_stores: Table::new(),
             wal_servers: Table::new(),
             doubts: Table::new(),
+            health: Table::new(),
+            lease_bounds: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             unlinked: Table::new(),
@@ -210,6 +215,8 @@ impl State {
         sums.add(self.wal_stores.sums());
         sums.add(self.wal_servers.sums());
         sums.add(self.doubts.sums());
+        sums.add(self.health.sums());
+        sums.add(self.lease_bounds.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());

@@ -103,7 +103,7 @@ impl Command {
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,
             SetDefaults { .. } => V16,
-            SeeWalServer { .. } => V17,
+            SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
         }
     }
 }

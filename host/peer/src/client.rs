@@ -10,7 +10,7 @@ use crate::{
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::version::V16;
-use headwater_metadata::{Digest, Interest, NodeId, Position, StreamId, Tails};
+use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId, Tails};
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
 use headwater_policy::{Failure, Findings};
@@ -120,6 +120,11 @@ impl PeerClient {
     /// See [`PeerService::traffic_history`]. For other nodes only, from cluster version 16.
     pub async fn traffic_history(&self, node: NodeId) -> Result<Vec<(Duration, TrafficCounters)>, RpcError> {
         self.call(node, Rpc::TrafficHistory, async { None }).await
+    }
+
+    /// See [`PeerService::recoveries`].
+    pub async fn recoveries(&self, node: NodeId) -> Result<BTreeMap<Session, Duration>, RpcError> {
+        self.call(node, Rpc::Recoveries, async { self.local.recoveries() }).await
     }
 
     /// See [`PeerService::tail`].

@@ -30,6 +30,7 @@ const COMPARE_STORE: &str = "/compare-store";
 const FLOWS: &str = "/flows";
 const TRAFFIC_HISTORY: &str = "/traffic-history";
 const VERSION: &str = "/version";
+const RECOVERIES: &str = "/recoveries";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,8 @@ pub(crate) enum Rpc {
     TrafficHistory,
     /// Gets the version of the node's binary.
     Version,
+    /// Lists the running recoveries.
+    Recoveries,
 }
 
 impl Rpc {
@@ -103,6 +106,7 @@ impl Rpc {
             FLOWS => Some(Rpc::Flows),
             TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
             VERSION => Some(Rpc::Version),
+            RECOVERIES => Some(Rpc::Recoveries),
             _ => None,
         }
     }
@@ -128,6 +132,7 @@ impl Rpc {
             Rpc::Flows => FLOWS.to_owned(),
             Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
             Rpc::Version => VERSION.to_owned(),
+            Rpc::Recoveries => RECOVERIES.to_owned(),
         }
     }
 }
@@ -198,6 +203,7 @@ mod tests {
             (Rpc::Flows, "/flows"),
             (Rpc::TrafficHistory, "/traffic-history"),
             (Rpc::Version, "/version"),
+            (Rpc::Recoveries, "/recoveries"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

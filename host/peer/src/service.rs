@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use headwater_env::BoxFuture;
-use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
+use headwater_metadata::{Digest, Interest, Position, Session, StreamId, Tails};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
 use headwater_policy::{Failure, Findings};
@@ -34,6 +34,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>>;
     /// The shadow policy and its results.
     fn findings(&self) -> Option<(Digest, Findings)>;
+    /// The running recoveries, with the time since each last advanced. `None` without a session.
+    fn recoveries(&self) -> Option<BTreeMap<Session, Duration>>;
     /// Recent failed policy calls.
     fn policy_failures(&self) -> Vec<Failure>;
     /// Why the last attempt to transfer a stream failed.
@@ -75,6 +77,7 @@ async fn serve(
         Rpc::Settled => response(service.settled_since()),
         Rpc::Tail(stream) => response(service.tail(stream).await),
         Rpc::Busiest => response(service.busiest()),
+        Rpc::Recoveries => response(service.recoveries()),
         Rpc::Flows => response(service.flows()),
         Rpc::TrafficHistory => response(service.traffic_history()),
         Rpc::Version => response(Some(crate::versions::OWN)),

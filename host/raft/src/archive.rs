@@ -310,7 +310,9 @@ impl ArchiveSource {
             core.client.message(&index),
             ARCHIVE_TIMEOUT,
         );
-        wire::read_message::<Result<u64, String>>(&request.await.ok()?).ok()?.ok()
+        wire::read_message::<Result<u64, String>>(&core.while_leading(leader, request).await?.ok()?)
+            .ok()?
+            .ok()
     }
 
     /// Reads about a megabyte of the entries in `first..=last`, which must be applied. Returns `None` if the

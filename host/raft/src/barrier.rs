@@ -135,12 +135,8 @@ async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
         Some(leader) => {
             let message = core.client.message(&());
             let call = core.client.request(leader, Lane::Control, "/barrier", message, REQUEST_TIMEOUT);
-            let response = tokio::select! {
-                biased;
-                response = call => response,
-                () = core.leader_changes(Some(leader)) => {
-                    return ReadIndexResponse::Rejected("the leader has changed".to_owned());
-                }
+            let Some(response) = core.while_leading(leader, call).await else {
+                return ReadIndexResponse::Rejected("the leader has changed".to_owned());
             };
             let response = response.map_err(crate::error::leader_failure);
             let read =

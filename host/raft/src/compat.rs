@@ -95,6 +95,7 @@ impl Options {
             entry_limit: self.entry_limit,
             raft_heartbeat: self.raft_heartbeat,
             reached: self.reached,
+            ..Settings::new(self.listen)
         };
         let (secret, auth_timeout) = (self.secret, self.evict_after);
         (settings, transport::Settings { secret, auth_timeout, ..Default::default() })

@@ -8,6 +8,7 @@ use crate::counters::Counters;
 use crate::dir::{Member, Paths};
 use crate::error::Behind;
 use crate::fatal::FatalCell;
+use crate::health::Observations;
 use crate::liveness::Leader;
 use crate::log_store::LogStore;
 use crate::membership::Members;
@@ -50,6 +51,7 @@ pub(crate) struct Core {
     pub callbacks: Arc<dyn Callbacks>,
     pub placement: Arc<dyn headwater_metadata::Placement>,
     pub liveness: Leader,
+    pub health: Observations,
     pub peers: Arc<StateClient>,
     pub consistency: Consistency,
     pub archive: ArchiveProgress,
@@ -197,6 +199,15 @@ impl Core {
             node: self.me.node,
             epoch: self.epoch(),
             address: self.address.clone(),
+        }
+    }
+
+    /// Waits for a request to `leader`, unless another member leads first.
+    pub(crate) async fn while_leading<T>(&self, leader: u64, request: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            response = request => Some(response),
+            () = self.leader_changes(Some(leader)) => None,
         }
     }
 

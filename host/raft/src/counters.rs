@@ -87,7 +87,7 @@ headwater_env::counters! {
         ticks_late,
         /// Eviction checks that the leader skipped because no quorum had confirmed it within a lease.
         ticks_unconfirmed,
-        /// Evictions proposed for missed heartbeats.
+        /// Evictions proposed for nodes that missed heartbeats or could not serve.
         evictions_proposed,
         /// Client requests that other nodes forwarded to this node's peer listener.
         requests_forwarded,

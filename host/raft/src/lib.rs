@@ -8,6 +8,7 @@
 //! - `log_store/`, `purge`: the log on disk and its compaction
 //! - `state_machine/`: apply, views and snapshots
 //! - `liveness/`, `quorum`: heartbeats, leases, eviction and unreachable voters
+//! - `health/`: probes between nodes, fast failover and setting nodes aside
 //! - `consistency/`: divergence detection and repair
 //! - `peer/`, `membership`, `removal`, `timing`: messages, voters and learners, Raft timeouts
 //! - `archive`, `restore`: the interfaces to the archiver and to `headwater restore`
@@ -26,6 +27,7 @@ mod counters;
 mod dir;
 mod error;
 mod fatal;
+mod health;
 mod liveness;
 mod log;
 mod log_store;
@@ -82,3 +84,11 @@ pub use upgrade::{
 #[doc(hidden)]
 pub use votes::{LostVoters, PendingVote};
 pub use wire::PROTOCOL;
+
+/// For the other crates of the host. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::health::{
+        LinkProblem, StoreSample, is_cut_off, link_problems, report_store, wants_store_samples,
+    };
+}

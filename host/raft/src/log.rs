@@ -4,6 +4,7 @@ use crate::{Metadata, NoQuorum, NotArchived, ProposeError, Unavailable};
 use headwater_env::BoxFuture;
 use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, Session, StreamId, View};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The replicated metadata.
@@ -52,6 +53,14 @@ pub trait Log: Send + Sync + 'static {
     #[doc(hidden)]
     fn no_quorum(&self) -> Option<NoQuorum> {
         None
+    }
+    /// How long this node has been unable to reach a session. `None` if it can.
+    fn unreachable_for(&self, _session: Session) -> Option<Duration> {
+        None
+    }
+    /// Whether clients should use another node, because this one cannot reach part of the cluster.
+    fn is_cut_off(&self) -> bool {
+        false
     }
 }
 
@@ -106,5 +115,13 @@ impl Log for Metadata {
 
     fn no_quorum(&self) -> Option<NoQuorum> {
         Metadata::no_quorum(self)
+    }
+
+    fn unreachable_for(&self, session: Session) -> Option<Duration> {
+        self.core.health.unreachable_for(session)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        crate::health::is_cut_off(self)
     }
 }

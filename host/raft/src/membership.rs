@@ -316,8 +316,8 @@ async fn apply_change(core: &Core, change: Change) {
     }
 }
 
-/// Transfers leadership to the live voter with the longest log and waits briefly. Returns true if this member
-/// is not the leader afterwards.
+/// Transfers leadership to a live voter, preferably a healthy one with the longest log, and waits briefly.
+/// Returns true if this member is not the leader afterwards.
 pub(crate) async fn transfer_leadership(core: &Core) -> bool {
     let me = core.me.member;
     if !core.is_leader() {
@@ -331,8 +331,11 @@ pub(crate) async fn transfer_leadership(core: &Core) -> bool {
         |state: &MemberState| state.unresponsive.is_some_and(|unresponsive| unresponsive < timeout);
     // Two leaving members would hand over to each other indefinitely.
     let is_able = |it: &MemberState| it.votes && !it.left && it.caught_up && is_alive(it);
+    let view = core.published.view();
     let able = members.iter().filter(|(id, it)| **id != me && is_able(it));
-    let Some(next) = able.map(|(id, _)| *id).max_by_key(|id| log(id)) else {
+    let Some(next) =
+        able.map(|(id, _)| *id).max_by_key(|id| (view.set_aside(members[id].node).is_none(), log(id)))
+    else {
         return false;
     };
     if let Err(error) = core.raft.trigger().transfer_leader(next).await {

@@ -11,6 +11,7 @@ use crate::counters::Counters;
 use crate::dir::{DataDir, Member};
 use crate::error::*;
 use crate::fatal::FatalCell;
+use crate::health;
 use crate::liveness::{self, Leader, Lease, UnresponsiveSession};
 use crate::log_store::LogStore;
 use crate::membership;
@@ -141,6 +142,7 @@ impl Metadata {
             callbacks,
             placement,
             liveness: Leader::default(),
+            health: health::Observations::default(),
             peers,
             consistency: Consistency::new(marker),
             archive: ArchiveProgress::default(),
@@ -214,6 +216,12 @@ impl Metadata {
         spawn_critical("lease", self.lease.clone().renew_loop(self.proposer.clone()));
         spawn_critical("quorum-monitor", quorum::monitor(core.clone(), self.lease()));
         spawn_critical("liveness", liveness::watch(core.clone()));
+        if core.settings.probe {
+            spawn_critical("health", health::run(core.clone(), self.proposer.clone()));
+        }
+        if core.settings.fast_failover {
+            spawn_critical("lease-bound", self.lease().bound_loop(self.proposer.clone()));
+        }
         spawn_critical("consistency", consistency::watch(core.clone(), self.proposer.clone()));
         Ok(())
     }

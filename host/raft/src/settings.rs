@@ -21,6 +21,12 @@ pub struct Settings {
     pub evict_after: Duration,
     /// Whether this member, as leader, evicts sessions that miss heartbeats.
     pub evict: bool,
+    /// Whether this member probes its peers and acts on the results. The next two settings need it.
+    pub probe: bool,
+    /// Whether this member's sessions may be evicted before `evict_after`.
+    pub fast_failover: bool,
+    /// Whether this member, as leader, sets half-working nodes aside.
+    pub set_aside: bool,
     /// How long a node with a new data directory tries to join.
     pub join_deadline: Duration,
     /// Number of log entries between snapshots.
@@ -55,6 +61,9 @@ impl Settings {
             voters: 3,
             evict_after: Duration::from_secs(5),
             evict: false,
+            probe: false,
+            fast_failover: false,
+            set_aside: false,
             join_deadline: Duration::from_secs(60),
             snapshot_every: 5_000,
             snapshot_bytes: 128 << 20,

@@ -52,6 +52,8 @@ macro_rules! serve_args {
 
             fn apply(self, mut settings: Settings) -> Settings {
                 $(settings.$group.$flag = self.$flag;)*
+                // These types cannot tell a default from a value that a program has set.
+                settings.cluster.eviction.is_fixed = true;
                 settings
             }
         }

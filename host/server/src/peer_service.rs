@@ -3,7 +3,7 @@
 use crate::Components;
 use arc_swap::ArcSwapOption;
 use headwater_env::BoxFuture;
-use headwater_metadata::{Digest, Interest, Position, StreamId, Tails};
+use headwater_metadata::{Digest, Interest, Position, Session, StreamId, Tails};
 use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
 use headwater_node_peer::{
@@ -66,6 +66,10 @@ impl PeerService for LocalService {
 
     fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>> {
         Some(self.diagnosis.as_ref()?.traffic_history())
+    }
+
+    fn recoveries(&self) -> Option<BTreeMap<Session, Duration>> {
+        Some(self.streams.load_full()?.recoveries())
     }
 
     fn findings(&self) -> Option<(Digest, Findings)> {

@@ -177,6 +177,29 @@ impl Store {
     }
 }
 
+/// Times one small write, for a comparison between nodes. Returns `None` if it fails, unless the store is full.
+///
+/// It is not recorded, because its success must not hide the failures of real requests.
+pub async fn time_write(store: &Store) -> Option<Duration> {
+    store.wait_for_throttle().await;
+    let (path, started) = (layout::probe(store.env().entropy.u128()), store.now());
+    count(&store.counters().puts);
+    let put = store.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
+    let created = store.env().timeout(STALL, put).await;
+    let latency = store.now().saturating_sub(started);
+    // A write that failed may have been stored. Garbage collection deletes what these attempts leave.
+    let cleaner = store.clone();
+    tokio::spawn(async move {
+        for _ in 0..3 {
+            let deleted = cleaner.env().timeout(STALL, cleaner.objects().delete(&path)).await;
+            if matches!(deleted, Some(Ok(()) | Err(object_store::Error::NotFound { .. }))) {
+                return;
+            }
+        }
+    });
+    created?.err().is_none_or(|error| store.diagnose(&error).cause == Cause::Full).then_some(latency)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,6 +91,11 @@ pub fn probe(nonce: u128) -> Path {
     Path::from(format!("probe/{nonce:032x}"))
 }
 
+/// A temporary object that tells a session, which has this process nonce, that its WAL is being sealed.
+pub(crate) fn seal_notice(session: Session, nonce: u128) -> Path {
+    probe(nonce ^ u128::from(session.epoch.0))
+}
+
 /// An object of the write-ahead log of a session.
 pub fn wal(session: Session, seq: WalSeq) -> Path {
     Path::from(format!("wal/{}/{}/{seq:020}", session.node, session.epoch))

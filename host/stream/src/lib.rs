@@ -101,6 +101,7 @@ struct Inner {
     next_barrier: NextBarrier,
     registry: Arc<Registry>,
     openers: Openers,
+    recoveries: recover::progress::Recoveries,
     /// Earliest monotonic time at which another stream may be released for failing to load.
     next_unloadable_release: Mutex<Duration>,
     /// Earliest monotonic time for the next eviction scan. Locked during a scan.
@@ -164,6 +165,7 @@ impl Streams {
             next_barrier: NextBarrier::default(),
             registry,
             openers: Openers::default(),
+            recoveries: Default::default(),
             next_unloadable_release: Mutex::default(),
             next_eviction_scan: Default::default(),
             orphans: OrphanCandidates::default(),
@@ -293,6 +295,12 @@ impl Streams {
     /// Recovers a retired session: seals its WAL, commits the records and releases its streams.
     pub fn recover(&self, retired: Session) -> BoxFuture<'_, Result<Recovery, RecoverError>> {
         Box::pin(self.inner.recover(retired))
+    }
+
+    /// The sessions that are being recovered here, with the time since each recovery last advanced.
+    #[doc(hidden)]
+    pub fn recoveries(&self) -> std::collections::BTreeMap<Session, Duration> {
+        self.inner.recoveries()
     }
 
     /// Shuts down gracefully: stops opening streams, flushes and releases all open ones, and stops the WAL.

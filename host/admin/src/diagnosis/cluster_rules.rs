@@ -3,7 +3,8 @@
 use super::durations::{Condition, Durations};
 use super::node_rules::{NO_LEADER, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
-use headwater_metadata::{Node, NodeId, StreamId, View, version};
+use crate::set_aside;
+use headwater_metadata::{Node, NodeId, StreamId, View, health, version};
 use headwater_node_api::diagnosis::{ClusterProblem, Severity};
 use headwater_node_peer::{Finding, NodeReport};
 use headwater_raft::LostVoters;
@@ -277,7 +278,31 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let findings = [damaged, doubtful, no_candidate, refused, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());
-    recoveries.chain(findings.map(|finding| problem(None, finding))).collect()
+    recoveries
+        .chain(set_aside_nodes(evidence))
+        .chain(findings.map(|finding| problem(None, finding)))
+        .collect()
+}
+
+fn set_aside_nodes(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+    let describe = |node: NodeId| {
+        let verdict = evidence.view.set_aside(node)?;
+        let message = format!(
+            "node {node} was set aside {} ago and {}: {}",
+            roughly(Duration::from_millis(evidence.now_ms.saturating_sub(verdict.since_ms))),
+            set_aside::effect(verdict.grade),
+            verdict.evidence
+        );
+        let suspect = match verdict.evidence {
+            health::Evidence::LaggingLog => "its load and the disk of its data directory",
+            cause if cause.is_about_store() => "its credentials for the store and its network path to it",
+            _ => "the firewalls and the network between the peer listeners",
+        };
+        let period = roughly(verdict.steady_period());
+        let remedy = format!("check {suspect}; the node returns by itself after {period} without a fault");
+        Some(problem(Some(node), warning("node_set_aside", message, remedy)))
+    };
+    evidence.view.nodes().map(|node| node.id).filter_map(describe).collect()
 }
 
 fn stuck_recoveries(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {

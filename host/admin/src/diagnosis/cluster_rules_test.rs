@@ -240,3 +240,19 @@ fn problems_from_unconfirmed_metadata_are_stale() {
     case.is_current = false;
     case.expect(&["warning upgrade_unfinalized stale"]);
 }
+
+#[test]
+fn a_node_is_named_while_it_is_set_aside() {
+    let evidence = health::Evidence::BrokenLink { peer: NodeId(2) };
+    let set = |grade| Command::SetHealth { session: session(3, 10), grade, evidence };
+    let mut case = Case::new(3);
+    case.propose(set(health::Grade::Doubtful));
+    case.expect(&["warning node_set_aside 3"]);
+    case.expect_text("ago and gets no new streams: its link to node 2 is broken");
+    case.propose(set(health::Grade::Unfit));
+    case.expect_text("gives up its streams");
+    case.is_current = false;
+    case.expect(&["warning node_set_aside 3 stale"]);
+    case.propose(set(health::Grade::Healthy));
+    case.expect(&[]);
+}

@@ -4,6 +4,7 @@ use super::cached::Cached;
 use super::damage_rule;
 use super::durations::{Condition, Durations, Onsets};
 use super::history::History;
+use super::link_rule;
 use super::node_rules::{self, Facts, PolicyFacts};
 use super::survey::{Revision, Survey};
 use super::wal_store_rule;
@@ -20,6 +21,7 @@ use headwater_node_stream::Streams;
 use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
+use headwater_raft::internal::link_problems;
 use headwater_store::internal::Stores;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -171,6 +173,7 @@ impl Diagnosis {
                 &self.wal_store_failures.lock(),
             ));
             findings.extend(self.damage());
+            findings.extend(link_problems(&self.sources.metadata).into_iter().map(link_rule::finding));
             NodeReport {
                 findings,
                 unreachable: node_rules::unreachable(&facts.durations),

@@ -28,6 +28,7 @@ pub struct Revision {
     activation: u64,
     damaged_streams: usize,
     removed_nodes: usize,
+    set_aside_nodes: usize,
     has_candidate: bool,
 }
 
@@ -39,6 +40,7 @@ impl Revision {
             damaged_streams: view.damaged().len() + view.doubtful(0).count(),
             has_candidate: view.has_candidate(),
             removed_nodes: view.nodes().filter(|node| view.is_removed(node.id)).count(),
+            set_aside_nodes: view.nodes().filter_map(|node| view.set_aside(node.id)).count(),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Describes what changed between two views. Pure.
 
+use crate::set_aside;
 use headwater_metadata::decision::Trigger;
+use headwater_metadata::health::Health;
 use headwater_metadata::{Audit, Node, NodeId, PolicyChange, RetiredBy, Session, StreamId, View};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +25,7 @@ pub struct Summary {
     leader: Option<NodeId>,
     nodes: BTreeMap<NodeId, Node>,
     removed: BTreeSet<NodeId>,
+    set_aside: BTreeMap<NodeId, Health>,
     unrecovered: BTreeSet<Session>,
 }
 
@@ -34,6 +37,7 @@ impl Summary {
             leader,
             nodes: view.nodes().map(|node| (node.id, node.clone())).collect(),
             removed: view.nodes().map(|node| node.id).filter(|id| view.is_removed(*id)).collect(),
+            set_aside: view.nodes().filter_map(|node| Some((node.id, view.set_aside(node.id)?))).collect(),
             unrecovered: view.unrecovered().map(|retired| retired.session).collect(),
         }
     }
@@ -50,6 +54,13 @@ pub fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
     }
     for (id, node) in &new.nodes {
         let mut texts = node_changes(old.nodes.get(id), node, view);
+        match (old.set_aside.get(id), new.set_aside.get(id)) {
+            (before, Some(now)) if before != Some(now) => {
+                texts.push(format!("is set aside and {}: {}", set_aside::effect(now.grade), now.evidence));
+            }
+            (Some(_), None) if !new.removed.contains(id) => texts.push("is no longer set aside".to_owned()),
+            _ => {}
+        }
         match (old.removed.contains(id), new.removed.contains(id)) {
             (false, true) => texts.push("was removed".to_owned()),
             (true, false) => texts.push("was readmitted".to_owned()),
@@ -76,7 +87,7 @@ fn node_changes(old: Option<&Node>, new: &Node, view: &View) -> Vec<String> {
     let session = match (old.session(), new.session()) {
         (before, Some(now)) if before != Some(now) => Some("registered a new session"),
         (Some(ended), None) => Some(match view.retired(ended).map(|retired| retired.why) {
-            Some(RetiredBy::Silent) => "was evicted after missed heartbeats",
+            Some(RetiredBy::Silent) => "was evicted because it did not respond or could not serve",
             _ if is_stopping(old) => "stopped",
             _ => "stopped or was evicted by an operator",
         }),

@@ -7,6 +7,7 @@ use crate::state::RouterState;
 use axum::extract::State;
 use headwater_node_api::Phase;
 use headwater_node_api::health::{Health, HealthStatus, Readiness, ReadinessStatus};
+use headwater_raft::internal::is_cut_off;
 
 /// Check that the process is alive
 #[utoipa::path(
@@ -40,6 +41,9 @@ pub async fn ready(
     let has_vote =
         || router.vote_gate.lock().is_open(state.metadata.pending_vote(), state.env.clock.monotonic());
     match (phase, status.behind) {
+        (Phase::Serving(_), _) if is_cut_off(&state.metadata) => Err(Problem::unavailable(
+            "the node is cut off from part of the cluster: use another node, and run `headwater doctor`",
+        )),
         (Phase::Serving(_), _) if !has_vote() => Err(Problem::unavailable(
             "the node is serving, but does not vote yet: stopping another node now could lose the quorum",
         )),

@@ -5,7 +5,7 @@ use crate::diagnosis::is_stale;
 use crate::extract::{LocalNode, Query, TargetNode};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NodeParam, NotFound};
-use crate::{AdminState, Problem};
+use crate::{AdminState, Problem, set_aside};
 use headwater_metadata::{self as model, Command, NodeId, View};
 use headwater_node_api::nodes::{
     BlockedStreams, Drain, EvictQuery, Eviction, Load, Node, NodeState, UpdateNodeRequest,
@@ -145,6 +145,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) ->
         slots: node.slots,
         labels: (*node.labels).clone(),
         draining: node.draining,
+        set_aside: view.set_aside(node.id).map(set_aside::describe),
         state: match &node.live {
             None if view.is_removed(node.id) => NodeState::Removed,
             None => NodeState::Evicted,

@@ -6,8 +6,9 @@ use crate::output::format::{byte_size, cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
 use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts, WalStoreUse};
 use headwater_node_api::diagnosis::ClusterProblem;
-use headwater_node_api::nodes::{Node, NodeState};
+use headwater_node_api::nodes::{Node, NodeState, SetAside};
 use headwater_node_api::subscriptions::Subscription;
+use std::time::{Duration, UNIX_EPOCH};
 
 const NODE_COLUMNS: [&str; 12] = [
     "ID",
@@ -126,12 +127,16 @@ pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     // Older releases have no diagnosis.
     let problems = doctor::problems(client).await.unwrap_or_default();
     let nodes: Vec<Node> = decode(&body)?;
+    let notes = Vec::from_iter(nodes.iter().filter_map(set_aside_note));
     let wal_column = nodes.iter().any(|node| node.wal_store.is_some()).then_some("WAL STORE");
     let rows = nodes.into_iter().map(|node| {
         let wal_store = wal_column.map(|_| cell(&node.wal_store));
         Vec::from_iter(node_row(node, &problems).into_iter().chain(wal_store))
     });
     print_table(&Vec::from_iter(NODE_COLUMNS.into_iter().chain(wal_column)), &Vec::from_iter(rows));
+    for line in notes {
+        note!("{line}");
+    }
     if !problems.is_empty() {
         note!("the cluster has {}: run `headwater doctor`", doctor::summary(&problems));
     }
@@ -153,7 +158,14 @@ pub async fn subscriptions(client: &AdminClient, as_json: bool) -> anyhow::Resul
 fn node_state(node: &Node, problems: &[ClusterProblem]) -> String {
     let is_stale = (node.stale || has_lost_quorum(problems)) && node.state != NodeState::Removed;
     let unreachable = if is_unreachable(problems, node.id) { ",unreachable" } else { "" };
-    format!("{}{unreachable}{}", cell(&node.state), if is_stale { ",stale" } else { "" })
+    let set_aside = if node.set_aside.is_some() { ",set-aside" } else { "" };
+    format!("{}{set_aside}{unreachable}{}", cell(&node.state), if is_stale { ",stale" } else { "" })
+}
+
+fn set_aside_note(node: &Node) -> Option<String> {
+    let SetAside { grade, message, since, .. } = node.set_aside.as_ref()?;
+    let since = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*since));
+    Some(sanitize(&format!("node {} has been set aside since {since} ({grade}): {message}", node.id)))
 }
 
 fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 12] {
@@ -184,6 +196,21 @@ fn subscription_row(subscription: Subscription) -> [String; 7] {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+
+    #[test]
+    fn a_node_that_is_set_aside_shows_why_and_since_when() {
+        let node = json!({
+            "id": 3, "epoch": 9, "state": "registered", "slots": 1, "assigned": 0, "placed": 0, "opened": 0,
+            "draining": false, "labels": {},
+            "set_aside": { "grade": "unfit", "evidence": "lagging_log", "message": "it lags", "since": 60_000 },
+        });
+        let node: Node = decode(&node).unwrap();
+        assert_eq!(node_state(&node, &[]), "registered,set-aside");
+        assert_eq!(
+            set_aside_note(&node).unwrap(),
+            "node 3 has been set aside since 1970-01-01T00:01:00Z (unfit): it lags"
+        );
+    }
 
     #[test]
     fn node_row_shows_load_once_reported() {

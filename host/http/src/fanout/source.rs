@@ -17,6 +17,9 @@ use tokio::sync::watch;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How long reads are retried on a node that cannot serve them itself. An evicted node that can register again does
+/// so in less.
+const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// A stream with one lineage of offsets.
 #[derive(Clone)]
@@ -60,7 +63,8 @@ impl Source {
             };
             let (now, delay) = (env.clock.monotonic(), backoff.next_delay());
             limit = deadline.get_or_insert(now + REQUEST_TIMEOUT).saturating_sub(now + delay);
-            if limit.is_zero() {
+            let is_cut_off = || self.shared.streams.load().is_none() || self.shared.log.is_cut_off();
+            if limit.is_zero() || (limit < REQUEST_TIMEOUT - CUT_OFF_TIMEOUT && is_cut_off()) {
                 return Err(ReadError::Unavailable(cause));
             }
             tracing::debug!(stream = %self.id, cause, "retrying live read");
@@ -83,6 +87,11 @@ impl Source {
             Some(None) => return Err(ReadError::unavailable("stream owner is not registered")),
             Some(Some(session)) => session,
         };
+        if shared.log.unreachable_for(session).is_some() {
+            return Err(ReadError::unavailable(
+                "stream owner is unreachable from this node; retry on another",
+            ));
+        }
         // The connection to an evicted owner may stay silent for much longer.
         tokio::select! {
             biased;

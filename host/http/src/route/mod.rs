@@ -26,13 +26,20 @@ use crate::shared::Shared;
 use crate::target::Target;
 use crate::upload::Upload;
 use headwater_env::{boxed, count};
-use headwater_metadata::{Digest, Effective, Stream, View};
+use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
 use headwater_node_stream::has_to_be_placed;
 use headwater_policy::Ownership;
 use http::{HeaderValue, Response, request};
 use policy::Route;
 use std::sync::Arc;
+use std::time::Duration;
 use step::{Attempts, Facts, Retry, Step};
+
+/// Requests wait this long after an owner has become unreachable. If it is still the owner then, the fault may be
+/// this node's, and clients may reach it.
+const FAILOVER_WAIT: Duration = Duration::from_secs(3);
+/// How often a waiting request checks whether the owner is reachable again.
+const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
 /// One request being routed.
 pub struct Router<'a> {
@@ -60,6 +67,9 @@ impl Router<'_> {
             match attempts.next_step(facts) {
                 Step::CatchUp => boxed(|| self.catch_up()).await?,
                 Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
+                Step::Send(node) if self.is_failing_over(&view, node) => {
+                    boxed(|| self.wait_for_view(&view)).await
+                }
                 Step::Send(node) => return boxed(|| self.send(&view, route, id, node)).await,
                 Step::Serve => {
                     let owner = match self.serve(&view, facts.needs_placement, target.as_ref()).await {
@@ -112,6 +122,21 @@ impl Router<'_> {
             view_is_behind: view.index() < self.shared.watermarks.heard(),
         };
         Ok((route, facts))
+    }
+
+    /// Whether an owner is unreachable and is likely to be replaced before the request's deadline.
+    fn is_failing_over(&self, view: &View, owner: NodeId) -> bool {
+        view.session_of(owner).is_some_and(|session| {
+            self.shared.log.unreachable_for(session).is_some_and(|time| time < FAILOVER_WAIT)
+                && view.lease_bound(session).is_some()
+                && !self.shared.log.is_cut_off()
+                && self.shared.env.clock.monotonic() + FAILOVER_WAIT < self.upload.deadline()
+        })
+    }
+
+    async fn wait_for_view(&self, seen: &View) {
+        let mut views = self.shared.log.views();
+        self.shared.env.timeout(FAILOVER_POLL, views.wait_for(|index| *index > seen.index())).await;
     }
 
     /// Waits for the entries that peers have announced: one of them may be why the client was sent here.

@@ -42,6 +42,8 @@ impl State {
         self.retired = Table::new();
         self.wal_stores = Table::new();
         self.wal_servers = Table::new();
+        self.lease_bounds = Table::new();
+        self.health = Table::new();
         self.derived.unrecovered.clear();
         self.unlinked = Table::new();
         self.clear_pins();

@@ -12,6 +12,7 @@ mod auto_rebalance;
 mod backup;
 mod commit;
 mod defaults;
+mod health;
 mod nodes;
 mod open_close;
 mod pins;
@@ -271,6 +272,8 @@ impl Apply<'_> {
             PruneSessions { sessions } => self.prune_sessions(sessions),
             Advertise { addresses } => self.advertise(addresses),
             UseWalStore(store) => self.use_wal_store(store),
+            SetHealth { session, grade, evidence } => self.set_health(*session, *grade, *evidence),
+            BoundLease { bound } => self.bound_lease(*bound),
             SeeWalServer { session, server } => self.see_wal_server(*session, *server),
             Access(command) => self.access(command),
             Pin(command) => self.pin(*command),

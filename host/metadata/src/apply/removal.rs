@@ -19,6 +19,7 @@ impl Apply<'_> {
         }
         // A readmitted node accepts streams again.
         self.state.nodes.modify(&node, |node| node.draining = false);
+        self.state.health.remove(&node);
         self.state.removed.insert(node, Removal { index: self.index });
         Ok(Done::Applied(Answer::Done))
     }
@@ -38,6 +39,7 @@ impl Apply<'_> {
                 self.state.retired.remove(session);
                 self.state.wal_stores.remove(session);
                 self.state.wal_servers.remove(session);
+                self.state.lease_bounds.remove(session);
                 done = Done::Applied(Answer::Done);
             }
         }

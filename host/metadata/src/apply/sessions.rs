@@ -44,8 +44,13 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
         Some(node) => (node.slots, node.labels, node.draining),
         None => (info.slots, Arc::new(info.labels.clone()), false),
     };
+    // A restart may have been the repair, so a new process starts without a record.
+    if register.continues.is_none() {
+        state.health.remove(&session.node);
+    }
+    let added = LiveExtension { grade: state.set_aside(session.node).map(|it| it.grade).unwrap_or_default() };
     let nonce = register.nonce;
-    let live = Live { session, nonce, info, registered_index: index, registration, leaving: false };
+    let live = Live { session, nonce, info, registered_index: index, registration, leaving: false, added };
     let live = Some(Arc::new(live));
     state.put_node(Node { id: session.node, highest: session.epoch, live, slots, labels, draining });
     state.live.insert(session, Progress::default());

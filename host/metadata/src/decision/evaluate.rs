@@ -217,7 +217,7 @@ impl State {
         };
         match stream.ownership {
             _ if live.leaving => Trigger::Shutdown,
-            _ if node.draining => Trigger::Drain,
+            _ if node.empties() => Trigger::Drain,
             Ownership::Placed(_) | Ownership::Opened(_) => Trigger::Rebalance,
             Ownership::Unplaced | Ownership::Closed(_) | Ownership::Refused(_) => Trigger::Revival,
         }

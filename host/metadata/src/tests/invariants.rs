@@ -21,6 +21,8 @@ pub(crate) fn check(state: &State) {
     sums.add(state.wal_stores.recomputed());
     sums.add(state.wal_servers.recomputed());
     sums.add(state.doubts.recomputed());
+    sums.add(state.health.recomputed());
+    sums.add(state.lease_bounds.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
     sums.add(state.unlinked.recomputed());

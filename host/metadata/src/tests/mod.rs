@@ -11,6 +11,7 @@ mod constraints;
 mod defaults;
 mod encoding;
 mod groups;
+mod health;
 mod invariants;
 mod merges;
 mod names;

@@ -4,8 +4,8 @@ use super::clocks::{ClockSkew, Clocks};
 use super::ledger::{Ledger, Tick};
 use super::moment::Moment;
 use super::{
-    HeartbeatRequest, HeartbeatResponse, NO_QUORUM, STORE_FAILS, UnresponsiveSession, heartbeat_interval,
-    lease_length,
+    HeartbeatRequest, HeartbeatResponse, NO_QUORUM, Renewal, STORE_FAILS, UnresponsiveSession,
+    heartbeat_interval, lease_length,
 };
 use crate::consistency::ConsistencyStatus;
 use crate::core::{Core, LeaderState};
@@ -23,6 +23,9 @@ use std::time::Duration;
 /// A tick is late after this many of the leader's own heartbeat intervals.
 const LATE_TICK_FACTOR: u32 = 3;
 
+/// A shorter suspend fits in the margin of any lease.
+const MAX_SUSPEND: Duration = Duration::from_millis(20);
+
 /// Liveness state of the leader. Empty on other members.
 #[derive(Default)]
 pub(crate) struct Leader {
@@ -39,6 +42,10 @@ struct Term {
     resumed: Duration,
     /// Sessions with an eviction in flight. They get no lease.
     evicting: BTreeSet<Session>,
+    /// Sessions that cannot serve. Their heartbeats are ignored.
+    condemned: BTreeSet<Session>,
+    /// The leader's own links are at fault.
+    is_suspect: bool,
     /// Store health as reported by each session.
     stores: BTreeMap<Session, Store>,
     /// Monotonic time since which the store has worked for most other nodes. After a global outage some node
@@ -55,7 +62,7 @@ struct Store {
 
 impl Leader {
     /// Grants or denies a lease.
-    pub(crate) fn handle_heartbeat(&self, core: &Core, heartbeat: &HeartbeatRequest) -> HeartbeatResponse {
+    pub(crate) fn handle_heartbeat(&self, core: &Core, heartbeat: &HeartbeatRequest) -> Renewal {
         if let SessionState::Retired(by) = core.published.view().session_state(heartbeat.session) {
             count(&core.counters.heartbeats_refused);
             if by == RetiredBy::Replaced {
@@ -65,17 +72,18 @@ impl Leader {
                     "heartbeat from a process that was replaced by a later one"
                 );
             }
-            return HeartbeatResponse::Ended(by);
+            return HeartbeatResponse::Ended(by).into();
         }
         let ahead = self.compare(core, heartbeat);
         match self.grant_lease(core, heartbeat) {
-            Ok((length, try_store)) => {
+            Ok((length, age, try_store)) => {
                 count(&core.counters.heartbeats_answered);
-                HeartbeatResponse::Granted { length, ahead, try_store }
+                let response = HeartbeatResponse::Granted { length, ahead, try_store };
+                Renewal { response, confirmation_age: Some(age), report: None }
             }
             Err(why) => {
                 count(&core.counters.heartbeats_refused);
-                HeartbeatResponse::Denied { why: why.to_owned(), ahead }
+                HeartbeatResponse::Denied { why: why.to_owned(), ahead }.into()
             }
         }
     }
@@ -90,16 +98,17 @@ impl Leader {
         clocks.record(heartbeat.session, heartbeat.wall_ms, now_ms);
         clocks.retain(&registered);
         // Count nodes without a session too, or the leader's clock alone would be a majority.
-        let (voters, _) = membership::list(core);
+        let voters = core.members().voters;
         clocks.ahead(heartbeat.session, registered.len().max(voters.len()))
     }
 
-    /// Returns the lease duration and whether the sender should probe the store, or the reason for denial.
+    /// Returns the lease duration, the age of the quorum's confirmation and whether the sender should probe the
+    /// store, or the reason for denial.
     fn grant_lease(
         &self,
         core: &Core,
         heartbeat: &HeartbeatRequest,
-    ) -> Result<(Duration, bool), &'static str> {
+    ) -> Result<(Duration, Duration, bool), &'static str> {
         let now = Moment::now(&core.env);
         let mut term = self.term.lock();
         let term = term.as_mut().ok_or("not the leader, or only just elected")?;
@@ -113,6 +122,9 @@ impl Leader {
         term.stores.insert(heartbeat.session, Store { fails, works: heartbeat.store_works });
         if term.store_fails(heartbeat.session, now.monotonic()) {
             return Err("store writes fail on this node but succeed on others");
+        }
+        if term.condemned.contains(&heartbeat.session) {
+            return Err("this node cannot serve its streams");
         }
         // Record the heartbeat even if the lease is denied: a lost quorum is not the session's fault. No
         // lease is granted without this record.
@@ -138,7 +150,10 @@ impl Leader {
         if term.evicting.contains(&heartbeat.session) {
             return Err("the session is being evicted");
         }
-        Ok((length, term.stores.values().any(|store| store.fails.is_some())))
+        // Raft's clock does not count a suspend.
+        let age =
+            leader.quorum_acked.filter(|_| !leader.alone).map(|age| age + term.tick.suspended_for(&now));
+        Ok((length, age.unwrap_or_default(), term.stores.values().any(|store| store.fails.is_some())))
     }
 
     /// Sessions that had missed heartbeats at the last tick.
@@ -165,6 +180,8 @@ impl Leader {
                 tick: now,
                 resumed: Duration::ZERO,
                 evicting: BTreeSet::new(),
+                condemned: BTreeSet::new(),
+                is_suspect: false,
                 stores: BTreeMap::new(),
                 majority_healthy: None,
             });
@@ -174,7 +191,7 @@ impl Leader {
         // A session with a shorter timeout may have registered meanwhile.
         let shortest = shortest(core, &view);
         let interval = interval.min(heartbeat_interval(shortest));
-        if term.tick.suspended_for(&now) > interval {
+        if term.tick.suspended_for(&now) > MAX_SUSPEND {
             term.resumed = now.monotonic();
         }
         // A tick counts as one interval however long it took. Lateness protects sessions whose heartbeats the
@@ -192,7 +209,7 @@ impl Leader {
         // A failing node is not counted in `works`, so half of all nodes is a majority of the others.
         let majority_healthy = works > 0 && works * 2 >= term.stores.len();
         term.majority_healthy = majority_healthy.then(|| term.majority_healthy.unwrap_or(now.monotonic()));
-        if !term.is_confirmed(&leader, &now, lease_length(shortest)) {
+        if term.is_suspect || !term.is_confirmed(&leader, &now, lease_length(shortest)) {
             count(&core.counters.ticks_unconfirmed);
             term.ledger.tick(Tick::Unconfirmed, interval, registered);
             return None;
@@ -208,6 +225,29 @@ impl Leader {
             term.evicting.extend(&due);
         }
         Some(Due { term: term.number, sessions: due, starved: term.ledger.starved() })
+    }
+
+    /// Sets the sessions that cannot serve. Those with a lease bound are evicted now, and the others after their
+    /// eviction timeout. While the leader `is_suspect`, missed heartbeats do not count.
+    pub(crate) fn condemn(
+        &self,
+        core: &Arc<Core>,
+        number: u64,
+        sessions: BTreeSet<Session>,
+        is_suspect: bool,
+    ) {
+        let mut term = self.term.lock();
+        let Some(term) = term.as_mut().filter(|term| term.number == number) else { return };
+        let view = core.published.view();
+        for &session in &sessions {
+            let is_registered = view.session_of(session.node) == Some(session);
+            if is_registered && view.lease_bound(session).is_some() && term.evicting.insert(session) {
+                count(&core.counters.evictions_proposed);
+                tracing::warn!(%session, "evicting session that is unreachable or cannot hand its streams over");
+                spawn_critical("eviction", evict(core.clone(), number, session));
+            }
+        }
+        (term.condemned, term.is_suspect) = (sessions, is_suspect);
     }
 
     /// Records that an eviction decided in this term has completed.
@@ -259,10 +299,13 @@ pub(crate) async fn watch(core: Arc<Core>) {
     let mut stop = core.stop.subscribe();
     loop {
         let interval = heartbeat_interval(shortest(&core, &core.published.view()));
+        let leader = core.leader();
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,
             () = core.env.clock.sleep(interval) => {}
+            // The first tick of a term counts no time.
+            () = core.leader_changes(leader), if leader != Some(core.me.member) => {}
         }
         headwater_env::fail_point!(&format!("raft.tick.{}", core.me.node));
         // Session state cannot be trusted during a divergence.

@@ -1,11 +1,14 @@
 //! Node side of liveness: sends heartbeats and tracks the lease.
 
+use super::bound::{self, Demand};
 use super::clocks::ClockSkew;
 use super::moment::Moment;
-use super::{HeartbeatRequest, HeartbeatResponse, NO_QUORUM, StoreHealth, heartbeat_interval};
+use super::{
+    HeartbeatRequest, HeartbeatResponse, NO_QUORUM, RENEW_PATH, Renewal, StoreHealth, heartbeat_interval,
+};
 use crate::core::Core;
 use crate::propose::Proposer;
-use crate::wire;
+use crate::{health, wire};
 use headwater_env::count;
 use headwater_metadata::{RetiredBy, Session};
 use headwater_node_transport::Lane;
@@ -23,9 +26,9 @@ const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 /// The lease of this process's session. Cheap to clone.
 #[derive(Clone)]
 pub struct Lease {
-    core: Arc<Core>,
-    /// The lease's session, start and duration.
-    held: Arc<Mutex<Option<(Session, Moment, Duration)>>>,
+    pub(super) core: Arc<Core>,
+    pub(super) held: Arc<Mutex<Held>>,
+    pub(super) demand: Arc<Mutex<Demand>>,
     /// Observed store health and when it last changed.
     store: Arc<Mutex<(StoreHealth, Duration)>>,
     try_store: Arc<AtomicBool>,
@@ -35,19 +38,38 @@ pub struct Lease {
     compared: Arc<Mutex<Option<(ClockSkew, Moment)>>>,
 }
 
+#[derive(Default)]
+pub(super) struct Held {
+    grant: Option<Grant>,
+    /// The bound in force, and its session. The leases of other sessions are void.
+    pub bound: Option<(Session, Duration)>,
+}
+
+#[derive(Clone, Copy)]
+struct Grant {
+    session: Session,
+    sent: Moment,
+    length: Duration,
+    /// Unknown before cluster version 17.
+    confirmation_age: Option<Duration>,
+}
+
 impl Lease {
     pub(crate) fn new(core: Arc<Core>) -> Lease {
-        let (held, store, try_store, cut_off, compared) = Default::default();
-        Lease { core, held, store, try_store, cut_off, compared }
+        let (held, demand, store, try_store, cut_off, compared) = Default::default();
+        Lease { core, held, demand, store, try_store, cut_off, compared }
     }
 
     /// Whether the session's lease is valid now. Read the protected data first, then check the lease.
     pub fn holds(&self, session: Session) -> bool {
         let now = Moment::now(&self.core.env);
-        match *self.held.lock() {
-            Some((of, sent, length)) => of == session && sent.elapsed(&now) < length,
-            None => false,
-        }
+        let Held { grant, bound } = *self.held.lock();
+        let Some(grant) = grant.filter(|grant| grant.session == session) else { return false };
+        let elapsed = grant.sent.elapsed(&now);
+        let is_within = |(of, bound)| {
+            of == session && grant.confirmation_age.is_some_and(|age| age + elapsed < bound::usable(bound))
+        };
+        elapsed < grant.length && bound.is_none_or(is_within)
     }
 
     /// Records store health, which heartbeats report to the leader.
@@ -125,7 +147,7 @@ impl Lease {
         let mut stop = self.core.stop.subscribe();
         let (mut quorum, mut warned) = (self.core.env.clock.monotonic(), false);
         loop {
-            let session = *sessions.borrow_and_update();
+            let (session, leader) = (*sessions.borrow_and_update(), self.core.leader());
             if let Some(session) = session
                 && let Some(by) = self.send_heartbeat(session, interval).await
             {
@@ -145,6 +167,8 @@ impl Lease {
                     "quorum lost: streams cannot be created, placed or transferred; open streams continue"
                 );
             }
+            let is_bounded = self.held.lock().bound.is_some();
+            let interval = if is_bounded { bound::HEARTBEAT_INTERVAL } else { interval };
             let pause =
                 if self.earliest_ms().is_some() { interval } else { interval.min(CLOCK_SYNC_INTERVAL) };
             tokio::select! {
@@ -152,7 +176,31 @@ impl Lease {
                 _ = stop.wait_for(|stop| *stop) => return,
                 changed = sessions.changed() => if changed.is_err() { return },
                 () = self.core.env.clock.sleep(pause) => {}
+                () = self.core.leader_changes(leader), if leader != Some(self.core.me.member) => {}
             }
+        }
+    }
+
+    async fn request(
+        &self,
+        leader: u64,
+        heartbeat: HeartbeatRequest,
+        timeout: Duration,
+    ) -> Result<Renewal, String> {
+        let (core, has_report) = (&*self.core, health::is_enabled(&self.core));
+        let (path, message) = match has_report {
+            true => (RENEW_PATH, core.client.message(&(heartbeat, health::report(core)))),
+            false => ("/heartbeat", core.client.message(&heartbeat)),
+        };
+        let call = core.client.request(leader, Lane::Control, path, message, timeout);
+        let bytes = core
+            .while_leading(leader, call)
+            .await
+            .ok_or("the leader has changed")?
+            .map_err(|error| error.to_string())?;
+        match has_report {
+            true => wire::read_message::<Result<Renewal, String>>(&bytes)?,
+            false => wire::read_message::<Result<HeartbeatResponse, String>>(&bytes)?.map(Renewal::from),
         }
     }
 
@@ -160,21 +208,16 @@ impl Lease {
     /// replication, so this is its only way to find out.
     async fn send_heartbeat(&self, session: Session, interval: Duration) -> Option<RetiredBy> {
         let sent = Moment::now(&self.core.env);
-        let response = match self.core.leader() {
-            None => return None,
-            Some(leader) if leader == self.core.me.member => {
-                self.core.liveness.handle_heartbeat(&self.core, &self.heartbeat(session))
-            }
-            Some(leader) => {
-                let message = self.core.client.message(&self.heartbeat(session));
-                let call =
-                    self.core.client.request(leader, Lane::Control, "/heartbeat", message, interval * 2);
-                let response = call.await.map_err(|error| error.to_string());
-                let response = response
-                    .and_then(|bytes| wire::read_message::<Result<HeartbeatResponse, String>>(&bytes)?);
-                response.unwrap_or_else(|why| HeartbeatResponse::Denied { why, ahead: None })
-            }
+        let (leader, heartbeat) = (self.core.leader()?, self.heartbeat(session));
+        let Renewal { response, confirmation_age, report } = if leader == self.core.me.member {
+            self.core.liveness.handle_heartbeat(&self.core, &heartbeat)
+        } else {
+            let renewal = self.request(leader, heartbeat, interval * 2).await;
+            renewal.unwrap_or_else(|why| HeartbeatResponse::Denied { why, ahead: None }.into())
         };
+        if let Some(report) = report {
+            self.core.health.receive(report);
+        }
         if let HeartbeatResponse::Granted { ahead: Some(ahead), .. }
         | HeartbeatResponse::Denied { ahead: Some(ahead), .. } = &response
         {
@@ -186,7 +229,9 @@ impl Lease {
             HeartbeatResponse::Granted { length, try_store, .. } => {
                 self.try_store.store(try_store, Ordering::Relaxed);
                 count(&self.core.counters.leases_renewed);
-                *self.held.lock() = Some((session, sent, length));
+                self.held.lock().grant = Some(Grant { session, sent, length, confirmation_age });
+                let round_trip = self.core.env.clock.monotonic().saturating_sub(sent.monotonic());
+                self.demand.lock().record(round_trip, confirmation_age.unwrap_or_default());
             }
             HeartbeatResponse::Ended(by) => return Some(by),
             HeartbeatResponse::Denied { why, .. } => tracing::debug!(%session, why, "lease not renewed"),

@@ -10,11 +10,15 @@
 //! The timeout, and so L, is part of each session's registration. Leaders and recovering nodes use that
 //! value, never their own setting.
 //!
+//! A session that has declared a lease bound (`bound.rs`) may be evicted at any time, on the evidence of
+//! `health/`. Its recovery waits for the bound instead.
+//!
 //! Heartbeats also compare wall clocks (`clocks.rs`), so that one wrong clock cannot expire a stream.
 //!
 //! `ledger.rs` is the failure detector, `leader.rs` and `lease.rs` are the two sides, and `moment.rs`
 //! measures time across suspends.
 
+mod bound;
 mod clocks;
 mod leader;
 mod lease;
@@ -24,6 +28,7 @@ mod moment;
 pub(crate) use leader::{Leader, watch};
 pub use lease::Lease;
 
+use crate::health::Report;
 use clocks::ClockSkew;
 use headwater_metadata::{RetiredBy, Session};
 use serde::{Deserialize, Serialize};
@@ -75,6 +80,24 @@ pub(crate) enum HeartbeatResponse {
         /// The sender's clock skew, which it needs even without a lease.
         ahead: Option<ClockSkew>,
     },
+}
+
+/// Route of a heartbeat that comes with a [`Report`], from cluster version 17.
+pub(crate) const RENEW_PATH: &str = "/renew";
+
+/// Response on [`RENEW_PATH`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    pub response: HeartbeatResponse,
+    /// With a lease: how long ago the leader sent the messages with which a quorum last confirmed it.
+    pub confirmation_age: Option<Duration>,
+    pub report: Option<Report>,
+}
+
+impl From<HeartbeatResponse> for Renewal {
+    fn from(response: HeartbeatResponse) -> Renewal {
+        Renewal { response, confirmation_age: None, report: None }
+    }
 }
 
 /// A session that has missed heartbeats.

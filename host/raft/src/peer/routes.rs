@@ -6,8 +6,9 @@ use crate::archive::{ARCHIVE_PATH, handle_archive};
 use crate::consistency::{fetch, keep, rpc};
 use crate::core::Core;
 use crate::error::Fatal;
+use crate::liveness::{RENEW_PATH, Renewal};
 use crate::upgrade::{finalize, status};
-use crate::{barrier, propose, wire};
+use crate::{barrier, health, propose, wire};
 use headwater_env::count;
 use headwater_metadata::version::V14;
 use headwater_node_transport::{Body, MAX_MESSAGE_BYTES, Sender, Service, full, reject};
@@ -81,7 +82,24 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         ARCHIVE_PATH => respond(&core, request, async |index| handle_archive(&core, index).await).await,
         "/heartbeat" => {
             respond(&core, request, async |beat| {
-                Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat))
+                Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat).response)
+            })
+            .await
+        }
+        RENEW_PATH => {
+            respond(&core, request, async |(beat, report)| {
+                core.health.receive(report);
+                Ok(Renewal {
+                    report: Some(health::report(&core)),
+                    ..core.liveness.handle_heartbeat(&core, &beat)
+                })
+            })
+            .await
+        }
+        health::PROBE_PATH => {
+            respond(&core, request, async |report| {
+                core.health.receive(report);
+                Ok(health::report(&core))
             })
             .await
         }

@@ -70,12 +70,8 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> At
     let message = core.client.message(&(&**entry, requests));
     let limit = FORWARD_TIMEOUT + 2 * size_timeout(message.len());
     let call = core.client.request(leader, Lane::Control, "/propose", message, limit);
-    let response = tokio::select! {
-        biased;
-        response = call => response,
-        () = core.leader_changes(Some(leader)) => {
-            return Attempt::Retry("the leader has changed".to_owned());
-        }
+    let Some(response) = core.while_leading(leader, call).await else {
+        return Attempt::Retry("the leader has changed".to_owned());
     };
     headwater_env::fail_point!("raft.propose.answer", {
         return Attempt::Retry("fail point raft.propose.answer".to_owned());

@@ -3,7 +3,8 @@
 use crate::addresses;
 use crate::config::{LogFormat, WalForm};
 use crate::memory::MemoryLimit;
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use headwater_node_api::values::{
     LabelList, advertised, duration, label_list, listen, peer, show_duration, size,
 };
@@ -152,10 +153,19 @@ pub struct ClusterFlags {
     /// Number of Raft voters; other nodes are learners.
     #[arg(long, env = "HEADWATER_VOTERS", value_name = "N", default_value_t = 3)]
     pub voters: usize,
-    /// Evict this node after it misses heartbeats for this long (at least 1s). May differ between nodes.
+    /// Whether `evict_after` was set. It must come first, because clap consumes each value as it fills the fields.
+    #[command(flatten)]
+    #[serde(skip)]
+    pub eviction: Eviction,
+    /// Evict this node only after it misses heartbeats for this long (at least 1s). May differ between nodes.
+    /// Unless this is set, a node is evicted as soon as its peers find it unreachable.
     #[arg(long, env = "HEADWATER_EVICT_AFTER", value_name = "TIME", default_value = "5s", value_parser = duration)]
     #[serde(serialize_with = "as_duration")]
     pub evict_after: Duration,
+    /// Do not move streams away from a node with a broken link, slow store access or a lagging log. Set it on
+    /// every node.
+    #[arg(long, env = "HEADWATER_NO_SET_ASIDE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub no_set_aside: bool,
     /// Exit with code 4 instead of registering again when the session is evicted or sealed.
     #[arg(long, env = "HEADWATER_NO_REJOIN", value_parser = clap::builder::FalseyValueParser::new())]
     pub no_rejoin: bool,
@@ -174,6 +184,33 @@ pub struct ClusterFlags {
     /// Number of metadata log entries between snapshots.
     #[arg(long, env = "HEADWATER_SNAPSHOT_EVERY", value_name = "N", default_value_t = 5_000, hide = true)]
     pub snapshot_every: u64,
+}
+
+/// Tells an explicit `--evict-after` from its default, which is only an upper limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Eviction {
+    /// The node is never evicted before the timeout.
+    pub is_fixed: bool,
+}
+
+impl FromArgMatches for Eviction {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Eviction, clap::Error> {
+        Ok(Eviction { is_fixed: matches.value_source("evict_after") != Some(ValueSource::DefaultValue) })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Eviction::from_arg_matches(matches).map(|eviction| *self = eviction)
+    }
+}
+
+impl Args for Eviction {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
 }
 
 /// Logs and traces.

@@ -203,6 +203,10 @@ impl Settings {
         settings.voters = cluster.voters;
         settings.evict_after = cluster.evict_after;
         settings.evict = true;
+        settings.probe = true;
+        // Without a drain, a node keeps its streams across a restart, which looks like a crash.
+        settings.fast_failover = !cluster.eviction.is_fixed && !self.process.drain_timeout.is_zero();
+        settings.set_aside = !cluster.no_set_aside;
         settings.raft_heartbeat = raft_heartbeat(cluster.evict_after, cluster.peer_rtt)?;
         settings.snapshot_every = cluster.snapshot_every;
         settings.keep_entries = (cluster.snapshot_every / 5).min(1_000);

@@ -28,6 +28,14 @@ fn defaults_are_a_local_node() {
     );
 }
 
+#[test]
+fn failover_is_fast_unless_a_flag_asks_to_wait() {
+    let is_fast = |flags: &[&str]| parse(flags).unwrap().raft(Vec::new()).unwrap().fast_failover;
+    assert!(is_fast(&[]));
+    assert!(!is_fast(&["--evict-after", "5s"]));
+    assert!(!is_fast(&["--drain-timeout", "0s"]));
+}
+
 /// Cases: RTE-03.
 #[test]
 fn wildcards_are_rejected_before_binding() {

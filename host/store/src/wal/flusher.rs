@@ -193,6 +193,7 @@ impl Flusher {
             group.into_iter().map(|queued| (queued.record, queued.responder, queued.permit)).collect();
         let seq = self.next;
         self.next = WalSeq(seq.0 + 1);
+        self.shared.started.store(self.next.0, Ordering::Relaxed);
         self.not_before = self.shared.clock.monotonic() + self.shared.settings.interval;
         self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
         self.newest_len = records.len();

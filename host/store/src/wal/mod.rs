@@ -18,7 +18,7 @@ mod objects;
 mod peek;
 mod scan;
 pub mod seal;
-mod writer;
+pub(crate) mod writer;
 
 pub use crate::compat::WalOptions;
 #[doc(hidden)]

@@ -7,10 +7,14 @@ use crate::{Store, StoreError, layout};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_env::BoxFuture;
 use headwater_metadata::{Session, WalSeq};
+use std::time::Duration;
 
 /// Concurrent reads at first. The window doubles with each round trip, so a short WAL costs few requests.
 const INITIAL_WINDOW: u64 = 16;
 const MAX_WINDOW: u64 = 64;
+const MIN_WINDOW: u64 = 8;
+/// A read that takes this much longer than the quickest one has waited in the store's queue, as live appends then do.
+const MAX_QUEUE_DELAY: Duration = Duration::from_millis(150);
 /// The object size assumed before any has been read.
 const ASSUMED_BYTES: u64 = 1 << 20;
 
@@ -34,10 +38,11 @@ pub(super) enum Contents {
 pub(super) struct Scan<'a> {
     store: &'a Store,
     session: Session,
-    reads: FuturesOrdered<BoxFuture<'a, Result<Slot, StoreError>>>,
+    reads: FuturesOrdered<BoxFuture<'a, (Result<Slot, StoreError>, Duration)>>,
     /// The first number that has not been requested.
     requested: u64,
     window: u64,
+    quickest: Duration,
     /// The size of the largest recent object.
     object_bytes: u64,
 }
@@ -45,7 +50,15 @@ pub(super) struct Scan<'a> {
 impl<'a> Scan<'a> {
     pub fn new(store: &'a Store, session: Session, from: WalSeq) -> Self {
         let reads = FuturesOrdered::new();
-        Scan { store, session, reads, requested: from.0, window: INITIAL_WINDOW, object_bytes: ASSUMED_BYTES }
+        Scan {
+            store,
+            session,
+            reads,
+            requested: from.0,
+            window: INITIAL_WINDOW,
+            quickest: Duration::MAX,
+            object_bytes: ASSUMED_BYTES,
+        }
     }
 
     /// Returns the next slot. Reads ahead no further than `wanted` slots, including that one.
@@ -53,11 +66,18 @@ impl<'a> Scan<'a> {
         // The caller has the other half of the budget.
         let fitting = self.store.memory().recovery() / 2 / self.object_bytes.max(1);
         while (self.reads.len() as u64) < self.window.min(fitting).min(wanted).max(1) {
-            self.reads.push_back(Box::pin(read_slot(self.store, self.session, WalSeq(self.requested))));
+            let (store, read) = (self.store, read_slot(self.store, self.session, WalSeq(self.requested)));
+            self.reads.push_back(Box::pin(async move {
+                let started = store.now();
+                (read.await, store.now().saturating_sub(started))
+            }));
             self.requested += 1;
         }
-        let slot = self.reads.next().await.expect("a read is in flight")?;
-        self.window = (self.window + 1).min(MAX_WINDOW);
+        let (slot, latency) = self.reads.next().await.expect("a read is in flight");
+        let slot = slot?;
+        self.quickest = self.quickest.min(latency);
+        let is_queued = latency > self.quickest + MAX_QUEUE_DELAY;
+        self.window = if is_queued { self.window - 1 } else { self.window + 1 }.clamp(MIN_WINDOW, MAX_WINDOW);
         self.object_bytes = slot.bytes.max(self.object_bytes - self.object_bytes / 8);
         Ok(slot)
     }

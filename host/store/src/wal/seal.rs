@@ -33,6 +33,8 @@ pub struct SealedLog {
 
 /// Numbers after an absent one that are searched for proof that it was acknowledged.
 const LOOKAHEAD: u64 = 15;
+/// One race can be lost to another sealer, or to the last write of a dead owner.
+const RACES_BEFORE_NOTICE: u32 = 2;
 
 /// Seals the WAL of `session`, given its registered nonce and format. `from` must be its trim point in a view
 /// that includes its retirement.
@@ -113,6 +115,7 @@ impl<'a> Sealer<'a> {
     async fn seal_objects(&mut self, by: Session) -> Result<WalSeq, StoreError> {
         let (store, session) = (self.store, self.log.session);
         let nonce = store.env().entropy.u128();
+        let mut lost_races = 0;
         loop {
             let Slot { seq: at, contents, .. } = self.find_end().await?;
             if matches!(contents, Contents::Seal) {
@@ -139,6 +142,13 @@ impl<'a> Sealer<'a> {
                 Created::Taken(found) => {
                     check_version(&found).map_err(|error| failed(error.to_string()))?;
                     let damaged = format::decode(session, at, &found).is_err();
+                    lost_races += 1;
+                    if lost_races == RACES_BEFORE_NOTICE {
+                        // A busy owner that is cut off from its peers could win every race.
+                        store
+                            .create_object(&layout::seal_notice(session, self.log.nonce), "retired".into())
+                            .await?;
+                    }
                     self.scan = Scan::new(store, session, WalSeq(at.0 + u64::from(damaged)));
                 }
             }

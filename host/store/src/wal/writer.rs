@@ -8,6 +8,7 @@ use super::objects::ObjectLog;
 use super::{Extent, METADATA_STREAM, Record, Sink, WalError, WalSettings};
 use crate::Store;
 use crate::header::Version;
+use crate::layout;
 use bytes::Bytes;
 use headwater_env::task::spawn_critical;
 use headwater_env::{Clock, add};
@@ -60,6 +61,8 @@ pub(super) struct Shared {
     pub memory: Arc<Semaphore>,
     /// Every number below is durable.
     pub durable: AtomicU64,
+    /// The write of every number below has begun.
+    pub started: AtomicU64,
     pub ended: watch::Sender<Option<WalError>>,
     /// Durable objects that are not trimmed, oldest first.
     pub ledger: Mutex<VecDeque<Durable>>,
@@ -152,6 +155,7 @@ impl Wal {
             queue: Mutex::default(),
             wake: Notify::new(),
             durable: AtomicU64::new(first),
+            started: AtomicU64::new(first),
             ended: watch::Sender::new(None),
             ledger: Mutex::default(),
             deleted: tokio::sync::Mutex::default(),
@@ -325,4 +329,29 @@ impl Wal {
     pub fn counters(&self) -> WalCounterSnapshot {
         self.shared.counters.snapshot()
     }
+}
+
+/// The first number whose write has not begun. It is above [`Wal::durable`] while writes are in flight.
+pub fn wal_started(wal: &Wal) -> WalSeq {
+    WalSeq(wal.shared.started.load(Ordering::Relaxed))
+}
+
+/// Ends the WAL if its store shows that a successor has sealed it, or is trying to. Unlike [`Wal::prove`], this
+/// proves nothing otherwise, and adds nothing to an idle WAL.
+pub async fn look_for_seal(wal: &Wal, store: &Store) {
+    let (shared, at) = (&wal.shared, wal.durable());
+    if shared.log.check().is_none() {
+        let (notice, next) =
+            (layout::seal_notice(shared.session, shared.nonce), layout::wal(shared.session, at));
+        let (notice, next) = tokio::join!(biased; store.poll_object(&notice), store.poll_object(&next));
+        if matches!(notice, Ok(Some(_))) {
+            flusher::finish(shared, WalError::Fenced { at });
+            shared.wake.notify_one();
+        }
+        if !matches!(next, Ok(Some(_))) {
+            return;
+        }
+    }
+    // A seal ends the WAL, which is all that the caller needs.
+    let _ = wal.prove().await;
 }

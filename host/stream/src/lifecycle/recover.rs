@@ -3,7 +3,8 @@
 //! 1. Replay the uncommitted records of streams still open in that session at that epoch, from the trim point
 //!    in a view that includes the retirement.
 //! 2. Seal the WAL at its first unused number and replay the rest. The session can acknowledge nothing more.
-//! 3. Upload and commit them in batches. Streams are independent, so a deferred one does not block the rest.
+//! 3. Upload them in batches, and commit those once the session's lease has ended. Streams are independent, so a
+//!    deferred one does not block the rest.
 //! 4. After the last batch, delete the WAL, unless a stream lost records in it or it has records unknown to
 //!    the metadata.
 //!
@@ -12,6 +13,7 @@
 mod batch;
 #[doc(hidden)]
 pub mod offline;
+pub(crate) mod progress;
 mod replay;
 
 use crate::Inner;
@@ -22,7 +24,9 @@ use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_env::{add, count, fail_point};
 use headwater_metadata::version::V17;
-use headwater_metadata::{Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, WalFormat};
+use headwater_metadata::{
+    Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, View, WalFormat,
+};
 use headwater_store::recover::{Replayed, delete_log, try_replay};
 use headwater_store::wal::reaches;
 use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
@@ -99,6 +103,8 @@ impl Inner {
         if record.recovered {
             return Ok(Recovery::default());
         }
+        let _running = self.track_recovery(retired);
+        let lease_end = self.env.clock.monotonic() + self.remaining_lease(&view, record);
         let (mut replay, mut batches) = (Replay::new(&view, retired), Batch::split(self, &view, retired));
         let fencing = self.fence(record, &mut replay, &mut batches);
         let fenced = match view.wal_store(retired) {
@@ -128,7 +134,7 @@ impl Inner {
                  Retaining the session's WAL in the store"
             );
         }
-        let recovery = self.release_batches(retired, batches, replay.finish()).await?;
+        let recovery = self.release_batches(retired, batches, replay.finish(), lease_end).await?;
         let view = self.log.view();
         // A concurrent recovery may have found a loss that this one did not see.
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
@@ -141,6 +147,19 @@ impl Inner {
         count(&self.counters.recoveries);
         tracing::info!(session = %retired, ?recovery, "recovered a session");
         Ok(recovery)
+    }
+
+    /// How long a session with a lease bound may still report its streams as up to date. For other sessions, the
+    /// caller has waited.
+    fn remaining_lease(&self, view: &View, retired: &Retired) -> Duration {
+        // Planted bug: see tests/simulation/workloads/planted.rs.
+        headwater_env::fail_point_blocking!("bug.skip_lease_wait", {
+            return Duration::ZERO;
+        });
+        let holds_its_lock = retired.session.node == self.session.node
+            && view.sessions().any(|live| live.session == self.session && live.info.lock == retired.lock);
+        let may_serve = !holds_its_lock && view.open_count(retired.session) > 0;
+        view.lease_bound(retired.session).filter(|_| may_serve).unwrap_or_default()
     }
 
     /// Makes the recovery start new offset lineages if the WAL was read from another server than it was written to.
@@ -202,6 +221,7 @@ impl Inner {
         let mut sealer = Sealer::new(store, session, retired.nonce, retired.wal, retired.progress.trim);
         while let Some(records) = sealer.next_group().await? {
             replay.push_records(&records)?;
+            self.record_progress(session);
             self.spill_if_full(replay, batches).await?;
         }
         let from = sealer.position();
@@ -229,6 +249,7 @@ impl Inner {
                 tracing::error!(object, reason, "WAL object is lost");
             }
             replay.push(&group)?;
+            self.record_progress(session);
             self.spill_if_full(replay, batches).await?;
         }
         Ok(Some(log))
@@ -260,6 +281,7 @@ impl Inner {
         retired: Session,
         batches: Vec<Batch<'_>>,
         mut found: ReplayedStreams,
+        lease_end: Duration,
     ) -> Result<Recovery, RecoverError> {
         let mut prepared = Vec::new();
         for batch in batches {
@@ -276,6 +298,10 @@ impl Inner {
                     || StreamError::unavailable("the metadata log rejected the end of the recovery");
                 return Err(failure.unwrap_or_else(|| rejected().into()));
             };
+            let lease = self.remaining(lease_end);
+            if !lease.is_zero() {
+                self.env.clock.sleep(lease).await;
+            }
             remaining -= 1;
             failure = failure.or(deferred);
             let last = remaining == 0 && failure.is_none();
@@ -283,6 +309,7 @@ impl Inner {
                 self.propose_recovered(retired, streams, last, &mut recovery).await?;
             }
             drop(guards);
+            self.record_progress(retired);
             fail_point!("recover.part");
         }
         Ok(recovery)

@@ -35,6 +35,7 @@ export interface Node {
   state: string
   assigned: number
   load: { appends: number; bytes: number; memory: number } | null
+  set_aside: { grade: string; message: string; since: number } | null
   drain: { done: boolean; left: number; cannot_move: { reason: string; streams: number }[] } | null
 }
 

@@ -1,7 +1,7 @@
 import { change } from "../api/client"
 import type { Resource } from "../api/poll"
 import type { Node } from "../api/types"
-import { bytes, compact, count, plural } from "../lib/format"
+import { bytes, compact, count, plural, time } from "../lib/format"
 import { useSession } from "../shell/session"
 import { Action } from "../ui/action"
 import { Card } from "../ui/Card"
@@ -12,7 +12,7 @@ import { Message, Text } from "../ui/Text"
 import { nodeStatus } from "./nodeStatus"
 
 export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
-  const accepting = nodes.data?.filter(({ state, slots }) => state === "registered" && slots > 0) ?? []
+  const accepting = nodes.data?.filter((node) => node.state === "registered" && node.slots > 0 && !node.set_aside) ?? []
   return (
     <Card title="Nodes" source={nodes}>
       <Table
@@ -61,6 +61,11 @@ function Row({ node, isLast }: Props) {
           <Badge tone={tone}>{label}</Badge>
           {session.hasQuorum && isUp && session.cluster.data?.leader === node.id && <Badge>Leader</Badge>}
         </div>
+        {node.set_aside && (
+          <span class="detail">
+            <Message>{`Set aside since ${time(node.set_aside.since)} (${node.set_aside.grade}): ${node.set_aside.message}`}</Message>
+          </span>
+        )}
         {node.drain?.cannot_move.map(({ reason, streams }) => (
           <span class="detail">
             <Message>{`${plural(streams, "stream")} cannot move: ${reason}`}</Message>

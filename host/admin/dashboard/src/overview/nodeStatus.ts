@@ -21,6 +21,7 @@ export function nodeStatus(node: Node, { cluster, problems, hasQuorum }: Session
   if (has("node_not_serving")) return { label: "Not serving", tone: "error", isUp: false }
   switch (node.state) {
     case "registered":
+      if (node.set_aside) return { label: "Set aside", tone: "warning", isUp: true }
       return { label: "Up", tone: "good", isUp: true }
     case "draining":
       return { label: node.drain?.done ? "Drained" : "Draining", tone: "info", isUp: true }

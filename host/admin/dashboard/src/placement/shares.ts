@@ -13,7 +13,7 @@ export interface Share {
 
 /** A silent node keeps its share until it is evicted. */
 export const takesStreams = (node: Node) =>
-  ["registered", "silent"].includes(node.state) && !node.draining && node.slots > 0
+  ["registered", "silent"].includes(node.state) && !node.draining && !node.set_aside && node.slots > 0
 
 export function fairShares(nodes: Node[]): Share[] {
   const streams = sum(nodes.map((node) => node.assigned))

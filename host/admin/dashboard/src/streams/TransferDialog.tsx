@@ -10,7 +10,9 @@ import { Text } from "../ui/Text"
 
 export function TransferDialog({ stream }: { stream: Stream }) {
   const nodes = usePoll<Node[]>("nodes", () => null)
-  const targets = nodes.data?.filter((node) => node.state === "registered" && node.id !== stream.owner)
+  const targets = nodes.data?.filter(
+    (node) => node.state === "registered" && !node.set_aside && node.id !== stream.owner,
+  )
   const [chosen, setChosen] = useState<number>()
   const [forbidden, setForbidden] = useState<number>()
   const [isForced, setForced] = useState(false)

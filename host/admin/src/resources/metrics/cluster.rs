@@ -1,8 +1,8 @@
 //! Metrics of the cluster's metadata, as this node sees it, and of transfers.
 
 use super::Scrape;
-use crate::AdminState;
-use headwater_metadata::View;
+use crate::{AdminState, set_aside};
+use headwater_metadata::{NodeId, View};
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     let view = state.metadata.view();
@@ -31,6 +31,30 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     }
     streams(scrape, state, &view);
     balance(scrape, state, &view);
+    health(scrape, &view, state.node, state.env.now_ms());
+}
+
+/// Includes other nodes, because one that is cut off may not learn that it is set aside.
+fn health(scrape: &mut Scrape, view: &View, here: NodeId, now_ms: u64) {
+    let nodes = view.nodes().map(|node| (node.id, view.set_aside(node.id).map(set_aside::describe)));
+    let nodes: Vec<_> = nodes.filter(|(id, verdict)| *id == here || verdict.is_some()).collect();
+    let help = "1 for each node that is set aside. A node that is not set aside reports 0 for itself.";
+    let mut series = scrape.gauge("headwater_node_set_aside", help);
+    for (id, verdict) in &nodes {
+        let (grade, evidence) =
+            verdict.as_ref().map_or(("healthy", "none"), |it| (it.grade.as_str(), it.evidence.as_str()));
+        let id = id.to_string();
+        series.add(
+            &[("node_id", id.as_str()), ("grade", grade), ("evidence", evidence)],
+            verdict.is_some().into(),
+        );
+    }
+    let mut series =
+        scrape.gauge("headwater_node_set_aside_seconds", "Time since the node was set aside, or 0.");
+    for (id, verdict) in &nodes {
+        let seconds = verdict.as_ref().map_or(0, |it| now_ms.saturating_sub(it.since) / 1_000);
+        series.add(&[("node_id", &id.to_string())], seconds);
+    }
 }
 
 fn streams(scrape: &mut Scrape, state: &AdminState, view: &View) {
@@ -69,4 +93,34 @@ fn balance(scrape: &mut Scrape, state: &AdminState, view: &View) {
     let help = "Automatic transfers that this node completed as the leader.";
     scrape.counter("headwater_rebalance_moves_total", help).set(movement.automatic_transfers());
     scrape.fields("headwater_moves", movement.counters.snapshot().described());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_metadata::health::{Evidence, Grade};
+    use headwater_metadata::testing::{Cluster, session};
+    use headwater_metadata::{Command, Entry, Outcome, version};
+
+    #[test]
+    fn a_node_reports_itself_and_those_that_are_set_aside() {
+        let mut cluster = Cluster::default();
+        (1..=3).for_each(|node| cluster.register(session(node, 10)));
+        cluster.apply(Entry::Upgrade(version::LATEST));
+        let command = Command::SetHealth {
+            session: session(3, 10),
+            grade: Grade::Unfit,
+            evidence: Evidence::LaggingLog,
+        };
+        assert!(matches!(cluster.propose(session(1, 10), command), Outcome::Applied(_)));
+        let (view, mut scrape) = (cluster.state.view(), Scrape::default());
+        health(&mut scrape, &view, NodeId(1), view.set_aside(NodeId(3)).unwrap().since_ms + 42_000);
+        let expected = [
+            r#"headwater_node_set_aside{node_id="1",grade="healthy",evidence="none"} 0"#,
+            r#"headwater_node_set_aside{node_id="3",grade="unfit",evidence="lagging_log"} 1"#,
+            r#"headwater_node_set_aside_seconds{node_id="1"} 0"#,
+            r#"headwater_node_set_aside_seconds{node_id="3"} 42"#,
+        ];
+        assert_eq!(Vec::from_iter(scrape.into_text().lines().filter(|it| !it.starts_with('#'))), expected);
+    }
 }

@@ -4,6 +4,7 @@ use super::Scrape;
 use crate::AdminState;
 use headwater_metadata::version;
 use headwater_node_api::Phase;
+use headwater_raft::internal::is_cut_off;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     process(scrape, state);
@@ -12,7 +13,9 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
 
 fn process(scrape: &mut Scrape, state: &AdminState) {
     let is_serving = matches!(*state.phase.borrow(), Phase::Serving(_));
-    scrape.gauge("headwater_ready", "1 while this node is registered and serving.").set(is_serving.into());
+    let is_ready = is_serving && !is_cut_off(&state.metadata);
+    let help = "1 while this node is registered and serving, and not cut off from the cluster.";
+    scrape.gauge("headwater_ready", help).set(is_ready.into());
     let help = "The id of this node, which other nodes report as their peer label.";
     scrape.gauge("headwater_node_id", help).set(state.node.0);
     let memory = headwater_node_control::memory(&state.env);

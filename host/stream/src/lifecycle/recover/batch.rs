@@ -97,6 +97,7 @@ impl<'a> Batch<'a> {
             match checkpoint {
                 Ok(checkpoint) => {
                     self.write(&view, stream, &mut tail, checkpoint, now_ms).await?;
+                    inner.record_progress(self.retired);
                     released.push((stream, tail.eof, tail.damaged));
                 }
                 Err(why) => {
@@ -126,6 +127,7 @@ impl<'a> Batch<'a> {
         {
             let stored = joined.map_err(|error| StreamError::Store(error.to_string().into()))?;
             stored.map_err(|error| StreamError::Store(error.to_string().into()))?;
+            self.inner.record_progress(self.retired);
         }
         Ok(())
     }
