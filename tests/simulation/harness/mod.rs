@@ -3,6 +3,7 @@
 mod client;
 mod drift;
 mod executor;
+mod node_fault;
 mod remote_store;
 mod restore;
 mod store_copy;
@@ -13,6 +14,8 @@ mod writer;
 
 pub use client::{Response, admin_url, client_url};
 pub use executor::{run, run_isolated};
+pub use node_fault::{FORWARD, NodeFault};
+pub use remote_store::StoreLink;
 pub use restore::CrashPoint;
 pub use store_copy::StoreLocation;
 pub use wal_store::WalStore;
@@ -36,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use webhooks::PortForward;
 
@@ -63,6 +66,9 @@ pub struct Cluster {
     pub base_store_latency: Duration,
     /// `serve` flags that [`ServeConfig`] lacks, for the nodes started from now on.
     pub flags: Vec<&'static str>,
+    /// Starts nodes as if `--evict-after` were not given, which [`ServeConfig`] cannot express.
+    pub fast_failover: bool,
+    pub store_links: BTreeMap<u64, watch::Sender<StoreLink>>,
     /// `--wal-store` of the nodes started from now on.
     pub wal_store: Option<&'static str>,
     /// Like `base_store_latency`, for WAL stores.
@@ -127,6 +133,8 @@ impl Cluster {
             max_store_latency_ms: 0,
             base_store_latency: Duration::ZERO,
             flags: Vec::new(),
+            fast_failover: false,
+            store_links: BTreeMap::new(),
             wal_store: None,
             wal_store_latency: Duration::ZERO,
             wal_stores: wal_store::WalStores::default(),
@@ -204,6 +212,7 @@ impl Cluster {
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
         let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
+        settings.cluster.eviction.is_fixed = !self.fast_failover;
         settings.storage.wal_store = self.wal_store.map(str::to_owned);
         let started = process.spawn(async move {
             let node = headwater_node_server::start(settings, env, Some(stores)).await?;
@@ -241,6 +250,7 @@ impl Cluster {
             machine: machine.to_owned(),
             process: process.state.clone(),
             main_runtime: Handle::current(),
+            link: self.store_links.entry(node).or_default().clone(),
             base_latency: self.base_store_latency,
             max_latency_ms: self.max_store_latency_ms,
             random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),

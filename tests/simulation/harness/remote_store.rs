@@ -3,6 +3,7 @@
 use super::executor::ProcessState;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use futures_util::{FutureExt, TryFutureExt};
 use headwater_env::sim::World;
@@ -16,6 +17,17 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, watch};
+
+/// The state of a node's link to the stores.
+#[derive(Clone, Default)]
+pub struct StoreLink {
+    pub delay: Duration,
+    /// Requests wait until the link is back.
+    pub is_cut: bool,
+    /// Limits the requests that are served at a time.
+    pub slots: Option<Arc<Semaphore>>,
+}
 
 #[derive(Clone)]
 pub struct RemoteStore {
@@ -25,6 +37,7 @@ pub struct RemoteStore {
     pub process: Arc<ProcessState>,
     /// Requests run here, so that one in flight still arrives after its sender is killed or paused.
     pub main_runtime: Handle,
+    pub link: watch::Sender<StoreLink>,
     pub base_latency: Duration,
     pub max_latency_ms: u64,
     pub random: Arc<Mutex<Random>>,
@@ -41,8 +54,10 @@ impl RemoteStore {
             return std::future::pending().await;
         }
         let latency = Duration::from_millis(self.random.lock().unwrap().below(self.max_latency_ms + 1));
-        let latency = self.base_latency + latency;
         let exchange = async move {
+            let link = self.link.subscribe().wait_for(|link| !link.is_cut).await.unwrap().clone();
+            let _slot = OptionFuture::from(link.slots.map(Semaphore::acquire_owned)).await;
+            let latency = self.base_latency + latency + link.delay;
             if !latency.is_zero() {
                 tokio::time::sleep(latency).await;
             }

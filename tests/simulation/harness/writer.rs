@@ -2,6 +2,8 @@
 
 use super::{Cluster, Response};
 use http::{Method, StatusCode};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 
 /// A client that appends consecutive numbers to a stream and records which were acknowledged.
 pub struct Writer {
@@ -26,6 +28,21 @@ impl Writer {
             self.acked.push(number);
         }
         response
+    }
+
+    /// Appends every 100 ms for `time`, and gives up on a request after 500 ms. Returns the longest time without an
+    /// acknowledgement.
+    pub async fn run(&mut self, cluster: &Cluster, node: u64, time: Duration) -> Duration {
+        let (start, mut last, mut longest) = (Instant::now(), Instant::now(), Duration::ZERO);
+        while start.elapsed() < time {
+            let response = timeout(Duration::from_millis(500), self.append(cluster, node)).await;
+            longest = longest.max(last.elapsed());
+            if response.is_ok_and(|response| response.status == StatusCode::NO_CONTENT) {
+                last = Instant::now();
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        longest
     }
 
     /// The number of acknowledged appends.

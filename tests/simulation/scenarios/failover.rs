@@ -188,7 +188,8 @@ async fn pause_owner(cluster: &mut Cluster, stage: Stage) -> Result<()> {
 fn resumed_owner_acknowledges_only_stored_appends() {
     scenario(async |cluster| {
         // On an object WAL, the default interval would hold appends back from the stages under test.
-        cluster.flags = vec!["--wal-interval=0s"];
+        // The same node is paused repeatedly, and must take a stream each time.
+        cluster.flags = vec!["--wal-interval=0s", "--no-set-aside"];
         cluster.start_three(3).await?;
         for stage in [Stage::BeforePut, Stage::AfterPut, Stage::AfterCommit] {
             pause_owner(cluster, stage).await.with_context(|| format!("{stage:?}"))?;

@@ -34,10 +34,7 @@ fn failover_on_an_object_store_takes_under_three_seconds() {
             let owner = if kills_leader { leader } else { next(leader) };
             let mut writers = Vec::new();
             for path in ["a", "b"].map(|name| format!("/{name}{round}")) {
-                let mut writer = Writer::new(cluster, &path).await;
-                writer.append(cluster, owner).await;
-                cluster.move_stream(&path, owner).await?;
-                writers.push(writer);
+                writers.push(cluster.writer_on(owner, &path).await?);
             }
             // Ends shortly before a commit would trim the WAL.
             write(cluster, &mut writers, owner, Duration::from_secs(9)).await;

@@ -1,6 +1,6 @@
 //! Client and operator actions that the scenarios share.
 
-use crate::harness::{CLIENT_PORT, Cluster, admin_url, client_url, machine, until};
+use crate::harness::{CLIENT_PORT, Cluster, Writer, admin_url, client_url, machine, until};
 use anyhow::{Context, Result, ensure};
 use headwater_env::Connection;
 use headwater_harness::http::Request;
@@ -8,6 +8,7 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::raw::Raw;
 use headwater_harness::sse::Events;
 use headwater_harness::{Admin, Response, eventually};
+use headwater_metadata::Session;
 use headwater_node::config::ServeConfig;
 use serde_json::Value;
 use std::time::Duration;
@@ -174,6 +175,20 @@ impl Cluster {
         }
         until(|| self.running().into_iter().all(|node| self.owner(node, stream) == Some(target))).await;
         Ok(())
+    }
+
+    /// Creates a stream that is open on `owner`, and returns its writer.
+    pub(super) async fn writer_on(&self, owner: u64, stream: &str) -> Result<Writer> {
+        let mut writer = Writer::new(self, stream).await;
+        writer.append(self, owner).await;
+        self.move_stream(stream, owner).await?;
+        Ok(writer)
+    }
+
+    /// The sessions that take streams, in the view of `seen_by`.
+    pub(super) fn candidates(&self, seen_by: u64) -> Vec<Session> {
+        let view = self.parts(seen_by).metadata.view();
+        view.nodes().filter(|node| node.takes_streams()).filter_map(|node| node.session()).collect()
     }
 
     pub(super) async fn move_to_next_node(&self, stream: &str) -> Result<()> {

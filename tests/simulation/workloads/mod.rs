@@ -3,6 +3,7 @@
 //! `seeds` runs them, and `planted` shows that they find real bugs.
 
 mod any_node;
+mod availability;
 mod chaos;
 mod constraints;
 mod disaster;

@@ -4,7 +4,7 @@
 //! feature. The workloads are those that `seeds.rs` runs, where the same seeds pass.
 
 use super::chaos::{Options, wal_of};
-use super::seeds::{ANY_NODE, CHAOS, CONSTRAINTS, DISASTER, WAL_STORES, WRONG_STORE, Workload};
+use super::seeds::{ANY_NODE, AVAILABILITY, CHAOS, CONSTRAINTS, DISASTER, WAL_STORES, WRONG_STORE, Workload};
 use crate::harness::Wal;
 
 const LOST_APPEND: &str = "acknowledged and lost";
@@ -55,6 +55,11 @@ fn finds_producer_state_dropped_on_transfer() {
 #[test]
 fn finds_a_tail_confirmed_before_the_reader_arrived() {
     assert_found(ANY_NODE, "bug.stale_tail", Wal::Objects, 1, "a read was up to date at");
+}
+
+#[test]
+fn finds_a_takeover_before_the_lease_has_ended() {
+    assert_found(AVAILABILITY, "bug.skip_lease_wait", Wal::Files, 2, "a stale read was up to date");
 }
 
 #[test]

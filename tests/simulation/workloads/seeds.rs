@@ -8,7 +8,7 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use super::chaos::{Options, Report, simulate, wal_of};
-use super::{any_node, constraints, disaster, wrong_store};
+use super::{any_node, availability, constraints, disaster, wrong_store};
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -29,6 +29,8 @@ pub struct Workload {
 
 pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
 pub const ANY_NODE: Workload = Workload { simulate: any_node::simulate, test: "a_few_any_node_seeds_pass" };
+pub const AVAILABILITY: Workload =
+    Workload { simulate: availability::simulate, test: "a_few_availability_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
 pub const WAL_STORES: Workload =
     Workload { simulate: disaster::wal_stores::simulate, test: "a_few_wal_store_disasters_pass" };
@@ -76,6 +78,11 @@ fn a_few_seeds_pass() {
 #[test]
 fn a_few_any_node_seeds_pass() {
     run_here(ANY_NODE, seeds(1, 4));
+}
+
+#[test]
+fn a_few_availability_seeds_pass() {
+    run_here(AVAILABILITY, seeds(1, 4));
 }
 
 #[test]
@@ -131,6 +138,12 @@ fn many_seeds_pass() {
 #[ignore = "long"]
 fn many_any_node_seeds_pass() {
     run_in_parallel(ANY_NODE, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_availability_seeds_pass() {
+    run_in_parallel(AVAILABILITY, seeds(1, 1_000));
 }
 
 #[test]

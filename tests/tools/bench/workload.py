@@ -95,7 +95,8 @@ class Workload:
             sessions |= {(n["id"], n["epoch"]) for n in nodes}
             self.evicted = sessions - live
             self.set_aside |= {n["id"] for n in nodes if n.get("set_aside")}
-            empty = (n["id"] for n in nodes if not n["assigned"])
+            # The idle streams of an evicted node are reassigned by their next request.
+            empty = (n["id"] for n in nodes if not n["assigned"] or n["state"] == "evicted")
             self.empty_since = {n: self.empty_since.get(n, time.monotonic()) for n in empty}
             await asyncio.sleep(0.25)
 
