@@ -69,7 +69,8 @@ pub fn plan(facts: &Facts<'_>) -> Vec<Action> {
 /// The session's lease may last two more lease periods, unless it was evicted for missed heartbeats or this
 /// process holds its data directory lock, which proves that its process is gone. A restarted node goes first
 /// for its own session. The others follow one eviction period apart, in an order that rotates by session.
-/// A node that is set aside never goes first. All periods come from the retired session's configuration, which may differ from this node's.
+/// A node that is set aside never goes first. All periods come from the retired session's configuration, which may
+/// differ from this node's.
 fn recovery_delay(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
     // A session evicted for missed heartbeats has no lease left. For one with a lease bound, the recovery waits.
     let starts_at_once = ended.why == RetiredBy::Silent || facts.view.lease_bound(ended.session).is_some();

@@ -17,8 +17,9 @@ const SEAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Recovers a session, unless another node is doing so. Returns false if it must be retried.
 pub async fn run(controller: &Controller, streams: &Streams, session: Session) -> bool {
+    let is_taken = advances_elsewhere(controller, streams.session(), session);
     // The seal position depends on the metadata, so do not act on state that no other node has.
-    let (barrier, is_taken) = tokio::join!(biased; controller.metadata.barrier(), advances_elsewhere(controller, streams.session(), session));
+    let (barrier, is_taken) = tokio::join!(biased; controller.metadata.barrier(), is_taken);
     if is_taken {
         return false;
     }
