@@ -80,6 +80,11 @@ impl Shared {
         })
     }
 
+    /// Whether a client does better on another node than by waiting on this one.
+    pub fn is_cut_off(&self) -> bool {
+        self.streams.load().is_none() || self.log.is_cut_off()
+    }
+
     /// Runs one step of a request under the request's deadline.
     pub fn with_deadline<'a, T: Send>(
         &'a self,

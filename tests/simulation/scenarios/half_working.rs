@@ -72,7 +72,13 @@ fn survives_network_fault(fault: NodeFault, distance: usize) {
         sleep_ms(6_000).await;
         let others: Vec<_> = before.into_iter().filter(|session| session.node.0 != out).collect();
         ensure!(cluster.candidates(next(out)) == others && cluster.leader() != Some(out));
-        cluster.check_service(out, &paths).await
+        cluster.check_service(out, &paths).await?;
+        // By now, the node may have heard of entries that it cannot get.
+        for path in &paths {
+            let read = cluster.follow_with(out, Method::GET, path, FORWARD, "");
+            ensure!(timeout_at(Instant::now() + MAX_LAG, read).await.is_ok(), "{path} hangs on node {out}");
+        }
+        Ok(())
     });
 }
 

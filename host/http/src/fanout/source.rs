@@ -63,8 +63,7 @@ impl Source {
             };
             let (now, delay) = (env.clock.monotonic(), backoff.next_delay());
             limit = deadline.get_or_insert(now + REQUEST_TIMEOUT).saturating_sub(now + delay);
-            let is_cut_off = || self.shared.streams.load().is_none() || self.shared.log.is_cut_off();
-            if limit.is_zero() || (limit < REQUEST_TIMEOUT - CUT_OFF_TIMEOUT && is_cut_off()) {
+            if limit.is_zero() || (limit < REQUEST_TIMEOUT - CUT_OFF_TIMEOUT && self.shared.is_cut_off()) {
                 return Err(ReadError::Unavailable(cause));
             }
             tracing::debug!(stream = %self.id, cause, "retrying live read");

@@ -38,7 +38,7 @@ use step::{Attempts, Facts, Retry, Step};
 /// Requests wait this long after an owner has become unreachable. If it is still the owner then, the fault may be
 /// this node's, and clients may reach it.
 const FAILOVER_WAIT: Duration = Duration::from_secs(3);
-/// How often a waiting request checks whether the owner is reachable again.
+/// How often a waiting request checks which nodes are reachable.
 const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
 /// One request being routed.
@@ -129,7 +129,7 @@ impl Router<'_> {
         view.session_of(owner).is_some_and(|session| {
             self.shared.log.unreachable_for(session).is_some_and(|time| time < FAILOVER_WAIT)
                 && view.lease_bound(session).is_some()
-                && !self.shared.log.is_cut_off()
+                && !self.shared.is_cut_off()
                 && self.shared.env.clock.monotonic() + FAILOVER_WAIT < self.upload.deadline()
         })
     }
@@ -144,10 +144,20 @@ impl Router<'_> {
         count(&self.shared.counters.caught_up);
         let watermark = self.shared.watermarks.heard();
         let mut views = self.shared.log.views();
-        let left = self.upload.deadline().saturating_sub(self.shared.env.clock.monotonic());
-        match self.shared.env.timeout(left, views.wait_for(|index| *index >= watermark)).await {
-            Some(Ok(_)) => Ok(()),
-            _ => Err(Problem::unavailable("this node's view of the cluster is behind", RETRY_AFTER)),
+        let env = &self.shared.env;
+        loop {
+            let left = self.upload.deadline().saturating_sub(env.clock.monotonic());
+            match env.timeout(left.min(FAILOVER_POLL), views.wait_for(|index| *index >= watermark)).await {
+                Some(Ok(_)) => return Ok(()),
+                // A node that is cut off from the leader still hears of entries from other peers.
+                None if left > FAILOVER_POLL && !self.shared.is_cut_off() => {}
+                _ => {
+                    return Err(Problem::unavailable(
+                        "this node's view of the cluster is behind",
+                        RETRY_AFTER,
+                    ));
+                }
+            }
         }
     }
 }
