@@ -581,6 +581,7 @@ fn admin_responses_match_the_document() {
             // When the policy cannot be evaluated.
             "POST /admin/policies/{policy}/simulate 409",
             "POST /admin/policies/{policy}/preview 409",
+            "POST /admin/policies/{policy}/rehearse 409",
             // When a node does not respond for twenty seconds.
             "POST /admin/policies/activate 409",
             "POST /admin/policies/rollback 409",
@@ -693,6 +694,10 @@ async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Resul
     coverage.call(node, 200, "GET", &format!("/admin/explain?stream={stream}"), Value::Null).await?;
     coverage.call(node, 400, "GET", "/admin/explain", Value::Null).await?;
     coverage.call(node, 404, "GET", "/admin/explain?stream=/unknown", Value::Null).await?;
+    for (status, index) in [(200, ""), (400, "&index=last"), (404, "&index=0")] {
+        let path = format!("/admin/explain/scenario?stream={stream}{index}");
+        coverage.call(node, status, "GET", &path, Value::Null).await?;
+    }
     coverage.call(node, 200, "GET", "/admin/balance", Value::Null).await?;
     coverage.call(node, 200, "POST", "/admin/rebalance/auto", json!({ "enabled": false })).await?;
     coverage.call(node, 400, "POST", "/admin/rebalance/auto", json!({})).await?;
@@ -727,7 +732,10 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
         (404, "unknown", json!({})),
         (422, "highest-id", json!({ "config": "x" })),
     ] {
-        coverage.call(node, status, "POST", &format!("/admin/policies/{policy}/preview"), request).await?;
+        for action in ["preview", "rehearse"] {
+            let path = format!("/admin/policies/{policy}/{action}");
+            coverage.call(node, status, "POST", &path, request.clone()).await?;
+        }
     }
     let component = prebuilt("rendezvous")?;
     node.admin().put_policy("renamed", component).await?.expect(201)?;

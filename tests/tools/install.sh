@@ -38,8 +38,10 @@ install_venv() {
 # Argument: the directory of a package.
 install_node_modules() {
     cmp -s "$1/package-lock.json" "$1/node_modules/installed" && return
-    if ! printf '%s\n' v20.19 "$(node --version)" | sort --version-sort --check=quiet; then
-        echo "Node $(node --version) is too old: the tests need 20.19 or later" >&2
+    local oldest=v22.12
+    [[ $(node --version) != v20.* ]] || oldest=v20.19
+    if ! printf '%s\n' "$oldest" "$(node --version)" | sort --version-sort --check=quiet; then
+        echo "Node $(node --version) is not supported: the tests need ^20.19 || >=22.12" >&2
         return 1
     fi
     echo "installing $1/package-lock.json"

@@ -1,6 +1,10 @@
 // Wraps the exports of a JavaScript policy, so that the host sees uncaught exceptions (wit/exceptions).
 
 import * as module from "POLICY"
+import { report } from "./console.mjs"
+import { frames } from "./stack.mjs"
+
+export { output } from "./console.mjs"
 
 const policy = { ...module }.default ?? module
 let exception
@@ -28,14 +32,19 @@ function find(exported, name) {
   return policy[exported][name].bind(policy[exported])
 }
 
+function printStack(error) {
+  report(() => [String(error), ...Array.from(frames(error), (it) => `    at ${it.name} (${it.source})`)].join("\n"))
+}
+
 /** After an exception the function returns `placeholder`, which the host discards. */
 function guard(exported, name, placeholder, call = find(exported, name)) {
   return (a, b, c, d) => {
     try {
       return call(a, b, c, d)
     } catch (error) {
-      // Line numbers refer to the bundle, so only the function's name is of use.
-      const thrower = /at ([\w$]+) \(/.exec(error?.stack ?? "")?.[1] ?? name
+      printStack(error)
+      const [frame] = frames(error)
+      const thrower = frame ? `${frame.name} (${frame.source})` : name
       exception ??= `uncaught exception in ${thrower}: ${String(error)}`.toWellFormed()
       return placeholder
     }
@@ -65,6 +74,7 @@ export const configuration = {
     try {
       return prepare(text)
     } catch (error) {
+      printStack(error)
       throw String(error?.message ?? error).toWellFormed()
     }
   },

@@ -1,6 +1,7 @@
 //! Builds a JavaScript or TypeScript policy with `jco`, which bundles it and embeds it in QuickJS.
 //!
-//! `entry.js` wraps the policy's exports. It is written to a scratch directory together with the WIT.
+//! `entry.js` wraps the policy's exports. It is written to a scratch directory together with the WIT and
+//! the other scripts.
 
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
@@ -10,18 +11,28 @@ use std::process::Command;
 
 const EXTENSIONS: [&str; 4] = ["js", "mjs", "ts", "mts"];
 const INSTALL_JCO: &str = "npm install --save-dev --save-exact @bytecodealliance/jco@1.42.0";
+const NEEDS_NODE: &str =
+    "building a JavaScript policy needs Node.js ^20.19 or >=22.12, with npm (https://nodejs.org)";
+const SCRIPTS: [(&str, &str); 4] = [
+    ("bundle.mjs", include_str!("bundle.js")),
+    ("console.mjs", include_str!("console.js")),
+    ("stack.mjs", include_str!("stack.js")),
+    ("unsupported.mjs", include_str!("unsupported.js")),
+];
 const ENTRY: &str = include_str!("entry.js");
 /// The import in `entry.js` that stands for the policy.
 const PLACEHOLDER: &str = "\"POLICY\"";
 const WORLD: &str = "package headwater:javascript;
 world javascript {
   include headwater:policy/policy@0.3.0;
+  export headwater:console/output@0.1.0;
   export headwater:context/inputs@0.1.0;
   export headwater:exceptions/exceptions@0.1.0;
 }";
-const WIT: [(&str, &str); 4] = [
+const WIT: [(&str, &str); 5] = [
     ("world.wit", WORLD),
     ("deps/policy.wit", include_str!("../wit/0.3.0/policy.wit")),
+    ("deps/console.wit", include_str!("../wit/console/console.wit")),
     ("deps/context.wit", include_str!("../wit/context/context.wit")),
     ("deps/exceptions.wit", include_str!("../wit/exceptions/exceptions.wit")),
 ];
@@ -34,6 +45,8 @@ pub struct JavaScriptPolicy {
     pub out: PathBuf,
     /// `headwater.fuel` in its `package.json`, as JSON.
     pub fuel: Option<String>,
+    /// Whether code that QuickJS does not support is an error.
+    strict: bool,
     module: PathBuf,
     /// The directory of its `package.json`.
     package: Option<PathBuf>,
@@ -51,6 +64,8 @@ struct Package {
 #[serde(deny_unknown_fields)]
 struct Settings {
     fuel: Option<serde_json::Value>,
+    #[serde(default)]
+    strict: bool,
 }
 
 impl JavaScriptPolicy {
@@ -59,7 +74,8 @@ impl JavaScriptPolicy {
         if !source.is_dir() {
             let is_module = source.extension().is_some_and(|it| EXTENSIONS.iter().any(|known| it == *known));
             let (out, module) = (source.with_extension("wasm"), source.to_owned());
-            return Ok(is_module.then_some(JavaScriptPolicy { out, fuel: None, module, package: None }));
+            let policy = JavaScriptPolicy { out, fuel: None, strict: false, module, package: None };
+            return Ok(is_module.then_some(policy));
         }
         let file = source.join("package.json");
         if !file.exists() || source.join("Cargo.toml").exists() {
@@ -72,21 +88,19 @@ impl JavaScriptPolicy {
         Ok(Some(JavaScriptPolicy {
             out: source.join(format!("{name}.wasm")),
             fuel: package.headwater.fuel.map(|fuel| fuel.to_string()),
+            strict: package.headwater.strict,
             module: source.join(package.main),
             package: Some(source.to_owned()),
         }))
     }
 
-    /// Checks the types of a package that has a `tsconfig.json`, and returns the component.
-    pub fn build(&self) -> Result<Vec<u8>> {
+    /// Checks the types of a package that has a `tsconfig.json`, and returns the component and warnings.
+    pub fn build(&self) -> Result<(Vec<u8>, Vec<String>)> {
         let module =
             self.module.canonicalize().with_context(|| format!("cannot read {}", self.module.display()))?;
         let folder = module.parent().context("the module is not in a directory")?;
         let name = module.file_name().and_then(|name| name.to_str()).context("the file name is not UTF-8")?;
-        Command::new("node").arg("--version").output().context(
-            "cannot run `node`: building a JavaScript policy needs Node.js 20.19 or later, with npm \
-             (https://nodejs.org)",
-        )?;
+        check_node()?;
         let Some(jco) = installed(folder, "jco") else {
             match &self.package {
                 Some(package) => bail!(
@@ -102,12 +116,38 @@ impl JavaScriptPolicy {
         {
             run(Command::new(tsc).arg("--noEmit").current_dir(package)).context("the type check failed")?;
         }
+        let root = self.package.as_deref().unwrap_or(folder).canonicalize()?;
         // Next to the module, so that the component contains no absolute path.
         let scratch = folder.join(format!(".headwater-build-{}", std::process::id()));
-        let component = componentize(&jco, &scratch, name);
+        let component = componentize(&jco, &root, &scratch, name);
+        // `bundle.js` writes it, unless bundling fails.
+        let unsupported = fs::read_to_string(scratch.join("unsupported.txt")).unwrap_or_default();
         let _ = fs::remove_dir_all(&scratch);
-        component.with_context(|| format!("cannot build {}", self.module.display()))
+        let failed = format!("cannot build {}", self.module.display());
+        ensure!(
+            !self.strict || unsupported.is_empty(),
+            "{failed}:\n{unsupported}\nTo build it anyway, set headwater.strict to false in package.json"
+        );
+        Ok((component.context(failed)?, unsupported.lines().map(str::to_owned).collect()))
     }
+}
+
+/// On other versions npm skips the bundler's native code, and jco then fails without naming the cause.
+fn check_node() -> Result<()> {
+    let output = Command::new("node").arg("--version").output();
+    let output = output.with_context(|| format!("cannot run `node`: {NEEDS_NODE}"))?;
+    let version = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        is_supported_node(&version),
+        "`node --version` prints {:?}, but {NEEDS_NODE}. After upgrading, run `npm ci`",
+        version.trim()
+    );
+    Ok(())
+}
+
+fn is_supported_node(version: &str) -> bool {
+    let mut numbers = version.trim_start_matches('v').split('.').map_while(|it| it.parse::<u32>().ok());
+    matches!(numbers.next().zip(numbers.next()), Some((20, 19..) | (22, 12..) | (23.., _)))
 }
 
 /// Finds the program of an npm package, in the directories that Node searches for imports.
@@ -115,8 +155,8 @@ fn installed(folder: &Path, program: &str) -> Option<PathBuf> {
     folder.ancestors().map(|folder| folder.join("node_modules/.bin").join(program)).find(|path| path.exists())
 }
 
-/// Builds the file `module` in the parent of `scratch`.
-fn componentize(jco: &Path, scratch: &Path, module: &str) -> Result<Vec<u8>> {
+/// Builds the file `module` in the parent of `scratch`. Source locations are relative to `root`.
+fn componentize(jco: &Path, root: &Path, scratch: &Path, module: &str) -> Result<Vec<u8>> {
     fs::create_dir_all(scratch.join("wit/deps"))
         .with_context(|| format!("cannot create {}", scratch.display()))?;
     for (path, text) in WIT {
@@ -125,10 +165,13 @@ fn componentize(jco: &Path, scratch: &Path, module: &str) -> Result<Vec<u8>> {
     let import = serde_json::to_string(&format!("../{module}"))?;
     // As TypeScript, because jco then bundles it and honours tsconfig.json.
     fs::write(scratch.join("entry.ts"), ENTRY.replace(PLACEHOLDER, &import))?;
-    fs::write(scratch.join("bundle.mjs"), include_str!("bundle.js"))?;
+    for (path, text) in SCRIPTS {
+        fs::write(scratch.join(path), text)?;
+    }
     run(Command::new(jco)
         .args(["componentize", "entry.ts", "--wit", "wit", "--out", "policy.wasm", "--backend", "qjs"])
         .args(["--backend-qjs-stub-wasi", "--backend-qjs-disable-async", "--bundle-config", "bundle.mjs"])
+        .env("HEADWATER_POLICY_ROOT", root)
         .current_dir(scratch))?;
     Ok(fs::read(scratch.join("policy.wasm"))?)
 }
@@ -143,4 +186,14 @@ fn run(command: &mut Command) -> Result<()> {
     let message = message.replace("(jco componentizeCommand) ", "").replace("[Error: : ", "");
     ensure!(output.status.success(), "{program}: {}\n{}", output.status, message.trim());
     Ok(())
+}
+
+#[test]
+fn recognizes_supported_node_versions() {
+    for version in ["v20.19.0\n", "v22.12.0", "v23.0.0", "v100.1.0-nightly"] {
+        assert!(is_supported_node(version), "{version}");
+    }
+    for version in ["v18.20.8", "v20.18.3", "v21.7.3", "v22.11.0", "v22", ""] {
+        assert!(!is_supported_node(version), "{version}");
+    }
 }

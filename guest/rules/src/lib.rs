@@ -6,6 +6,7 @@
 mod document;
 mod list;
 mod network;
+mod pattern;
 mod place;
 mod prefix;
 mod ranges;
@@ -13,6 +14,7 @@ mod route;
 mod selector;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use document::Value;
 use headwater_policy_sdk::v3::{
@@ -21,7 +23,7 @@ use headwater_policy_sdk::v3::{
 };
 use list::List;
 
-/// Compiled rules: a list of the placement table and the routing table.
+/// Compiled rules: a list of the placement table, the routing table and the warnings about placeholders.
 pub struct Rules(Vec<u8>);
 
 impl Policy for Rules {
@@ -33,7 +35,10 @@ impl Policy for Rules {
     fn configure(text: &str) -> Result<Self, String> {
         let root = document::parse(text)?;
         let [place, route] = Value::root(text, &root).fields(["place", "route"])?;
-        Ok(Self(list::encode(&[place::compile(place)?, route::compile(route)?])))
+        let mut placeholders = warnings::Placeholders::default();
+        let place = place::compile(place, &mut placeholders)?;
+        let route = route::compile(route, &mut placeholders)?;
+        Ok(Self(list::encode(&[place, route, placeholders.encode()])))
     }
 
     fn save(&self) -> Option<Vec<u8>> {
@@ -65,7 +70,7 @@ impl Policy for Rules {
     }
 
     fn warnings(&self, nodes: &[Candidate]) -> Vec<String> {
-        place::warnings(List(&self.0).get(0), nodes)
+        warnings::all(List(&self.0).get(0), List(List(&self.0).get(2)), nodes)
     }
 
     fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {

@@ -1,57 +1,118 @@
-//! `[[place]]` rules. The table is a map from paths to rule numbers, followed by the list of rules.
+//! `[[place]]` rules.
 
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::prefix::{self, MAX_PREFIX};
-use crate::{ranges, selector};
+use crate::warnings::Placeholders;
+use crate::{pattern, ranges, selector};
 use headwater_policy_sdk::v3::draw::{Lot, hash};
 use headwater_policy_sdk::v3::{Candidate, Context, Inputs, Subject, Trigger, Verdict, by_ratio, writers};
 use std::collections::BinaryHeap;
 
-const KEYS: [&str; 7] =
-    ["prefix", "require", "exclude", "prefer", "nodes-per-tenant", "together", "follow-writers"];
+const KEYS: [&str; 8] =
+    ["prefix", "pattern", "require", "exclude", "prefer", "nodes-per-tenant", "together", "follow-writers"];
 const MAX_RULES: usize = 1024;
-const MAX_WARNINGS: usize = 20;
-/// Bytes of a path that select its rule and tenant.
+/// Patterns are tried in turn, so this bounds the fuel of a lookup.
+const MAX_PATTERNS: usize = 32;
+/// Bytes of a path that select its prefix and tenant.
 const MAX_PATH: usize = 3 * MAX_PREFIX;
 
+// The fields of the table.
+/// A map from paths to the numbers of rules with a `prefix`.
+const PREFIXES: usize = 0;
+const RULES: usize = 1;
+/// The numbers of rules with a `pattern`, by descending rank.
+const PATTERNS: usize = 2;
+
 // The fields of a compiled rule.
-const PREFIX: usize = 0;
-const REQUIRE: usize = 1;
+const PATH: usize = 0;
+pub const REQUIRE: usize = 1;
 const EXCLUDE: usize = 2;
-const PREFER: usize = 3;
+pub const PREFER: usize = 3;
 const NODES_PER_TENANT: usize = 4;
 const TOGETHER: usize = 5;
 const FOLLOW_WRITERS: usize = 6;
+/// Set by `require = {}`.
+pub const LIFTS_REQUIRE: usize = 7;
+/// The list of a pattern's segments. Empty for a prefix.
+const SEGMENTS: usize = 8;
 
-pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
-    let mut prefixes: Vec<(ranges::Range, usize)> = Vec::new();
-    let mut rules = Vec::new();
+pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
+    let (mut paths, mut rules) = (Paths::default(), Vec::new());
     for rule in document::rules(section, MAX_RULES)? {
-        let [prefix, require, exclude, prefer, nodes, together, follow] = rule.fields(KEYS)?;
-        let prefix = prefix.ok_or_else(|| rule.error("missing key `prefix`; \"/\" matches all streams"))?;
-        let range = prefix::parse(prefix)?;
+        let [prefix, pattern, require, exclude, prefer, nodes, together, follow] = rule.fields(KEYS)?;
+        let (path, segments) = match (prefix, pattern) {
+            (Some(prefix), None) => {
+                placeholders.check(prefix, "use `pattern` with * to match any segment");
+                (paths.add_prefix(prefix, rules.len())?, Vec::new())
+            }
+            (None, Some(pattern)) => {
+                placeholders.check(pattern, "use * to match any segment");
+                let path = paths.add_pattern(pattern, rules.len())?;
+                let segments: Vec<_> = pattern::segments(&path).iter().map(|it| it.to_vec()).collect();
+                (path, list::encode(&segments))
+            }
+            (Some(_), Some(pattern)) => return Err(pattern.must("not be used with `prefix`")),
+            (None, None) => {
+                return Err(
+                    rule.error("missing key `prefix` or `pattern`; the prefix \"/\" matches all streams")
+                );
+            }
+        };
         let nodes = nodes.map_or(Ok(0), |nodes| {
             nodes.number().filter(|count| *count > 0).ok_or_else(|| nodes.must("be a number from 1 to 65535"))
         })?;
-        let Err(position) = prefixes.binary_search_by(|(other, _)| other.start.cmp(&range.start)) else {
-            return Err(prefix.error("an earlier rule has the same prefix"));
-        };
-        let fields = [
-            range.start.clone(),
-            selector::compile(require)?,
+        let required = selector::compile(require)?;
+        let lifts_require = require.is_some() && List(&required).len() == 0;
+        rules.push(list::encode(&[
+            path,
+            required,
             selector::compile(exclude)?,
             selector::compile(prefer)?,
             encode_number(nodes.into()),
             compile_flag(together)?,
             compile_flag(follow)?,
-        ];
-        prefixes.insert(position, (range, rules.len()));
-        rules.push(list::encode(&fields));
+            vec![lifts_require.into()],
+            segments,
+        ]));
     }
     // In sorted order, a longer prefix overwrites the shorter ones that contain it.
-    let paths = ranges::encode(&prefixes, &|value, rule| *value = encode_number(rule));
-    Ok(list::encode(&[paths, list::encode(&rules)]))
+    let prefixes = ranges::encode(&paths.prefixes, &|value, rule| *value = encode_number(rule));
+    let patterns: Vec<_> = paths.patterns.iter().map(|(_, rule)| encode_number(*rule)).collect();
+    Ok(list::encode(&[prefixes, list::encode(&rules), list::encode(&patterns)]))
+}
+
+/// The sorted paths of the rules so far, with their rule numbers.
+#[derive(Default)]
+struct Paths {
+    prefixes: Vec<(ranges::Range, usize)>,
+    patterns: Vec<(Vec<u8>, usize)>,
+}
+
+impl Paths {
+    fn add_prefix(&mut self, value: Value, rule: usize) -> Result<Vec<u8>> {
+        let range = prefix::parse(value)?;
+        let Err(position) = self.prefixes.binary_search_by(|(other, _)| other.start.cmp(&range.start)) else {
+            return Err(value.error("an earlier rule has the same prefix"));
+        };
+        let path = range.start.clone();
+        self.prefixes.insert(position, (range, rule));
+        Ok(path)
+    }
+
+    fn add_pattern(&mut self, value: Value, rule: usize) -> Result<Vec<u8>> {
+        let path = pattern::parse(value)?;
+        if self.patterns.iter().any(|(other, _)| *other == path) {
+            return Err(value.error("an earlier rule has the same pattern"));
+        }
+        if self.patterns.len() == MAX_PATTERNS {
+            return Err(value.error(&format!("more than {MAX_PATTERNS} rules with a `pattern`")));
+        }
+        let rank = pattern::rank(&path);
+        let position = self.patterns.partition_point(|(other, _)| pattern::rank(other) >= rank);
+        self.patterns.insert(position, (path.clone(), rule));
+        Ok(path)
+    }
 }
 
 fn compile_flag(value: Option<Value>) -> Result<Vec<u8>> {
@@ -60,30 +121,71 @@ fn compile_flag(value: Option<Value>) -> Result<Vec<u8>> {
 
 /// A compiled rule.
 #[derive(Clone, Copy)]
-struct Rule<'a>(List<'a>);
+pub struct Rule<'a>(List<'a>);
+
+/// Rules are equal if they are the same entry of a table.
+impl PartialEq for Rule<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.0.0, other.0.0)
+    }
+}
 
 impl<'a> Rule<'a> {
-    fn all(table: &'a [u8]) -> impl Iterator<Item = Self> {
-        List(List(table).get(1)).iter().map(|rule| Self(List(rule)))
+    pub fn all(table: &'a [u8]) -> impl Iterator<Item = Self> {
+        List(List(table).get(RULES)).iter().map(|rule| Self(List(rule)))
     }
 
-    /// Returns the rule for a normalized path.
-    fn find(table: &'a [u8], path: &[u8]) -> Option<Self> {
-        match ranges::get(List(table).get(0), path) {
-            [] => None,
-            index => Some(Self(List(List(List(table).get(1)).get(number(index))))),
+    fn at(table: &'a [u8], index: &[u8]) -> Self {
+        Self(List(List(List(table).get(RULES)).get(number(index))))
+    }
+
+    /// Returns the rule for a name, whose normalized start is `path`.
+    pub fn find(table: &'a [u8], name: &str, path: &[u8]) -> Option<Self> {
+        match (Self::find_prefix(table, path), Self::find_pattern(table, name)) {
+            (Some(a), Some(b)) => Some(if pattern::rank(a.path()) > pattern::rank(b.path()) { a } else { b }),
+            (a, b) => a.or(b),
         }
     }
 
-    fn has(self, flag: usize) -> bool {
+    /// Returns the rule with the longest literal prefix of a normalized path.
+    pub fn find_prefix(table: &'a [u8], path: &[u8]) -> Option<Self> {
+        match ranges::get(List(table).get(PREFIXES), path) {
+            [] => None,
+            index => Some(Self::at(table, index)),
+        }
+    }
+
+    fn find_pattern(table: &'a [u8], name: &str) -> Option<Self> {
+        let patterns = List(List(table).get(PATTERNS));
+        if patterns.len() == 0 {
+            return None;
+        }
+        let name = pattern::split_name(name);
+        patterns.iter().map(|index| Self::at(table, index)).find(|rule| {
+            let segments = List(rule.0.get(SEGMENTS));
+            segments.len() <= name.len()
+                && (0..segments.len()).all(|index| pattern::matches(segments.get(index), &name[index]))
+        })
+    }
+
+    /// The normalized prefix or pattern.
+    pub fn path(self) -> &'a [u8] {
+        self.0.get(PATH)
+    }
+
+    pub fn is_pattern(self) -> bool {
+        !self.0.get(SEGMENTS).is_empty()
+    }
+
+    pub fn has(self, flag: usize) -> bool {
         self.0.get(flag) == [1]
     }
 
-    fn selector(self, field: usize) -> List<'a> {
+    pub fn selector(self, field: usize) -> List<'a> {
         List(self.0.get(field))
     }
 
-    fn permits(self, node: &Candidate) -> bool {
+    pub fn permits(self, node: &Candidate) -> bool {
         let require = self.selector(REQUIRE);
         selector::score(require, node) == require.len() && selector::score(self.selector(EXCLUDE), node) == 0
     }
@@ -92,9 +194,13 @@ impl<'a> Rule<'a> {
         self.selector(REQUIRE).len() + self.selector(EXCLUDE).len() > 0
     }
 
+    pub fn name(self) -> String {
+        format!("rule \"{}\"", String::from_utf8_lossy(self.path()))
+    }
+
     /// Names the rule and its constraints.
-    fn describe(self) -> String {
-        let mut text = format!("rule \"{}\"", String::from_utf8_lossy(self.0.get(PREFIX)));
+    pub fn describe(self) -> String {
+        let mut text = self.name();
         let (require, exclude) = (self.selector(REQUIRE), self.selector(EXCLUDE));
         if require.len() > 0 {
             text += &format!(" requires {}", selector::describe(require));
@@ -106,11 +212,24 @@ impl<'a> Rule<'a> {
         text
     }
 
-    /// Splits a matching path where the segment after the prefix begins.
-    fn split_at_tenant(self, path: &[u8]) -> (&[u8], &[u8]) {
-        let prefix = self.0.get(PREFIX).len();
-        path.split_at(prefix + path[prefix..].iter().take_while(|byte| **byte == b'/').count())
+    /// The segment of a matching path after the prefix, or at a pattern's first `*`.
+    fn tenant(self, path: &[u8]) -> &[u8] {
+        let star = if self.is_pattern() { self.path().iter().position(|byte| *byte == b'*') } else { None };
+        let rest = split_after(path, star.unwrap_or(self.path().len())).1;
+        rest.split(|byte| *byte == b'/').next().unwrap_or_default()
     }
+}
+
+/// Splits a path where the segment after its first `matched` bytes begins.
+fn split_after(path: &[u8], matched: usize) -> (&[u8], &[u8]) {
+    path.split_at(matched + path[matched..].iter().take_while(|byte| **byte == b'/').count())
+}
+
+/// The offset in `name` of the first slash after its normalized start `before`, or else its length.
+fn next_slash(name: &str, before: &[u8]) -> usize {
+    // Normalizing changes offsets, but not the number of slashes.
+    let slashes = before.iter().filter(|byte| **byte == b'/').count();
+    name.match_indices('/').nth(slashes).map_or(name.len(), |(end, _)| end)
 }
 
 pub fn inputs(table: &[u8]) -> Inputs {
@@ -119,36 +238,23 @@ pub fn inputs(table: &[u8]) -> Inputs {
 }
 
 pub fn group<'a>(table: &[u8], name: &'a str) -> Option<&'a str> {
-    let path = prefix::normalize(name, MAX_PATH);
-    let (before, rest) = Rule::find(table, &path).filter(|rule| rule.has(TOGETHER))?.split_at_tenant(&path);
-    // Normalizing changes offsets, but not the number of slashes.
-    let slashes = before.iter().filter(|byte| **byte == b'/').count();
-    let end = name.match_indices('/').nth(slashes).map_or(name.len(), |(end, _)| end);
-    (!rest.is_empty()).then(|| &name[..end])
-}
-
-pub fn warnings(table: &[u8], nodes: &[Candidate]) -> Vec<String> {
-    let warning = |rule: Rule| {
-        let mut permitted = nodes.iter().filter(|node| rule.permits(node)).peekable();
-        let prefer = rule.selector(PREFER);
-        let problem = if permitted.peek().is_none() {
-            rule.has_constraints()
-                .then_some(": no node matches, so its streams get 503 until one does")?
-                .to_owned()
-        } else if prefer.len() > 0 && permitted.all(|node| selector::score(prefer, node) == 0) {
-            format!(", prefers {}: no node matches, so this has no effect", selector::describe(prefer))
-        } else {
-            return None;
-        };
-        Some(format!("{}{problem}", rule.describe()))
-    };
-    Rule::all(table).filter_map(warning).take(MAX_WARNINGS).collect()
+    let mut path = prefix::normalize(name, MAX_PATH);
+    let rule = Rule::find(table, name, &path).filter(|rule| rule.has(TOGETHER))?;
+    let (mut start, mut matched) = (0, rule.path().len());
+    if rule.is_pattern() {
+        // From its last slash, a pattern is a literal prefix of the rest of the name.
+        let slash = rule.path().iter().rposition(|byte| *byte == b'/')?;
+        (start, matched) = (next_slash(name, &rule.path()[..slash]), matched - slash);
+        path = prefix::normalize(&name[start..], MAX_PREFIX);
+    }
+    let (before, rest) = split_after(&path, matched);
+    (!rest.is_empty()).then(|| &name[..start + next_slash(&name[start..], before)])
 }
 
 pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
     let path = prefix::normalize(&subject.name, MAX_PATH);
     let mut nodes: Vec<_> = candidates.iter().collect();
-    let Some(rule) = Rule::find(table, &path) else {
+    let Some(rule) = Rule::find(table, &subject.name, &path) else {
         return lowest_ratio(subject, &nodes, "no rule matches".into());
     };
     let mut reason = rule.describe();
@@ -171,8 +277,7 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
 
     let count = number(rule.0.get(NODES_PER_TENANT));
     if count > 0 {
-        let tenant = rule.split_at_tenant(&path).1.split(|byte| *byte == b'/').next();
-        let tenant = String::from_utf8_lossy(tenant.unwrap_or_default());
+        let tenant = String::from_utf8_lossy(rule.tenant(&path));
         keep_shard(&mut nodes, hash(&tenant), count);
         reason += &format!(", nodes of tenant \"{tenant}\"");
     }

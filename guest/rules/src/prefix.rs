@@ -9,13 +9,23 @@ pub const MAX_PREFIX: usize = 128;
 
 /// Returns the range of the normalized paths that have this prefix.
 pub fn parse(value: Value) -> Result<Range> {
+    let start = parse_path(value)?;
+    if start.contains(&b'*') {
+        return Err(
+            value.must("not contain *; it is literal, but a [[place]] rule can have a `pattern` instead")
+        );
+    }
+    let mut end = start.clone();
+    end.push(0xff);
+    Ok(start..end)
+}
+
+/// Validates and normalizes the start of a path.
+pub fn parse_path(value: Value) -> Result<Vec<u8>> {
     let text = value.string()?;
     let bytes = text.as_bytes();
     if bytes.first() != Some(&b'/') {
         return Err(value.must("start with /"));
-    }
-    if bytes.contains(&b'*') {
-        return Err(value.must("not contain *; it is a literal prefix, not a pattern"));
     }
     if (0..bytes.len()).any(|at| b"%?#".contains(&bytes[at]) && escape(&bytes[at..]).is_none()) {
         return Err(value.must("spell %, ? and # as %25, %3F and %23"));
@@ -28,9 +38,7 @@ pub fn parse(value: Value) -> Result<Range> {
     if start.rsplit(|byte| *byte == b'/').skip(1).any(|segment| matches!(segment, b"." | b"..")) {
         return Err(value.must("not have . or .. segments, which are removed from stream names"));
     }
-    let mut end = start.clone();
-    end.push(0xff);
-    Ok(start..end)
+    Ok(start)
 }
 
 /// Returns the first `limit` bytes of the decoded path. Delimiters stay encoded, because `%2F` is not `/`, and

@@ -3,6 +3,7 @@
 
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
+use crate::warnings::Placeholders;
 use crate::{network, prefix, ranges};
 use headwater_policy_sdk::v3::{Decision, NodeId, Ownership, Request, RequestFields, Status};
 
@@ -26,7 +27,7 @@ const FORBIDDEN: u8 = 2;
 const TOO_MANY_REQUESTS: u8 = 3;
 const UNAVAILABLE: u8 = 4;
 
-pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
+pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut networks, mut prefixes, mut actions) = (Vec::new(), Vec::new(), Vec::new());
     let (mut network_count, mut longest, mut exhaustive) = (0, 0, false);
     for (index, rule) in document::rules(section, MAX_RULES)?.into_iter().enumerate() {
@@ -50,6 +51,9 @@ pub fn compile(section: Option<Value>) -> Result<Vec<u8>> {
             }
         }
         let paths = prefix.map_or(Ok(ranges::all()), prefix::parse)?;
+        if let Some(prefix) = prefix {
+            placeholders.check(prefix, "write a [[route]] rule for each path");
+        }
         exhaustive = clients.is_none() && paths.start.len() <= 1;
         longest = longest.max(paths.start.len());
         prefixes.push((paths, index));

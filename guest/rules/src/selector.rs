@@ -27,11 +27,28 @@ pub fn compile(selector: Option<Value>) -> Result<Vec<u8>> {
 
 /// Counts the terms that a node satisfies.
 pub fn score(selector: List, node: &Candidate) -> usize {
-    let satisfied = |term: &List| {
-        let value = node.label(term.text(0));
-        value.is_some_and(|value| (1..term.len()).any(|index| term.get(index) == value.as_bytes()))
-    };
-    selector.iter().map(List).filter(satisfied).count()
+    // This runs for each candidate, and comparing bytes in plain loops takes the least fuel.
+    let mut score = 0;
+    for index in 0..selector.len() {
+        let term = List(selector.get(index));
+        let key = term.get(0);
+        let Some(label) = node.labels.iter().find(|label| equal(label.key.as_bytes(), key)) else { continue };
+        score += usize::from((1..term.len()).any(|index| equal(term.get(index), label.value.as_bytes())));
+    }
+    score
+}
+
+/// Labels tend to differ at their end.
+#[inline(always)]
+fn equal(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && a.last() == b.last() && a == b
+}
+
+/// Describes the terms of `selector` whose labels `other` does not mention, if there are any.
+pub fn missing(selector: List, other: List) -> Option<String> {
+    let is_missing = |term: &&[u8]| other.iter().all(|it| List(it).get(0) != List(term).get(0));
+    let terms: Vec<_> = selector.iter().filter(is_missing).map(<[u8]>::to_vec).collect();
+    (!terms.is_empty()).then(|| describe(List(&list::encode(&terms))))
 }
 
 /// Formats a selector like `kind=gpu, zone=a|b`.

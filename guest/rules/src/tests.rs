@@ -10,6 +10,11 @@ fn rules(text: &str) -> Rules {
     Rules::load(Rules::configure(text).unwrap().save().unwrap())
 }
 
+fn place_rule(path: &str, keys: &str) -> String {
+    let key = if path.contains('*') { "pattern" } else { "prefix" };
+    format!("[[place]]\n{key} = '{path}'\n{keys}\n")
+}
+
 fn node(id: NodeId, assigned: u64, labels: &[(&str, &str)]) -> Candidate {
     let labels = labels.iter().map(|&(key, value)| Label { key: key.into(), value: value.into() }).collect();
     Candidate { id, slots: 1, assigned, labels, load: None }
@@ -109,6 +114,72 @@ fn warns_about_rules_that_no_node_satisfies() {
 }
 
 #[test]
+fn a_star_matches_one_segment_of_any_length() {
+    let rules = rules("[[place]]\npattern = '/t/*/räume/'\ntogether = true");
+    for tenant in ["a", "*", "a%2Fb", &"a".repeat(63), &"a".repeat(64), &"%C3%BC".repeat(1000)] {
+        let room = format!("/%74/{tenant}/r%c3%A4ume/1");
+        assert_eq!(rules.group(&format!("{room}/chat")), Some(room.as_str()));
+    }
+    for name in ["", "/t/a", "/t/räume/1", "/t//räume/1", "/t/a/b/räume/1", "/t/a/räume", "/t/a%2Fräume/1"]
+    {
+        assert_eq!(place(&rules, name, &[]).reason, "no rule matches", "{name}");
+    }
+}
+
+#[test]
+fn the_first_star_is_the_tenant() {
+    let nodes: Vec<_> = (0..8).map(|id| node(id, 0, &[])).collect();
+    let [by_prefix, by_pattern] = ["prefix = '/t/'", "pattern = '/t/*/apps/*/rooms/'"]
+        .map(|path| rules(&format!("[[place]]\n{path}\nnodes-per-tenant = 1")));
+    for tenant in 0..20 {
+        let name = format!("/t/{tenant}/apps/a/rooms/b");
+        assert_eq!(place(&by_pattern, &name, &nodes).choice, place(&by_prefix, &name, &nodes).choice);
+    }
+}
+
+#[test]
+fn warns_about_placeholders() {
+    for rule in ["[[place]]\nprefix = '/t", "[[place]]\npattern = '/*", "[[route]]\nprefix = '/t"] {
+        let warnings = |segment| rules(&format!("{rule}/{segment}/rooms/'")).warnings(&[]).concat();
+        for segment in ["{tenant}", "${TENANT}", "org-{id}", "<tenant>", ":tenant", "[tenant]"] {
+            assert!(warnings(segment).starts_with(&format!("line 2: \"{segment}\" in `p")), "{segment}");
+        }
+        for segment in ["%7Btenant%7D", "urn:a", "$sys"] {
+            assert_eq!(warnings(segment), "");
+        }
+    }
+}
+
+#[test]
+fn warns_about_a_dropped_require() {
+    const EU: &str = "require.region = 'eu'";
+    let inside = |child: &str, parent: &str| {
+        format!("rule {child:?} drops region=eu, which rule {parent:?} requires; rules inherit nothing")
+    };
+    let crossing = |shared: &str| format!("requires; add a rule for {shared:?}");
+    for (file, expected) in [
+        (&[("/t/", EU), ("/t/a/", "")][..], Some(inside("/t/a/", "/t/"))),
+        (&[("/t/a", "require.disk = 'ssd'"), ("/", EU)], Some(inside("/t/a", "/"))),
+        (&[("/t/", EU), ("/t/a/", ""), ("/t/a/b/", "")], Some(inside("/t/a/", "/t/"))),
+        (&[("/t/", EU), ("/t/*/r/", "")], Some(inside("/t/*/r/", "/t/"))),
+        (&[("/t/*/r/", EU), ("/t/a/", ""), ("/t/a/r/", "")], Some(inside("/t/a/r/", "/t/*/r/"))),
+        (&[("/t/a/", EU), ("/t/*/r/", "")], Some(crossing("/t/a/r/"))),
+        (&[("/t/eu-", EU), ("/t/*/r/", "")], Some("\"/t/eu-\" requires; rules inherit nothing".into())),
+        (&[("/*/a/", EU), ("/t/*/*/", "")], Some(crossing("/t/a/*/"))),
+        (&[("/t/a/", EU), ("/t/*/r/", ""), ("/t/a/r/", EU)], None),
+        (&[("/t/", EU), ("/t/a/", "require.region = 'us'")], None),
+        (&[("/t/", EU), ("/t/a/", "require = {}"), ("/t/a/b/", "")], None),
+        (&[("/t/", EU), ("/u/a/", ""), ("/u/*/r/", "")], None),
+        (&[("/", "exclude.region = 'eu'"), ("/t/", EU)], None),
+    ] {
+        let text: String = file.iter().map(|(path, keys)| place_rule(path, keys)).collect();
+        let warnings = rules(&text).warnings(&[]);
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{text}{warnings:?}");
+        assert!(expected.is_none_or(|it| warnings[0].contains(&it)), "{text}{warnings:?}");
+    }
+}
+
+#[test]
 fn percent_encoding_does_not_bypass_a_rule() {
     for prefix in ["/mü n/", "/m%c3%BC%20n/"] {
         let rules =
@@ -185,6 +256,16 @@ fn errors_name_the_line_and_the_cause() {
         (place(&format!("prefer.zone = {:?}", ["a"; 33])), "line 3: `prefer` must have at most"),
         (place("nodes-per-tenant = 0"), "line 3: `nodes-per-tenant` must be a number from 1"),
         (place("together = 'yes'"), "line 3: `together` must be true or false"),
+        (place("pattern = '/*/a'"), "line 3: `pattern` must not be used with `prefix`"),
+        ("[[place]]\npattern = '/{t}/a'".into(), "line 2: `pattern` must have a * segment"),
+        (place_rule("*/a/", ""), "line 2: `pattern` must start with /"),
+        (place_rule("/*/a/*", ""), "line 2: `pattern` must not end with *"),
+        (place_rule("/**/a/", ""), "line 2: `pattern` must use * only for one whole segment"),
+        (place_rule("/t-*/a/", ""), "line 2: `pattern` must use * only for one whole segment"),
+        (place_rule("/*/*/*/*/*/*/*/*/a", ""), "line 2: `pattern` must have at most 8 segments"),
+        (place_rule(&format!("/*/{}/", "a".repeat(64)), ""), "line 2: `pattern` must have at most"),
+        (place_rule("/*/a", "").repeat(2), "line 5: an earlier rule has the same pattern"),
+        ((0..33).map(|n| place_rule(&format!("/*/{n}"), "")).collect(), "line 98: more than 32 rules"),
         (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
         (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
         (route("prefix = '/a/../b'"), "line 2: `prefix` must not have . or .. segments"),
@@ -224,6 +305,29 @@ proptest! {
         let longest = prefixes.iter().filter(|prefix| name.starts_with(*prefix)).max();
         let expected = longest.map_or("no rule matches".into(), |prefix| format!("rule {prefix:?}"));
         prop_assert_eq!(place(&rules(&text), &name, &[]).reason, expected);
+    }
+
+    #[test]
+    fn a_pattern_acts_as_the_prefix_that_it_matches(
+        paths in prop::collection::btree_set("/((a|b|ab|[*]|)/){0,3}[ab]{0,2}", 0..32)
+            .prop_map(Vec::from_iter).prop_shuffle(),
+        name in "(/(a|b|ab|)){1,5}",
+    ) {
+        let expand = |path: &str| {
+            let mut own = name.split('/');
+            let segments = path.split('/').map(|segment| match own.next() {
+                Some(own) if segment == "*" && !own.is_empty() => own,
+                _ => segment,
+            });
+            Vec::from_iter(segments).join("/")
+        };
+        let rule = |path: &String| place_rule(path, "together = true");
+        // `*` sorts before letters.
+        let best = paths.iter().map(|it| (expand(it), it)).filter(|(prefix, _)| name.starts_with(prefix)).max();
+        let all = rules(&paths.iter().map(rule).collect::<String>());
+        let reason = best.as_ref().map_or("no rule matches".into(), |(_, path)| format!("rule {path:?}"));
+        prop_assert_eq!(place(&all, &name, &[]).reason, reason);
+        prop_assert_eq!(all.group(&name), best.and_then(|(prefix, _)| rules(&rule(&prefix)).group(&name)));
     }
 
     #[test]

@@ -27,9 +27,11 @@
 //! and [`draw`] provides hashing that moves few streams when nodes join or leave.
 //!
 //! The crate root implements interface 0.2.0. The `v3` feature and module implement 0.3.0, which adds
-//! configuration, refusals and request-aware routing.
+//! configuration, refusals and request-aware routing. The `console` feature adds `log!`, for debugging.
 
 mod choose;
+#[cfg(feature = "console")]
+pub mod console;
 pub mod draw;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]

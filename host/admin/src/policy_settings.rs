@@ -3,6 +3,7 @@
 use crate::metadata::latest_view;
 use crate::policy_status::policy_name;
 use crate::resources::policies::run_validation;
+use crate::resources::shipped::update_hint;
 use crate::{AdminState, Problem};
 use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
 use headwater_metadata::version::{V15, V16};
@@ -57,6 +58,21 @@ pub fn require_version(view: &View, version: u32, feature: &str) -> Result<(), P
     Ok(())
 }
 
+/// Compiles a policy on this node and completes its settings, to try it without activating it.
+pub async fn prepare(
+    state: &AdminState,
+    view: &View,
+    policy: Digest,
+    settings: Settings,
+) -> Result<Settings, Problem> {
+    if let Some(component) = view.policy(policy).map(|policy| policy.component.clone()) {
+        let compile = run_validation(state, move |policies, _, _| policies.prepare(policy, component));
+        compile.await?.map_err(|error| Problem::conflict(error.to_string()))?;
+    }
+    validate(state, policy, &settings.config).await?;
+    Ok(Settings { can_refuse: state.policies.is_configurable(policy), ..settings })
+}
+
 /// Tests a compiled policy with a configuration.
 pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
     if config.is_empty() && !state.policies.is_configurable(policy) {
@@ -69,7 +85,10 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
     });
     let inputs = result.await?.map_err(|error| match error {
         CheckError::Host(_) => Problem::unavailable(error.to_string()),
-        _ => Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()),
+        _ => {
+            let hint = update_hint(&state.metadata.view(), policy);
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("{error}{hint}"))
+        }
     })?;
     if inputs.any() {
         let feature =
@@ -97,6 +116,9 @@ pub fn describe(view: &View) -> PolicySettings {
     let settings = view.policy_settings();
     PolicySettings {
         enforced: view.is_enforced(),
+        probation_until_ms: view
+            .probation()
+            .map(|it| it.since_ms.saturating_add(it.period.as_millis() as u64)),
         version: view.active_policy().index,
         config: settings.config.text().to_owned(),
         on_failure: match settings.on_failure {

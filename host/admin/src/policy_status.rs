@@ -2,7 +2,7 @@
 
 use crate::AdminState;
 use headwater_metadata::decision::OnFailure;
-use headwater_metadata::{Digest, View};
+use headwater_metadata::{Audit, Digest, PolicyChange, View};
 use headwater_policy::Policies;
 
 /// A policy's display name.
@@ -12,6 +12,20 @@ pub fn policy_name(view: &View, digest: Digest) -> String {
         None if digest == Digest::BUILTIN => "native".to_owned(),
         None => "unknown".to_owned(),
     }
+}
+
+/// A policy's name, version and digest prefix. Uploads often share the first two.
+pub fn policy_label(view: &View, digest: Digest) -> String {
+    match view.policy(digest) {
+        Some(policy) => format!("{} {} ({:.12})", policy.name, policy.version, digest.to_string()),
+        None => policy_name(view, digest),
+    }
+}
+
+/// The rollback that restored the active policy, if its successor failed a probation.
+pub fn failed_probation(view: &View) -> Option<&Audit> {
+    let mut entries = view.audit().filter(|entry| entry.index == view.active_policy().index);
+    entries.find(|entry| matches!(entry.change, PolicyChange::RolledBack(_)) && !entry.why.is_empty())
 }
 
 /// Why the active policy is not used for placement or routing, with the remedy. `None` if it is used for both.

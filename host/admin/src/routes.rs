@@ -4,8 +4,8 @@ use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
     activation, balance, cluster, defaults, events, explain, health, metrics, nodes, pins, placements,
-    policies, policy_failures, preview, problems, rebalance, removal, retention, role, shadow, shipped,
-    simulation, streams, subscriptions, tail, tokens, top, traffic, transfers, upgrade,
+    policies, policy_failures, preview, problems, rebalance, rehearsal, removal, retention, role, shadow,
+    shipped, simulation, streams, subscriptions, tail, tokens, top, traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -43,6 +43,7 @@ pub fn table() -> RouteTable {
             routes!(balance::set_auto),
             routes!(balance::get),
             routes!(explain::get),
+            routes!(explain::scenario),
             routes!(policies::list),
             routes!(policies::push, policies::remove),
             routes!(policy_failures::list),
@@ -51,6 +52,7 @@ pub fn table() -> RouteTable {
             routes!(shadow::report, shadow::start, shadow::stop),
             routes!(simulation::run),
             routes!(preview::run),
+            routes!(rehearsal::run),
             routes!(shipped::list),
             routes!(shipped::push),
             routes!(placements::list),

@@ -1,9 +1,13 @@
 //! `/admin/explain`.
 
+use crate::query::unknown_parameter;
 use crate::streams::Stream;
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use std::fmt;
+use std::str::FromStr;
+use url::form_urlencoded;
+use utoipa::{IntoParams, ToSchema};
 
 /// Why a stream is where it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -99,5 +103,51 @@ string_enum! {
         Native = "native",
         /// An operator.
         Operator = "operator",
+    }
+}
+
+/// A decision as a test case.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DecisionScenario {
+    /// The decision.
+    pub event: PlacementEvent,
+    /// A scenario file for `headwater policy test`.
+    pub scenario: String,
+    /// Whether it has the policy's exact input. Otherwise it has the nodes and configuration of that time.
+    pub exact: bool,
+}
+
+/// Selects a decision.
+#[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct DecisionQuery {
+    /// Stream name, with its leading slash.
+    pub stream: String,
+    /// Log index of a decision in the stream's history. Defaults to the latest.
+    pub index: Option<u64>,
+}
+
+impl FromStr for DecisionQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (mut stream, mut index) = (None, None);
+        for (key, value) in form_urlencoded::parse(text.as_bytes()) {
+            match &*key {
+                "stream" => stream = Some(value.into_owned()),
+                "index" => index = Some(value.parse().map_err(|_| "invalid `index`: expected a log index")?),
+                other => return Err(unknown_parameter(other)),
+            }
+        }
+        Ok(Self { stream: stream.ok_or("missing query parameter: add ?stream=/NAME")?, index })
+    }
+}
+
+impl fmt::Display for DecisionQuery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.append_pair("stream", &self.stream);
+        query.extend_pairs(self.index.map(|index| ("index", index.to_string())));
+        f.write_str(&query.finish())
     }
 }

@@ -25,6 +25,7 @@ pub mod preview;
 pub mod problem;
 mod query;
 pub mod rebalance;
+pub mod rehearsal;
 pub mod removal;
 pub mod retention;
 mod schema;

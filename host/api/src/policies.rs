@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU32;
 use std::str::FromStr;
+use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
 /// The cluster's policies and their audit log.
@@ -44,6 +45,8 @@ pub struct PolicySettings {
     pub on_failure: FailureMode,
     /// Whether the policy can forbid nodes.
     pub enforced: bool,
+    /// When the probation ends, in Unix milliseconds. Null if the policy is not on probation.
+    pub probation_until_ms: Option<u64>,
 }
 
 /// What happens when a policy fails: the native rule decides (`fallback`) or the stream is refused (`refuse`).
@@ -118,6 +121,9 @@ pub struct Policy {
     pub put_index: u64,
     /// Nodes that have compiled it.
     pub ready_on: Vec<u64>,
+    /// Nodes that responded and have not compiled it.
+    #[serde(default)]
+    pub pending_on: Vec<u64>,
     /// Why it cannot run in this node's version.
     #[schema(required)]
     pub broken: Option<String>,
@@ -148,14 +154,14 @@ pub struct AuditEntry {
     pub by: String,
     /// What happened.
     pub change: AuditAction,
-    /// The fault limit that was set, or the fault count that caused a rollback. Null for a manual rollback.
+    /// The fault limit that was set, or the fault count that caused a rollback. Null for any other rollback.
     #[schema(required)]
     pub faults: Option<u64>,
     /// Policy digest.
     pub digest: String,
     /// Policy name.
     pub name: String,
-    /// Why the component was rejected.
+    /// Why the component was rejected, or why it failed its probation.
     #[schema(required)]
     pub why: Option<String>,
 }
@@ -239,6 +245,20 @@ pub struct ActivateRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub on_failure: Option<FailureMode>,
+    /// Rehearse first, and respond with 409 if the policy would break something that works now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub check: bool,
+    /// For this long, from `1s` to `1d`, roll back if the policy refuses or fails to place a stream that the previous
+    /// one would have placed. Repeating an activation without it ends the probation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probation: Option<String>,
+}
+
+/// Parses the length of a probation.
+pub fn probation(text: &str) -> Result<Duration, String> {
+    let period = crate::values::duration(text)?;
+    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&period);
+    is_valid.then_some(period).ok_or_else(|| "a probation must last from 1s to 1d".to_owned())
 }
 
 /// Reactivates the previous policy.
@@ -260,6 +280,8 @@ pub struct ActivePolicy {
     pub digest: String,
     /// Policy name.
     pub name: String,
+    /// The version that the component declares. Null for the native rule.
+    pub version: Option<String>,
     /// Log index of the activation.
     pub activated_index: u64,
     /// The settings of the active policy.

@@ -1,6 +1,7 @@
 //! `/admin/policies/{policy}/preview`.
 
 use crate::rebalance::PlannedTransfer;
+use crate::rehearsal::Rehearsal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,6 +19,8 @@ pub struct PreviewRequest {
 pub struct Preview {
     /// Policy digest.
     pub digest: String,
+    /// What the policy would break. Null if it is active with this configuration.
+    pub rehearsal: Option<Rehearsal>,
     /// Streams that are assigned to a node.
     pub streams: u64,
     /// Streams that were evaluated. If this is less than `streams`, all counts below are those of a sample.

@@ -196,6 +196,16 @@ impl AdminClient {
         self.call(Method::POST, path, serde_json::to_vec(request)?.into()).await
     }
 
+    /// Like [`AdminClient::submit`], with the status. Fails only if there is no response.
+    pub(crate) async fn try_submit(
+        &self,
+        path: &str,
+        request: &impl Serialize,
+    ) -> anyhow::Result<(StatusCode, anyhow::Result<Value>)> {
+        let reply = self.send(Method::POST, path, serde_json::to_vec(request)?.into()).await?;
+        Ok((reply.response.status, reply.into_result()))
+    }
+
     pub(crate) async fn delete(&self, path: &str) -> anyhow::Result<Value> {
         self.call(Method::DELETE, path, Bytes::new()).await
     }

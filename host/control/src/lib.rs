@@ -10,7 +10,8 @@
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `prune`: drops recovered sessions from the metadata
 //! - `health`, `store_timing`, `report`: store health and load reports
-//! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
+//! - `rehearsal`: finds what a policy would break, before it is activated
+//! - `rollback`, `probation`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
 mod auto_rebalance;
@@ -27,10 +28,12 @@ mod pins;
 mod plan;
 pub mod planner;
 pub mod preview;
+mod probation;
 mod prune;
 pub mod rebalance;
 mod recheck;
 mod recovery;
+pub mod rehearsal;
 mod report;
 mod rollback;
 mod shadow;

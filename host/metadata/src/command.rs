@@ -415,6 +415,24 @@ pub enum Command {
         /// That duration.
         bound: std::time::Duration,
     },
+    /// `ActivateConfigured` with a probation. If the activation is redundant, no probation starts.
+    ActivateOnProbation {
+        /// The policy.
+        policy: Digest,
+        /// Its settings.
+        settings: Settings,
+        /// Applies only if the current activation has this log index.
+        after: u64,
+        /// The length of the probation.
+        period: std::time::Duration,
+    },
+    /// Ends a probation, unless it has ended already.
+    EndProbation {
+        /// The log index of the activation.
+        index: u64,
+        /// Why the policy is rolled back. `None` keeps it.
+        failure: Option<Arc<str>>,
+    },
 }
 
 impl Command {

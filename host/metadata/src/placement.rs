@@ -132,6 +132,10 @@ pub trait Placement: Send + Sync {
         self.placed(state, stream, proposer, candidates, chosen);
     }
 
+    /// Called when a placement, transfer or refusal has entered a stream's history. Like `placed`, it is for
+    /// node-local bookkeeping.
+    fn decided(&self, _state: &State, _stream: StreamId, _proposer: NodeId) {}
+
     /// Fingerprint of the engine that `place` runs on.
     fn engine(&self) -> Digest;
 }

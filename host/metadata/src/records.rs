@@ -257,7 +257,7 @@ pub struct Audit {
     pub policy: Digest,
     /// The policy's name, if it has one.
     pub name: Arc<str>,
-    /// The reason for a rejection. Empty for other changes.
+    /// The reason for a rejection, or for a rollback on probation. Empty for other changes.
     pub why: Arc<str>,
 }
 
@@ -276,7 +276,7 @@ pub enum PolicyChange {
     Reset,
     /// `LimitFaults`: the new fault limit, if any.
     Limited(Option<u32>),
-    /// `RollBackPolicy`: the previous policy was restored after this many faults, or manually if 0.
+    /// `RollBackPolicy`: the previous policy was restored after this many faults, or for another reason if 0.
     RolledBack(u64),
     /// `ShadowPolicy`: the policy became the shadow.
     ShadowBegun,

@@ -13,7 +13,7 @@ use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId, Tails};
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
-use headwater_policy::{Failure, Findings};
+use headwater_policy::{Failure, Findings, SampledRequest};
 use headwater_raft::Metadata;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -88,6 +88,11 @@ impl PeerClient {
     /// See [`PeerService::policy_failures`].
     pub async fn policy_failures(&self) -> PerNode<Vec<Failure>> {
         self.broadcast(Rpc::PolicyFailures, || Some(self.local.policy_failures())).await
+    }
+
+    /// See [`PeerService::sampled_requests`].
+    pub async fn sampled_requests(&self) -> PerNode<Vec<SampledRequest>> {
+        self.broadcast(Rpc::SampledRequests, || Some(self.local.sampled_requests())).await
     }
 
     /// See [`PeerService::catch_up`]. The local node is assumed to be up to date.

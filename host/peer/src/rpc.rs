@@ -31,6 +31,7 @@ const FLOWS: &str = "/flows";
 const TRAFFIC_HISTORY: &str = "/traffic-history";
 const VERSION: &str = "/version";
 const RECOVERIES: &str = "/recoveries";
+const SAMPLED_REQUESTS: &str = "/sampled-requests";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,8 @@ pub(crate) enum Rpc {
     Version,
     /// Lists the running recoveries.
     Recoveries,
+    /// Gets a sample of recent requests.
+    SampledRequests,
 }
 
 impl Rpc {
@@ -107,6 +110,7 @@ impl Rpc {
             TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
             VERSION => Some(Rpc::Version),
             RECOVERIES => Some(Rpc::Recoveries),
+            SAMPLED_REQUESTS => Some(Rpc::SampledRequests),
             _ => None,
         }
     }
@@ -133,6 +137,7 @@ impl Rpc {
             Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
             Rpc::Version => VERSION.to_owned(),
             Rpc::Recoveries => RECOVERIES.to_owned(),
+            Rpc::SampledRequests => SAMPLED_REQUESTS.to_owned(),
         }
     }
 }
@@ -204,6 +209,7 @@ mod tests {
             (Rpc::TrafficHistory, "/traffic-history"),
             (Rpc::Version, "/version"),
             (Rpc::Recoveries, "/recoveries"),
+            (Rpc::SampledRequests, "/sampled-requests"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

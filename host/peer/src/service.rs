@@ -11,7 +11,7 @@ use headwater_env::BoxFuture;
 use headwater_metadata::{Digest, Interest, Position, Session, StreamId, Tails};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
-use headwater_policy::{Failure, Findings};
+use headwater_policy::{Failure, Findings, SampledRequest};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn recoveries(&self) -> Option<BTreeMap<Session, Duration>>;
     /// Recent failed policy calls.
     fn policy_failures(&self) -> Vec<Failure>;
+    /// A sample of recent requests, for a rehearsal.
+    fn sampled_requests(&self) -> Vec<SampledRequest>;
     /// Why the last attempt to transfer a stream failed.
     fn blocked_transfer(&self, stream: StreamId) -> Option<String>;
     /// The number of blocked transfers by reason.
@@ -93,6 +95,7 @@ async fn serve(
         }
         Rpc::Balance => response(Some(service.balance())),
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
+        Rpc::SampledRequests => response(Some(service.sampled_requests())),
         Rpc::CatchUp => response(service.catch_up().await),
         Rpc::Report => response(service.report().await),
         Rpc::Excerpt => match decode(request).await {

@@ -7,6 +7,7 @@
 use crate::bindings::{self, v2, v3};
 use crate::code::{Budget, Code, CompileError, compile};
 use crate::config::{self, ConfigError};
+use crate::console::Console;
 use crate::counters::Cause;
 use crate::engine::{self, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
 use crate::fault::{Fault, check_exception};
@@ -16,6 +17,7 @@ use crate::program::{Instance, Linked};
 use crate::validation::{self, FuelUsed};
 use headwater_metadata::Needs;
 use headwater_metadata::decision::Config;
+use std::sync::Arc;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -148,7 +150,17 @@ pub fn check_configured(
     config: Option<&Config>,
     nodes: usize,
 ) -> Result<Checked, CheckError> {
-    validate(component, &compile_pushed(component)?, config, nodes, &|| true)
+    validate(component, &compile_pushed(component)?, config, nodes, None, &|| true)
+}
+
+/// Like [`check_configured`], and shows what the policy prints.
+pub fn check_with_console(
+    component: &[u8],
+    config: Option<&Config>,
+    nodes: usize,
+    console: Arc<Console>,
+) -> Result<Checked, CheckError> {
+    validate(component, &compile_pushed(component)?, config, nodes, Some(console), &|| true)
 }
 
 /// The first step of [`check`]: compiles the component.
@@ -163,16 +175,18 @@ pub(crate) fn validate(
     code: &Code,
     config: Option<&Config>,
     nodes: usize,
+    console: Option<Arc<Console>>,
     time: &dyn Fn() -> bool,
 ) -> Result<Checked, CheckError> {
     let budget = FuelBudget::of(component)?;
-    let attempt = |budget| validate_with(budget, component.len(), code, config, nodes, time);
+    let attempt =
+        |budget, console| validate_with(budget, component.len(), code, config, nodes, console, time);
     let is_out_of_fuel = |failure: CheckFailure| failure.fault.is_some_and(|it| it.cause == Cause::Fuel);
-    attempt(budget).map_err(|CheckFailure { mut error, fault }| {
+    attempt(budget, console).map_err(|CheckFailure { mut error, fault }| {
         if let CheckError::Battery(why) | CheckError::Description(why) = &mut error
             && fault.is_some_and(|it| it.needs_budget)
         {
-            *why += &match budget.larger().find(|more| !attempt(*more).is_err_and(is_out_of_fuel)) {
+            *why += &match budget.larger().find(|more| !attempt(*more, None).is_err_and(is_out_of_fuel)) {
                 Some(enough) => format!(". `headwater policy build FILE --fuel {enough}` is enough"),
                 None => ". No budget is enough: look for an endless loop".to_owned(),
             };
@@ -187,9 +201,11 @@ fn validate_with(
     code: &Code,
     config: Option<&Config>,
     nodes: usize,
+    console: Option<Arc<Console>>,
     time: &dyn Fn() -> bool,
 ) -> Result<Checked, CheckFailure> {
-    let (strict, standard) = (load(code, budget, Limits::STRICT)?, load(code, budget, Limits::STANDARD)?);
+    let (strict, mut standard) = (load(code, budget, Limits::STRICT)?, load(code, budget, Limits::STANDARD)?);
+    standard.console = console;
     let description = describe(&strict)?;
     let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
         // A push has no configuration. The activation runs the inputs instead.

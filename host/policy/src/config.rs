@@ -96,6 +96,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     if !linked.is_configurable() && config.is_empty() {
         return Ok(Arc::default());
     }
+    print_prepare(linked, config);
     let mut store = Guest::store(linked.engine(), Limits::STANDARD.memory, PREPARE);
     let instance = linked.instantiate(&mut store);
     let Instance::V3(policy) = check_call(&mut store, instance)? else {
@@ -123,6 +124,20 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     });
     let inputs = check_call(&mut store, inputs)?;
     Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs }))
+}
+
+fn print_prepare(linked: &Linked, config: &Config) {
+    linked.start_output_section();
+    linked.print(
+        "configure",
+        |store| linked.instantiate(store).ok(),
+        |store, instance| {
+            let Instance::V3(policy) = instance else { return Ok(()) };
+            store.set_hostcall_fuel(2 * MAX_PREPARED_BYTES);
+            policy.headwater_policy_configuration().call_prepare(store, config.text()).map(drop)
+        },
+    );
+    linked.start_output_section();
 }
 
 fn check_size(what: &str, size: usize, limit: usize) -> Result<(), ConfigError> {

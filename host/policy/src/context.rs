@@ -33,12 +33,14 @@ pub(crate) fn group(program: &Program, limits: Limits, name: &str) -> Result<Opt
     if !program.inputs().groups {
         return Ok(None);
     }
+    let call = |store: &mut Store<Guest>| match program.linked().extension(store)? {
+        Some(extension) => extension.headwater_context_inputs().call_group_of(store, name),
+        None => Ok(None),
+    };
+    program.print(format_args!("group {name}"), |store, _| call(store));
     let mut store = program.linked().store("group-of", limits.memory, limits.place_fuel);
     program.instantiate(&mut store)?;
-    let result = program.linked().extension(&mut store).and_then(|extension| match extension {
-        Some(extension) => extension.headwater_context_inputs().call_group_of(&mut store, name),
-        None => Ok(None),
-    });
+    let result = call(&mut store);
     let group = check_call(&mut store, result)?.map(|group| group_prefix(name, &group));
     group.transpose().map_err(|message| Fault::of(Cause::Nonsense, message))
 }
@@ -48,13 +50,15 @@ pub(crate) fn warnings(program: &Program, candidates: &[Candidate]) -> Result<Ve
     let candidate =
         |it: &Candidate| wit::Candidate { id: it.id.0, slots: it.slots, labels: labels(&it.labels) };
     let candidates: Vec<_> = candidates.iter().map(candidate).collect();
+    let call = |store: &mut Store<Guest>| match program.linked().extension(store)? {
+        Some(extension) => extension.headwater_context_inputs().call_warnings(store, &candidates),
+        None => Ok(Vec::new()),
+    };
+    program.print("warnings", |store, _| call(store));
     let allowance = Allowance { call: "warnings", ..PREPARE };
     let mut store = Guest::store(program.linked().engine(), Limits::STANDARD.memory, allowance);
     program.instantiate(&mut store)?;
-    let result = program.linked().extension(&mut store).and_then(|extension| match extension {
-        Some(extension) => extension.headwater_context_inputs().call_warnings(&mut store, &candidates),
-        None => Ok(Vec::new()),
-    });
+    let result = call(&mut store);
     let line = |text: &String| text[..text.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ");
     Ok(check_call(&mut store, result)?.iter().take(MAX_WARNINGS).map(line).collect())
 }

@@ -9,6 +9,7 @@
 //! - `program.rs`, `config.rs`: instances of both interface versions, and their configuration
 //! - `fuel.rs`: the fuel budget that a component declares
 //! - `fault.rs`, `failures.rs`: panic messages and the log of failed calls
+//! - `console.rs`, `decisions.rs`: what a policy prints offline, and the inputs of recent decisions
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
 //! - `context.rs`: the optional interface for traffic, groups and warnings
@@ -22,8 +23,10 @@ mod check;
 mod code;
 mod compat;
 mod config;
+mod console;
 mod context;
 mod counters;
+mod decisions;
 mod engine;
 mod failures;
 mod fault;
@@ -56,14 +59,16 @@ pub use history::{History, PlacementRecord};
 pub use metering::all_is_metered;
 pub use policies::{HostFailure, NotReady, Options, Planner, Policies};
 #[doc(hidden)]
-pub use routing::{Action, RequestSource, RouteOutcome, RouteRequest};
+pub use routing::{Action, RequestSource, RouteOutcome, RouteReplay, RouteRequest, SampledRequest};
 pub use routing::{Decision, Memory, Operation, Ownership, native_route};
 pub use shadow::{Differences, Example, Findings, Tally};
 pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
 
 #[doc(hidden)]
 pub use {
-    check::{Checked, check_configured},
+    check::{Checked, check_configured, check_with_console},
+    console::Console,
+    decisions::ExportedDecision,
     failures::Failure,
     fuel::FuelBudget,
     trial::{Decided, Loaded, TrialPlacement},

@@ -70,11 +70,14 @@ pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) ->
     use v3::placement::Choice;
     let context = input.context.filter(|_| program.inputs().any());
     let fuel = limits.place_fuel(input.candidates.len() + context.map_or(0, context::size));
+    let run = |store: &mut Store<Guest>, instance: &Instance| {
+        context.map_or(Ok(()), |it| context::set(program, store, it))?;
+        call(store, instance, input)
+    };
+    program.print(format_args!("place {}", input.subject.name), run);
     let mut store = program.linked().store("place", limits.memory, fuel);
     let instance = program.instantiate(&mut store)?;
-    let result = context
-        .map_or(Ok(()), |it| context::set(program, &mut store, it))
-        .and_then(|()| call(&mut store, &instance, input));
+    let result = run(&mut store, &instance);
     let v3::placement::Verdict { choice, reason } = check_call(&mut store, result)?;
     Ok(PlaceResult {
         node: if let Choice::Node(node) = choice { Some(NodeId(node)) } else { None },

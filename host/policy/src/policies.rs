@@ -14,12 +14,14 @@ use crate::check::{CheckError, Checked, compile_pushed, describe, other_version,
 use crate::code::{Budget, Code, CompilationCache, CompileError, compile};
 use crate::config::{ConfigCache, ConfigError, Prepared};
 use crate::counters::{Cause, Counters, Counts};
+use crate::decisions::DecisionLog;
 use crate::engine::{self, EngineError, Limits};
 use crate::failures::{Failure, FailureLog};
 use crate::fault::Fault;
 use crate::fuel::FuelBudget;
 use crate::history::{PlacementRecord, Recorder};
 use crate::program::Linked;
+use crate::routing::RequestSample;
 use crate::shadow::{Findings, Shadow};
 use crate::time_budget::TimeBudget;
 use crate::trial::Trial;
@@ -170,6 +172,8 @@ pub struct Policies {
     pub(crate) shadow: ArcSwapOption<Shadow>,
     pub(crate) counters: Counters,
     history: Recorder,
+    pub(crate) requests: RequestSample,
+    pub(crate) decisions: DecisionLog,
     place_failures: FailureLog,
     route_failures: FailureLog,
 }
@@ -191,6 +195,8 @@ impl Policies {
             shadow: ArcSwapOption::empty(),
             counters: Counters::default(),
             history: Recorder::default(),
+            requests: RequestSample::new(),
+            decisions: DecisionLog::default(),
             place_failures: FailureLog::default(),
             route_failures: FailureLog::default(),
         };
@@ -219,7 +225,7 @@ impl Policies {
             let _one_at_a_time = self.compiler.lock();
             compile_pushed(component)?
         };
-        let report = validate(component, &code, None, nodes, time)?;
+        let report = validate(component, &code, None, nodes, None, time)?;
         self.cache_code(digest_of(component), &code);
         Ok(report)
     }

@@ -3,6 +3,7 @@
 use crate::bindings::extension::{Extension, ExtensionIndices};
 use crate::bindings::{v2, v3};
 use crate::config::{self, ConfigError, Prepared, RequestFields};
+use crate::console::Console;
 use crate::engine::Guest;
 use crate::fault::{Fault, check_call};
 use crate::fuel::{Allowance, FuelBudget};
@@ -38,6 +39,8 @@ pub(crate) struct Linked {
     pre: InstancePre<Guest>,
     exports: Arc<Exports>,
     pub(crate) budget: FuelBudget,
+    /// Never set on a node.
+    pub(crate) console: Option<Arc<Console>>,
 }
 
 impl Linked {
@@ -62,7 +65,7 @@ impl Linked {
             }
             indices => Exports::V2(indices?),
         };
-        Ok(Linked { pre, exports: Arc::new(exports), budget })
+        Ok(Linked { pre, exports: Arc::new(exports), budget, console: None })
     }
 
     pub(crate) fn engine(&self) -> &Engine {
@@ -91,6 +94,7 @@ impl Linked {
     /// Creates an instance without loading a configuration.
     pub(crate) fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Instance> {
         let instance = self.pre.instantiate(&mut *store)?;
+        store.data_mut().instance = Some(instance);
         match &*self.exports {
             Exports::V2(indices) => Ok(Instance::V2(indices.load(store, &instance)?)),
             Exports::V3 { indices, panic_buffer, take_exception, .. } => {
@@ -100,7 +104,6 @@ impl Linked {
                 let function = instance.get_typed_func::<(), (WasmList<u8>,)>(&mut *store, panic_buffer)?;
                 let (buffer,) = function.call(&mut *store, ())?;
                 store.data_mut().panic_buffer = Some(buffer);
-                store.data_mut().instance = Some(instance);
                 if let Some(take) = take_exception {
                     store.data_mut().take_exception = Some(instance.get_typed_func(&mut *store, take)?);
                 }

@@ -6,7 +6,9 @@ mod cache;
 mod call;
 mod pool;
 mod recent;
+mod replay;
 mod request;
+mod sample;
 mod trial;
 
 pub use action::Action;
@@ -15,13 +17,17 @@ pub use active::RouteOutcome;
 pub(crate) use call::call;
 pub(crate) use pool::Pool;
 pub(crate) use recent::RecentFaults;
+pub use replay::RouteReplay;
 pub(crate) use request::check_headers;
 pub use request::{RequestData, RequestSource, RouteRequest};
+pub(crate) use sample::RequestSample;
+pub use sample::SampledRequest;
 
 use headwater_metadata::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// The operation that a request performs on a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Create it.
     Create,
@@ -38,7 +44,7 @@ pub enum Operation {
 }
 
 /// A stream's ownership in the routing node's view, which may be slightly stale.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ownership {
     /// The name is not registered.
     Unregistered,

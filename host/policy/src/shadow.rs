@@ -124,7 +124,7 @@ pub(crate) struct Shadow {
     pub(crate) config: Config,
     here: NodeId,
     placement: Program,
-    routing: Pool,
+    pub(crate) routing: Pool,
     /// Separate from the node's counters, which describe only the active policy.
     counters: Counters,
     placed: ArrayQueue<Placed>,

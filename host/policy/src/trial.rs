@@ -8,6 +8,7 @@ pub use adapter::TrialPlacement;
 pub(crate) use groups::{Groups, Situation};
 
 use crate::check::{CheckError, Description, load_for_trial};
+use crate::console::Console;
 use crate::context;
 use crate::counters::{Cause, Counters};
 use crate::engine::Limits;
@@ -136,6 +137,12 @@ impl Loaded {
     pub fn new(component: &[u8]) -> Result<Loaded, CheckError> {
         let (linked, description) = load_for_trial(component)?;
         Ok(Loaded { linked, description })
+    }
+
+    /// Shows what the policy prints in its trials.
+    pub fn with_console(mut self, console: Arc<Console>) -> Loaded {
+        self.linked.console = Some(console);
+        self
     }
 
     /// The policy's self-description.
@@ -287,6 +294,10 @@ impl Trial {
             candidates,
             placement::place_in_group(&self.placement, Limits::STANDARD, input),
         )
+    }
+
+    pub(crate) fn start_output_section(&self) {
+        self.placement.linked().start_output_section();
     }
 
     /// Applies the fallback to the result of a call.

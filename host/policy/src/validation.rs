@@ -65,17 +65,19 @@ pub(crate) fn run(
             let place = |program, limits| {
                 placement::place(program, limits, input).map_err(|fault| check_error(&call, &fault))
             };
+            // Only `standard` prints, so it runs before a failure ends the validation.
+            let elsewhere = place(standard, Limits::STANDARD);
             let result = place(strict, Limits::STRICT)?;
             let again = place(strict, Limits::STRICT)?;
-            let elsewhere = place(standard, Limits::STANDARD)?;
-            if result != again || result.verdict() != elsewhere.verdict() {
+            if result != again || result.verdict() != elsewhere?.verdict() {
                 return Err(CheckError::Battery(format!("{call}: the result is not deterministic")).into());
             }
             result.validate(&candidates).map_err(|fault| CheckError::Battery(format!("{call}: {fault}")))?;
             used.place_fuel = used.place_fuel.max(result.fuel);
         }
     }
-    used.route_fuel = routes(strict, time)?;
+    standard.linked().start_output_section();
+    used.route_fuel = routes(strict, standard, time)?;
     Ok(used)
 }
 
@@ -87,8 +89,9 @@ fn group(strict: &Program, standard: &Program, name: &str) -> Result<Option<Arc<
             _ => check_error(&call, &fault),
         })
     };
+    let elsewhere = group(standard, Limits::STANDARD);
     let result = group(strict, Limits::STRICT)?;
-    if result != group(standard, Limits::STANDARD)? {
+    if result != elsewhere? {
         return Err(CheckError::Battery(format!("{call}: the result is not deterministic")).into());
     }
     Ok(result)
@@ -186,7 +189,7 @@ fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
 }
 
 /// Runs every kind of route on both a fresh instance and a reused one.
-fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckFailure> {
+fn routes(program: &Program, printing: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckFailure> {
     let mut max = 0;
     let mut warm = None;
     let requests = requests(program);
@@ -195,6 +198,7 @@ fn routes(program: &Program, time: &dyn Fn() -> bool) -> Result<u64, CheckFailur
         check_deadline(time)?;
         let request =
             RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        printing.print("route", |store, instance| routing::call(store, instance, printing, request));
         let invoke =
             |instance: &mut _| route(program, instance, request).map_err(|fault| check_error(&call, &fault));
         let (decision, fuel) = invoke(&mut None)?;

@@ -159,6 +159,28 @@ fn largest_rules_fit_the_fuel_limit() {
 }
 
 #[test]
+fn largest_patterns_fit_the_fuel_limit() {
+    let rules = policy("rules");
+    let rule = |key: &str, path: String, more: &str| format!("[[place]]\n{key}='{path}'\n{more}\n");
+    let (long, wide) = (&"a".repeat(55), format!("/{}", "%C3%BC".repeat(180)));
+    // Only the last pattern matches, and the others differ from it in their last bytes.
+    let patterns =
+        |keys| (10..42).map(move |n| rule("pattern", format!("/*/*/*/*/*/*/{long}/{long}{n}/"), keys));
+    let config = String::from_iter(patterns("together=true\nnodes-per-tenant=1"));
+    let room = format!("{0}/{1}/{1}41{wide}", wide.repeat(6), "%61".repeat(55));
+    let grouped = rules.configured(&Config::new(config.as_str())).unwrap();
+    assert_eq!(grouped.group(&format!("{room}/chat")), Ok(Some(room.as_str().into())));
+    let case = format!("nodes=[{{id=1}}]\n[[place]]\nname='a'\nstream='{room}'\nexpect=1\nreason='a41/'");
+    let outcome = Suite::parse(&case).unwrap().run(&grouped).unwrap().remove(0);
+    assert!(outcome.passed(), "{:?}", outcome.lines);
+
+    // Every pattern overlaps every prefix.
+    let prefixes = (0..992).map(|n| rule("prefix", format!("/tenants/{n}/a/b/c/d/"), "require.a='b'"));
+    let config = String::from_iter(patterns("require.a='b'").chain(prefixes));
+    assert_eq!(rules.configured(&Config::new(config.as_str())).unwrap().warnings(&[]), [""; 0]);
+}
+
+#[test]
 fn the_examples_in_the_docs_are_valid() {
     let rules = policy("rules");
     let blocks = |page: &'static str| {

@@ -11,7 +11,7 @@ use headwater_node_peer::{
     StoreComparison, TrafficCounters,
 };
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
-use headwater_policy::{Failure, Findings, Policies};
+use headwater_policy::{Failure, Findings, Policies, SampledRequest};
 use headwater_raft::Metadata;
 use headwater_store::internal::Stores;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +78,10 @@ impl PeerService for LocalService {
 
     fn policy_failures(&self) -> Vec<Failure> {
         self.policies.failures()
+    }
+
+    fn sampled_requests(&self) -> Vec<SampledRequest> {
+        self.policies.sampled_requests()
     }
 
     fn blocked_transfer(&self, stream: StreamId) -> Option<String> {

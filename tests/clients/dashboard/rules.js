@@ -42,14 +42,19 @@ await inBrowser(async (page) => {
   const example = await editor.inputValue()
   await editor.fill('[[place]]\nprefix = "/gpu/"\nrequire = { kind = "gpu" }')
   await sees(page, "requires kind=gpu: no node matches")
+  await sees(page.locator("[aria-label=Preview] .notice").first(), "Rehearsal failed")
   await button(page, "Activate…").click()
   await sees(page.getByRole("dialog"), "requires kind=gpu: no node matches")
+  await sees(page.getByRole("dialog"), "no available node has the label kind=gpu")
+  await button(page, "Activate anyway").waitFor()
   await button(page, "Cancel").click()
   await editor.fill(example)
 
   step("activate")
   await button(page, "Activate…").click()
+  await page.getByLabel("Probation").selectOption("5m")
   await confirm(page, "Activate")
+  await sees(page, "On probation until")
   // The button that had the focus is gone.
   await page.locator("main:focus").waitFor()
 

@@ -60,7 +60,7 @@ fn the_documented_commands_activate_a_policy() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "runs the toolchain on real files")]
-fn a_moved_crate_builds_with_its_rustflags_and_reports_panics() -> Result<()> {
+fn a_moved_crate_builds_with_its_rustflags_and_reports_output_and_panics() -> Result<()> {
     let root = Workspace::default().root().to_owned();
     let temporary = tempfile::tempdir()?;
     let headwater = |dir: &Path, arguments: &str, variables: &[(&str, &str)], code: i32| {
@@ -82,7 +82,8 @@ fn a_moved_crate_builds_with_its_rustflags_and_reports_panics() -> Result<()> {
     std::fs::copy(root.join("Cargo.lock"), dir.join("Cargo.lock"))?;
     std::fs::create_dir(dir.join(".cargo"))?;
     let source = std::fs::read_to_string(dir.join("src/decide.rs"))?;
-    let panic = r#"assert!(candidates.is_empty(), "flags {:?}", [cfg!(a), cfg!(b), cfg!(c)]); let best"#;
+    let panic = r#"headwater_policy_sdk::log!("{} on\0\x1b", _subject.name);
+        assert!(candidates.is_empty(), "flags {:?}", [cfg!(a), cfg!(b), cfg!(c)]); let best"#;
     std::fs::write(dir.join("src/decide.rs"), source.replace("let best", panic))?;
 
     for (config, variables, expected) in [
@@ -97,7 +98,13 @@ fn a_moved_crate_builds_with_its_rustflags_and_reports_panics() -> Result<()> {
             report.contains("/orders/1: panicked at src/decide.rs:") && report.contains(expected),
             "{report}"
         );
+        ensure!(report.contains("[place /orders/1] /orders/1 on\\0\\u001b\n"), "{report}");
     }
+    let checked = headwater(&dir, "policy check flags.wasm", &[], 1)?;
+    ensure!(checked.matches("[place /tenant-0/] /tenant-0/ on").count() == 1, "{checked}");
+    let simulated = headwater(&dir, "policy simulate flags.wasm --streams 300", &[], 0)?;
+    ensure!(simulated.matches("\\u001b\n").count() == 200, "{simulated}");
+    ensure!(simulated.contains("output stops at the limit of 200 lines"), "{simulated}");
     let component = String::from_utf8_lossy(&std::fs::read(dir.join("flags.wasm"))?).into_owned();
     ensure!(!component.contains("another name") && !component.contains("/.cargo/"), "found a local path");
 

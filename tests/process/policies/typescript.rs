@@ -1,13 +1,12 @@
 //! Builds policies with `jco`. Compiling one takes seconds, so a single component serves all cases.
 
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{placed_stream, run, wait_until};
+use headwater_harness::{placed_stream, run};
 use headwater_policy::scenario::Suite;
 use headwater_policy::{Loaded, check};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
 /// What `npm install` creates from the template's lock file.
@@ -17,7 +16,14 @@ const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/cli/typesc
 const ADDITIONS: &str = r#"
   place(input, config) {
     const { name, context } = input
-    console.log(name)
+    console.log("placing %s", name, { first: input.candidates.slice(0, 1).map((node) => node.id) })
+    if (name === "/nested") {
+      const zones = input.candidates
+        .map((node) => node.labels.rack as string)
+        .map((rack) => rack.toUpperCase())
+      return { reason: zones.join() }
+    }
+    while (name === "/noisy") console.log("once more")
     if (name === "/untyped") return JSON.parse("{}") as Verdict
     if (name === "/throw") throw new RangeError("no room for café")
     if (name === "/random") return { reason: String(Math.random()) }
@@ -28,7 +34,29 @@ const ADDITIONS: &str = r#"
     }
     return place(input, config)
   },
+  route({ operation, here, owner }) {
+    console.warn(operation)
+    if (here === 9) throw new Error("no route")
+    return owner === undefined || owner === here ? "here" : { redirect: owner }
+  },
 })"#;
+
+const MISTAKES: &str = r#"
+nodes = [{ id = 9 }]
+place = [
+  { name = "endless", stream = "/noisy", expect = "any" },
+  { name = "nested", stream = "/nested", expect = "any" },
+]
+route = [{ name = "route", here = 9, operation = "tail", ownership = "unplaced", expect = "any" }]
+"#;
+
+const UNSUPPORTED: &str = r#"
+const names = ["é", "b"].sort((a, b) => a.localeCompare(b))
+export const configuration = { prepare: (text) => new URL(text).URL, load: () => names.map(structuredClone) }
+export const placement = { place: () => new Intl.Collator() }
+export const about = { describe: () => typeof URLSearchParams === "function" && new URLSearchParams() }
+export const routing = { route() {}, routeRequest() {} }
+"#;
 
 /// Returns the output of a command that exits with `code`.
 fn output(command: &mut Command, code: i32) -> Result<String> {
@@ -56,6 +84,32 @@ fn replace(file: &Path, from: &str, to: &str) -> Result<()> {
     Ok(fs::write(file, text.replace(from, to))?)
 }
 
+/// Where `code` is in the policy's source.
+fn location(project: &Path, code: &str) -> Result<String> {
+    let source = fs::read_to_string(project.join("src/policy.ts"))?;
+    let index = source.lines().position(|line| line.contains(code)).with_context(|| code.to_owned())?;
+    Ok(format!("(src/policy.ts:{})", index + 1))
+}
+
+/// Runs an exported exception and other mistakes with `policy test`.
+fn debug_offline(project: &Path) -> Result<()> {
+    fs::write(project.join("mistakes.toml"), MISTAKES)?;
+    let test = ["policy", "test", "rooms.wasm", "mistakes.toml", "exported.toml"];
+    let report = output(Command::new(BINARY).args(test).current_dir(project), 1)?;
+    for expected in [
+        "[place /throw] placing /throw { first: [1] }".to_owned(),
+        format!("uncaught exception in place {}: RangeError", location(project, "new RangeError")?),
+        format!("{}: TypeError", location(project, "rack.toUpperCase")?),
+        "[place /nested]     at place (src/policy.ts:".to_owned(),
+        "[place /noisy] once more\n[place /noisy] (output stops at the limit".to_owned(),
+        "[route] tail".to_owned(),
+        format!("in route {}: Error: no route", location(project, "no route")?),
+    ] {
+        ensure!(report.contains(&expected), "no {expected:?} in {report}");
+    }
+    Ok(())
+}
+
 /// What `policy check --nodes 30` and `policy test` do. In this process they share one compilation.
 fn check_offline(project: &Path) -> Result<()> {
     let component = fs::read(project.join("rooms.wasm"))?;
@@ -79,7 +133,8 @@ fn the_template_builds_and_places_streams() -> Result<()> {
         let offline = scope.spawn(|| check_offline(&project));
         run(decide_on_nodes(&project));
         offline.join().ok().context("the offline checks panicked")?
-    })
+    })?;
+    debug_offline(&project)
 }
 
 async fn decide_on_nodes(project: &Path) -> Result<()> {
@@ -93,19 +148,16 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     let untrusted = node.try_command(&["policy", "push", &component, "--name", "rooms"]).await?;
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
     node.command(&["policy", "push", &component, "--name", "rooms", "--trusted"]).await?;
-    // An activation times out while the other node is compiling.
-    wait_until("the activation", Duration::from_secs(180), || async {
-        node.command(&["policy", "activate", "rooms", "--config", &config]).await
-    })
-    .await?;
+    node.command(&["policy", "activate", "rooms", "--config", &config]).await?;
 
     for stream in ["/rooms/a/chat", "/rooms/a/presence", "/rooms/b/chat", "/rooms/c/chat"] {
         ensure!(placed_stream(&cluster, node, stream).await? == 2, "{stream} is outside the zone");
     }
+    let thrown = format!("in place {}: RangeError: no room for café", location(project, "new RangeError")?);
     for (stream, reason) in [
         ("/rooms/d/chat", "room /rooms/d in zone eu"),
         ("/rooms/echo/1", r#"["write",{"prefix":"/rooms/echo","streams":0},[{},{"zone":"eu"}]]"#),
-        ("/throw", "uncaught exception in place: RangeError: no room for café"),
+        ("/throw", &thrown),
         ("/untyped", "reason is not a string"),
         ("/random", "Math.random() is unavailable"),
         ("/date", "new Date() is unavailable"),
@@ -113,10 +165,11 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     ] {
         placed_stream(&cluster, node, stream).await?;
         let explained = cluster.node(2).command(&["explain", stream]).await?;
-        ensure!(explained.contains(reason), "{explained}");
+        ensure!(explained.contains(reason) && !explained.contains("placing"), "{explained}");
     }
     let log = node.command(&["policy", "log", "--failures"]).await?;
     ensure!(log.contains("no room for café") && log.contains("`place` needs more than"), "{log}");
+    fs::write(project.join("exported.toml"), node.command(&["explain", "/throw", "--export"]).await?)?;
     cluster.same_state().await?;
     Ok(())
 }
@@ -136,6 +189,16 @@ fn build_errors_name_the_remedy() -> Result<()> {
     std::os::unix::fs::symlink(NODE_MODULES, project.join("node_modules"))?;
     fs::write(project.join("empty.js"), "export const other = 1")?;
     fails(build(&project).arg("empty.js"), "does not export configuration.prepare")?;
+
+    fs::write(project.join("node.js"), UNSUPPORTED)?;
+    fs::remove_file(project.join("tsconfig.json"))?;
+    replace(&project.join("package.json"), "src/policy.ts", "node.js")?;
+    // Only a package with `headwater.strict` fails.
+    for report in [output(&mut build(&project), 1)?, output(build(&project).arg("node.js"), 0)?] {
+        let found = ["2: localeCompare ", "3: URL ", "3: structuredClone ", "4: Intl "];
+        ensure!(found.iter().all(|it| report.contains(&format!("node.js:{it}"))), "{report}");
+        ensure!(!report.contains("URLSearchParams"), "{report}");
+    }
     replace(&project.join("package.json"), "\"fuel\": 16", "\"fuel\": 65")?;
     fails(&mut build(&project), "from 1 to 64")
 }

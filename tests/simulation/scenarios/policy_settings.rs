@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 const PROBE: &[u8] = include_bytes!("../../../guest/prebuilt/probe.wasm");
 
-async fn with_probe(seed: u64) -> Cluster {
+pub(super) async fn with_probe(seed: u64) -> Cluster {
     let cluster = Cluster::three(seed).await;
     let put = Command::PutPolicy {
         name: "probe".into(),
@@ -22,23 +22,23 @@ async fn with_probe(seed: u64) -> Cluster {
     cluster
 }
 
-async fn post(cluster: &Cluster, action: &str, body: Value, status: u16) -> Value {
+pub(super) async fn post(cluster: &Cluster, action: &str, body: Value, status: u16) -> Value {
     let response =
         cluster.admin(1, Method::POST, &format!("/admin/policies/{action}"), &body.to_string()).await;
     assert_eq!(response.status, status, "{response:?}");
     response.json()
 }
 
-async fn activate(cluster: &Cluster, mut body: Value) -> Value {
+pub(super) async fn activate(cluster: &Cluster, mut body: Value) -> Value {
     body["digest"] = "probe".into();
     post(cluster, "activate", body, 200).await["settings"].take()
 }
 
-async fn get(cluster: &Cluster, path: &str) -> Value {
+pub(super) async fn get(cluster: &Cluster, path: &str) -> Value {
     cluster.admin(1, Method::GET, path, "").await.json()
 }
 
-async fn place(cluster: &Cluster, path: &str) -> u64 {
+pub(super) async fn place(cluster: &Cluster, path: &str) -> u64 {
     cluster.create(1, path).await;
     cluster.append(1, path, "x").await;
     cluster.assert_converged().await;
@@ -91,6 +91,13 @@ fn invalid_settings_change_nothing() {
             (json!({ "digest": "probe", "on_failure": "ignore" }), 400, "fallback"),
             (json!({ "digest": "least-ratio", "config": "x" }), 422, "takes no configuration"),
             (json!({ "digest": "native", "config": "x" }), 400, "takes no configuration"),
+            (json!({ "digest": "probe", "probation": "0s" }), 400, "from 1s to 1d"),
+            (json!({ "digest": "native", "probation": "5m" }), 400, "never fails"),
+            (
+                json!({ "digest": "probe", "config": "refuse /", "check": true, "rollback_after": 1 }),
+                409,
+                "would refuse",
+            ),
             (json!({ "digest": "rules" }), 404, "push builtin:rules"),
         ] {
             let problem = post(&cluster, "activate", body, status).await;
@@ -198,6 +205,7 @@ fn the_new_interface_and_settings_need_a_finalized_cluster() {
         for problem in [
             push().await.expect(409).unwrap().json().unwrap(),
             post(&cluster, "activate", refuse.clone(), 409).await,
+            post(&cluster, "activate", json!({ "digest": "least-ratio", "probation": "5m" }), 409).await,
         ] {
             assert!(problem["detail"].as_str().unwrap().contains("upgrade finalize"), "{problem}");
         }

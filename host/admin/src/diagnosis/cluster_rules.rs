@@ -3,6 +3,7 @@
 use super::durations::{Condition, Durations};
 use super::node_rules::{NO_LEADER, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
+use crate::policy_status::{failed_probation, policy_label};
 use crate::set_aside;
 use headwater_metadata::{Node, NodeId, StreamId, View, health, version};
 use headwater_node_api::diagnosis::{ClusterProblem, Severity};
@@ -17,6 +18,8 @@ const MAX_SKEW_MS: i128 = 2_000;
 const MAX_LISTED_STREAMS: usize = 3;
 /// How long a possible loss in a database failover is reported.
 const DOUBT_MS: u64 = 24 * 3_600_000;
+/// How long a failed probation is reported.
+const ROLLBACK_MS: u64 = 3_600_000;
 /// No other command lists these streams.
 const MAX_LISTED_DOUBTS: usize = 100;
 
@@ -254,10 +257,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
                       or with `headwater stream NAME --accept-loss`";
         warning("appends_in_doubt", message, remedy)
     });
-    let refused = list_streams(view, view.refused(), MAX_LISTED_STREAMS).map(|list| {
-        let remedy = "see the reasons in `headwater rebalance --status`, then start, undrain or label a node";
-        warning("streams_refused", format!("the policy permits no available node for {list}"), remedy)
-    });
+    let (refused, rolled_back) = (refused_streams(view), rolled_back(evidence));
     let is_excluded = |node: &Node| node.draining || node.slots == 0;
     let sessions = || view.nodes().filter(|node| node.live.is_some());
     let no_candidate = (sessions().next().is_some() && sessions().all(is_excluded)).then(|| {
@@ -275,13 +275,39 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
         warning("upgrade_unfinalized", message, remedy)
     });
-    let findings = [damaged, doubtful, no_candidate, refused, unfinalized].into_iter().flatten();
+    let findings = [damaged, doubtful, no_candidate, refused, rolled_back, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());
     recoveries
         .chain(set_aside_nodes(evidence))
         .chain(findings.map(|finding| problem(None, finding)))
         .collect()
+}
+
+fn refused_streams(view: &View) -> Option<Finding> {
+    // After a rollback, streams stay refused until the leader has placed them again.
+    let list = list_streams(view, view.refused(), MAX_LISTED_STREAMS).filter(|_| view.is_enforced())?;
+    let active = view.active_policy();
+    let event = view.refused().next().and_then(|id| view.history(id).last());
+    let reason = event.map(|event| format!(" ({})", event.decision.reason)).unwrap_or_default();
+    let message = format!(
+        "the policy {} permits no available node for {list}{reason}",
+        policy_label(view, active.policy)
+    );
+    let remedy = format!(
+        "if the policy is wrong, run `headwater policy rollback {:.12}`; otherwise start, undrain or label a node. \
+         `headwater rebalance --status` lists the reasons",
+        active.policy.to_string()
+    );
+    Some(error("streams_refused", message, remedy))
+}
+
+fn rolled_back(&Evidence { view, now_ms, .. }: &Evidence<'_>) -> Option<Finding> {
+    let entry = failed_probation(view).filter(|entry| now_ms.saturating_sub(entry.at_ms) < ROLLBACK_MS)?;
+    let active = policy_label(view, view.active_policy().policy);
+    let message = format!("the policy {} was rolled back to {active}: {}", entry.name, entry.why);
+    let remedy = "correct it, or activate it without --probation if the refusal is intended. This clears after an hour";
+    Some(warning("policy_rolled_back", message, remedy))
 }
 
 fn set_aside_nodes(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {

@@ -115,6 +115,9 @@ fn policy_change(entry: &Audit) -> Option<String> {
         PolicyChange::Activated => format!("policy {name} activated"),
         PolicyChange::Removed => format!("policy {name} removed"),
         PolicyChange::Reset => "placement reset after replicas diverged".to_owned(),
+        PolicyChange::RolledBack(_) if !entry.why.is_empty() => {
+            format!("policy {name} rolled back: {}", entry.why)
+        }
         PolicyChange::RolledBack(0) => format!("policy {name} rolled back"),
         PolicyChange::RolledBack(faults) => format!("policy {name} rolled back after {faults} faults"),
         PolicyChange::ShadowBegun => format!("started shadowing policy {name}"),

@@ -8,11 +8,12 @@ use crate::body::{Json, RawBody};
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{Conflict, NotFound, Refused};
-use crate::policy_status::{policy_name, without_effect};
+use crate::policy_status::{failed_probation, policy_label, policy_name, without_effect};
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::{OnFailure, Settings};
+use headwater_metadata::version::V17;
 use headwater_metadata::{Command, Digest, View};
-use headwater_node_api::policies::{ActivateRequest, ActivePolicy, RollbackRequest};
+use headwater_node_api::policies::{self, ActivateRequest, ActivePolicy, RollbackRequest};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -50,9 +51,10 @@ pub async fn activate(
     if faults.is_some() && settings.on_failure == OnFailure::Refuse {
         return Err(Problem::bad(
             "automatic rollback is not allowed with `--on-failure refuse`, because it would lift the policy's \
-             constraints: omit `--rollback-after` or pass `--on-failure fallback`",
+             constraints: replace `--rollback-after` with `--probation`, or pass `--on-failure fallback`",
         ));
     }
+    let probation = request.probation.as_deref().map(|text| probation(&view, policy, text)).transpose()?;
     let active = view.active_policy();
     if policy == active.policy {
         wait_for_this_node(&state, policy, active.index).await?;
@@ -62,6 +64,9 @@ pub async fn activate(
     }
     policy_settings::validate(&state, policy, &settings.config).await?;
     settings.can_refuse = state.policies.is_configurable(policy);
+    if request.check {
+        super::rehearsal::check(&state, policy, &settings).await?;
+    }
     // A policy accepts no limit while it is active and fails closed.
     let limit_last =
         faults.is_some() && active.policy == policy && view.policy_settings().on_failure == OnFailure::Refuse;
@@ -70,9 +75,17 @@ pub async fn activate(
         propose(&state, Command::LimitFaults { policy, faults }).await?;
     }
     let after = (policy != Digest::BUILTIN).then_some(active.index);
-    let command = match settings == Settings::default() {
-        true => Command::ActivatePolicy { policy, after },
-        false => Command::ActivateConfigured { policy, settings: settings.clone(), after },
+    let command = match probation {
+        Some(period) => {
+            Command::ActivateOnProbation { policy, settings: settings.clone(), after: active.index, period }
+        }
+        None if view.probation().is_some()
+            && (policy, &settings) == (active.policy, view.policy_settings()) =>
+        {
+            Command::EndProbation { index: active.index, failure: None }
+        }
+        None if settings == Settings::default() => Command::ActivatePolicy { policy, after },
+        None => Command::ActivateConfigured { policy, settings: settings.clone(), after },
     };
     let mut response = switch(&state, policy, &settings, command).await?;
     if limit_last {
@@ -83,6 +96,15 @@ pub async fn activate(
         tracing::warn!(%policy, %warning, "the active policy warns about its configuration");
     }
     Ok(response)
+}
+
+fn probation(view: &View, policy: Digest, text: &str) -> Result<Duration, Problem> {
+    let period = policies::probation(text).map_err(Problem::bad)?;
+    if policy == Digest::BUILTIN {
+        return Err(Problem::bad("`probation` does not apply: the native rule never fails"));
+    }
+    policy_settings::require_version(view, V17, "a probation")?;
+    Ok(period)
 }
 
 /// Reactivate the previous policy with its settings
@@ -128,7 +150,14 @@ fn is_active(view: &View, reference: &str) -> Result<bool, Problem> {
              digest prefix of the one to roll back"
         )));
     }
-    Ok(resolve(view, reference)? == active)
+    let is_active = resolve(view, reference)? == active;
+    if is_active && failed_probation(view).is_some_and(|entry| entry.policy == active) {
+        return Err(Problem::conflict(
+            "this policy failed its probation and is already back at its previous settings: to go back one more \
+             step, roll back without naming a policy",
+        ));
+    }
+    Ok(is_active)
 }
 
 /// Proposes `command` and waits until this node routes with `policy`.
@@ -143,7 +172,11 @@ async fn switch(
     loop {
         let view = state.metadata.view();
         if view.active_policy().policy != policy || view.policy_settings() != settings {
-            return Err(Problem::conflict(CONCURRENT_ACTIVATION));
+            let cause = failed_probation(&view).filter(|entry| entry.policy == policy);
+            let cause = cause.map_or(CONCURRENT_ACTIVATION.to_owned(), |it| {
+                format!("the policy was rolled back: {}", it.why)
+            });
+            return Err(Problem::conflict(format!("{cause}; {} is active", active_label(state))));
         }
         // The response explains why a policy cannot route.
         if state.policies.routes_with(&view) || state.policies.cannot_route(&view) {
@@ -161,11 +194,17 @@ async fn switch(
     Ok(Json(active))
 }
 
+fn active_label(state: &AdminState) -> String {
+    let view = state.metadata.view();
+    policy_label(&view, view.active_policy().policy)
+}
+
 fn describe(state: &AdminState, policy: Digest) -> ActivePolicy {
     let view = state.metadata.view();
     ActivePolicy {
         digest: policy.to_string(),
         name: policy_name(&view, policy),
+        version: view.policy(policy).map(|policy| policy.version.to_string()),
         activated_index: view.active_policy().index,
         settings: policy_settings::describe(&view),
         without_effect: without_effect(state, &view),
@@ -257,8 +296,9 @@ pub async fn wait_for_compilation(state: &AdminState, policy: Digest) -> Result<
         }
         if state.env.clock.monotonic() > deadline {
             return Err(Problem::conflict(format!(
-                "the policy is not ready on every registered node: {}",
-                pending.join(", ")
+                "the policy is not ready on every registered node: {}; {} is still active",
+                pending.join(", "),
+                active_label(state)
             )));
         }
         state.env.clock.sleep(COMPILATION_POLL_INTERVAL).await;

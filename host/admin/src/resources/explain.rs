@@ -10,11 +10,13 @@ use crate::policy_status::policy_name;
 use headwater_metadata::decision::{Decision, Event, Group, Trigger};
 use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::explain::{
-    Decider, Explanation, PlacementDecision, PlacementEvent, PlacementTrigger, StreamGroup,
+    Decider, DecisionQuery, DecisionScenario, Explanation, PlacementDecision, PlacementEvent,
+    PlacementTrigger, StreamGroup,
 };
 use headwater_node_api::transfers::StreamQuery;
 use headwater_node_control::planner;
 use headwater_node_peer::ClusterTraffic;
+use headwater_policy::ExportedDecision;
 
 /// Explain a stream's owner
 ///
@@ -47,6 +49,40 @@ pub async fn get(
         violation: violation.flatten(),
         group: group.flatten(),
     }))
+}
+
+/// Export a recent decision as a scenario
+///
+/// Each node keeps the inputs of up to 1,000 decisions in memory.
+#[utoipa::path(
+    get,
+    path = "/admin/explain/scenario",
+    operation_id = "exportDecision",
+    params(DecisionQuery),
+    responses((status = 200, body = DecisionScenario, description = "The scenario."), BadRequest, NotFound),
+)]
+pub async fn scenario(
+    LocalNode(state): LocalNode,
+    Query(DecisionQuery { stream: name, index }): Query<DecisionQuery>,
+) -> Result<Json<DecisionScenario>, Problem> {
+    let view = latest_view(&state).await;
+    let stream = streams::find(&view, &name)?.id;
+    let event = view.history(stream).iter().rfind(|event| index.is_none_or(|index| event.index == index));
+    let event = event.ok_or_else(|| {
+        Problem::absent(match index {
+            Some(index) => format!("stream {name} has no decision at index {index}: see `headwater explain`"),
+            None => format!("stream {name} has no recent decision: a stream is placed when it is first used"),
+        })
+    })?;
+    let exported = ExportedDecision::find(&state.policies, stream, event.index).ok_or_else(|| {
+        Problem::absent(format!(
+            "node {} does not have the input of this decision: it keeps up to 1,000 in memory. If it has \
+             restarted since, ask another node",
+            state.node
+        ))
+    })?;
+    let event = describe_event(&view, event);
+    Ok(Json(DecisionScenario { event, scenario: exported.scenario, exact: exported.is_exact }))
 }
 
 /// Returns the policy's decision, and its objection to the current owner.

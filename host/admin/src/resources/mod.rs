@@ -18,6 +18,7 @@ pub mod policy_failures;
 pub mod preview;
 pub mod problems;
 pub mod rebalance;
+pub mod rehearsal;
 pub mod removal;
 pub mod retention;
 pub mod role;

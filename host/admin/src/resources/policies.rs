@@ -40,6 +40,10 @@ static VALIDATION_LOCK: Mutex<()> = Mutex::const_new(());
 pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
     let compiled = state.peers.ready_policies().await;
     let view = state.metadata.view();
+    let nodes = |policy: Digest, is_ready: bool| {
+        let responses = compiled.iter().filter_map(|(node, result)| Some((node.0, result.as_ref().ok()?)));
+        responses.filter(|(_, ready)| ready.contains(&policy) == is_ready).map(|(node, _)| node).collect()
+    };
     let policies = view.policies().map(|policy| Policy {
         name: policy.name.to_string(),
         digest: policy.digest.to_string(),
@@ -47,11 +51,8 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
         version: policy.version.to_string(),
         needs: PolicyInputs { labels: policy.needs.labels, load: policy.needs.load },
         put_index: policy.put_index,
-        ready_on: compiled
-            .iter()
-            .filter(|(_, result)| result.as_ref().is_ok_and(|digests| digests.contains(&policy.digest)))
-            .map(|(node, _)| node.0)
-            .collect(),
+        ready_on: nodes(policy.digest, true),
+        pending_on: nodes(policy.digest, false),
         broken: state.policies.broken(policy.digest).map(|error| error.to_string()),
         faults: state.policies.faults(policy.digest),
         rollback_after: policy.fault_limit,
@@ -77,7 +78,7 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
             PolicyChange::Removed => (AuditAction::Removed, None),
             PolicyChange::Reset => (AuditAction::Reset, None),
             PolicyChange::Limited(limit) => (AuditAction::Limited, limit.map(u64::from)),
-            // Zero marks a manual rollback.
+            // Zero marks a rollback by an operator or on probation.
             PolicyChange::RolledBack(faults) => (AuditAction::RolledBack, (faults > 0).then_some(faults)),
             PolicyChange::ShadowBegun => (AuditAction::ShadowStarted, None),
             PolicyChange::ShadowEnded => (AuditAction::ShadowStopped, None),

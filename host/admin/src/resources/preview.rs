@@ -1,7 +1,8 @@
 //! Shows where a policy would put the existing streams.
 
-use super::policies::{resolve, run_validation};
+use super::policies::resolve;
 use super::rebalance::describe_transfer;
+use super::rehearsal::rehearse;
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
@@ -39,16 +40,11 @@ pub async fn run(
 ) -> Result<Json<Preview>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &reference)?;
-    let mut settings = policy_settings::requested(&view, policy, request.config.as_deref(), None)?;
-    if let Some(component) = view.policy(policy).map(|policy| policy.component.clone()) {
-        let compile =
-            run_validation(&state, move |policies, _, _| policies.prepare(policy, component).map(drop));
-        let result = compile.await?;
-        result.map_err(|error| Problem::conflict(error.to_string()))?;
-    }
-    policy_settings::validate(&state, policy, &settings.config).await?;
-    settings.can_refuse = state.policies.is_configurable(policy);
+    let settings = policy_settings::requested(&view, policy, request.config.as_deref(), None)?;
+    let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
     let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
+    let is_active = policy == view.active_policy().policy && settings == *view.policy_settings();
+    let rehearsal = if is_active { None } else { Some(rehearse(&state, policy, &settings).await?) };
     let (_guard, has_time) = deadline::start(&state.env);
     let preview =
         preview::plan(&state.controller, policy, settings, has_time).await.map_err(|error| match error {
@@ -58,7 +54,7 @@ pub async fn run(
             }
         })?;
     let totals = view.totals();
-    Ok(Json(describe(policy, totals.placed + totals.opened, &preview, warnings)))
+    Ok(Json(Preview { rehearsal, ..describe(policy, totals.placed + totals.opened, &preview, warnings) }))
 }
 
 fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: Vec<String>) -> Preview {
@@ -93,6 +89,7 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
     let failure = failures.first_key_value().and_then(|(id, message)| first("failure", *id, message));
     Preview {
         digest: policy.to_string(),
+        rehearsal: None,
         streams: if *is_sample { streams } else { evaluated },
         evaluated,
         groups: groups.into_iter().map(str::to_owned).collect(),

@@ -5,10 +5,27 @@ use crate::Problem;
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::openapi::{Conflict, NotFound, ShippedPolicyParam};
+use crate::policy_status::policy_name;
+use headwater_metadata::{Digest, View};
 use headwater_node_api::policies::PushedPolicy;
 use headwater_node_api::shipped::ShippedPolicy;
 use headwater_policy::{digest_of, shipped};
 use http::StatusCode;
+
+/// Digest prefixes of `rules` in earlier releases. An upgrade does not replace a stored component.
+const EARLIER_RULES: [&str; 2] = ["efaa5e93e277aae1", "7ed8e7d57faf5437"];
+
+/// Text to append when `policy` rejects a configuration. Empty unless this binary has a newer version of it.
+pub fn update_hint(view: &View, policy: Digest) -> String {
+    if !EARLIER_RULES.iter().any(|prefix| policy.to_string().starts_with(prefix)) {
+        return String::new();
+    }
+    format!(
+        ". This `rules` component is from an earlier release; to use newer keys such as `pattern`, first run \
+         `headwater policy push builtin:rules --name {}`",
+        policy_name(view, policy)
+    )
+}
 
 /// List the policies that are embedded in the binary
 #[utoipa::path(

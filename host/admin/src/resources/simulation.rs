@@ -57,13 +57,14 @@ pub async fn run(
     let lock = rebalance::ONE_AT_A_TIME.lock().await;
     let (_guard, has_time) = deadline::start(&state.env);
     let policies = state.policies.clone();
+    let hint = super::shipped::update_hint(&state.metadata.view(), digest);
     let task = state.env.spawn_blocking(move || -> Result<Simulation, String> {
         // Held until the work ends, even if the request is cancelled.
         let _lock = lock;
         policies.prepare(component_digest, component).map_err(|error| error.to_string())?;
         let trial = policies
             .trial_configured(component_digest, &settings.config)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| format!("{error}{hint}"))?;
         let trial = trial.with_on_failure(settings.on_failure);
         let result = simulate_while(&trial, &setup, &has_time).map_err(|error| error.to_string())?;
         Ok(describe(digest, &setup, &result.steps[0], trial.problems()))

@@ -47,6 +47,12 @@ pub enum ClusterCommand {
         /// Stream name (its URL path).
         #[arg(value_parser = stream_path)]
         name: String,
+        /// Print the latest decision as a scenario for `headwater policy test`.
+        #[arg(long)]
+        export: bool,
+        /// Export the decision with this INDEX in the stream's history instead.
+        #[arg(long, requires = "export")]
+        index: Option<u64>,
         #[command(flatten)]
         admin: AdminFlags,
     },

@@ -2,9 +2,11 @@
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize, short_digest};
-use crate::output::{out, print_json, print_table};
+use crate::output::{out, print_file, print_json, print_table};
 use crate::paths;
-use headwater_node_api::explain::{Decider, Explanation, PlacementDecision, PlacementEvent};
+use headwater_node_api::explain::{
+    Decider, DecisionQuery, DecisionScenario, Explanation, PlacementDecision, PlacementEvent,
+};
 use headwater_node_api::transfers::StreamQuery;
 use headwater_node_protocol::time;
 
@@ -36,7 +38,30 @@ pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Res
     if !history.is_empty() {
         out!("");
         let rows: Vec<_> = history.iter().map(row).collect();
-        print_table(&["TIME", "TRIGGER", "FROM", "TO", "BY", "REASON"], &rows);
+        print_table(&["TIME", "INDEX", "TRIGGER", "FROM", "TO", "BY", "REASON"], &rows);
+    }
+    Ok(())
+}
+
+pub async fn export(
+    client: &AdminClient,
+    name: &str,
+    index: Option<u64>,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    let query = DecisionQuery { stream: paths::stream(name), index };
+    let body = client.get(&format!("/admin/explain/scenario?{query}")).await?;
+    if as_json {
+        print_json(&body);
+        return Ok(());
+    }
+    let DecisionScenario { scenario, exact, .. } = decode(&body)?;
+    print_file(&scenario);
+    if !exact {
+        note!(
+            "The exact input of this decision is not recorded. The scenario has the nodes and configuration of \
+             that time, without traffic or groups, and accepts any result."
+        );
     }
     Ok(())
 }
@@ -64,10 +89,10 @@ fn print_decision(label: &str, decision: Option<PlacementDecision>, otherwise: &
     }
 }
 
-fn row(PlacementEvent { at_ms, from, decision, .. }: &PlacementEvent) -> Vec<String> {
+fn row(PlacementEvent { index, at_ms, from, decision }: &PlacementEvent) -> Vec<String> {
     let PlacementDecision { node, trigger, by, reason, policy, activated_index, .. } = decision;
     let by =
         if *by == Decider::Policy { format!("{}@{activated_index}", sanitize(policy)) } else { cell(by) };
     let to = node.map_or_else(|| "refused".to_owned(), cell);
-    vec![time::format(*at_ms), cell(trigger), cell(from), to, by, cell(reason)]
+    vec![time::format(*at_ms), cell(index), cell(trigger), cell(from), to, by, cell(reason)]
 }

@@ -86,7 +86,10 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             let request = TrimRequest { before, older_than: older_than.map(show_duration), keep };
             show(&streams::trim(&client(&admin)?, &name, &request).await?, admin.json());
         }
-        ClusterCommand::Explain { name, admin } => {
+        ClusterCommand::Explain { name, export: true, index, admin } => {
+            explain::export(&client(&admin)?, &name, index, admin.json()).await?
+        }
+        ClusterCommand::Explain { name, admin, .. } => {
             explain::run(&client(&admin)?, &name, admin.json()).await?
         }
         ClusterCommand::Rebalance { auto: Some(mode), budget, cooldown, admin, .. } => {

@@ -1,10 +1,8 @@
 //! Arguments of the policy commands.
 
-use super::{build, new, simulate, test};
+use super::{activate, build, new, simulate, test};
 use crate::client::AdminFlags;
 use clap::{Args, Subcommand};
-use headwater_node_api::policies::FailureMode;
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 /// Arguments of `headwater policy`.
@@ -71,21 +69,11 @@ pub enum ClusterCommand {
         #[arg(long)]
         trusted: bool,
     },
-    /// Make a policy the active one.
-    Activate {
-        /// Policy digest, digest prefix or name. A name selects its most recent upload.
-        policy: String,
-        /// Configuration file. Defaults to the active configuration if the active policy has the same name.
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
-        /// Whether the native rule decides or the stream is refused when the policy fails. Defaults to the
-        /// active setting if the active policy has the same name, else to `fallback`.
-        #[arg(long, value_name = "fallback|refuse")]
-        on_failure: Option<FailureMode>,
-        /// Roll back automatically after this many faults within a minute on any one node.
-        #[arg(long, value_name = "FAULTS")]
-        rollback_after: Option<NonZeroU32>,
-    },
+    /// Rehearse a policy on the cluster's streams and recent requests, and make it the active one.
+    ///
+    /// A rehearsal fails if the policy would refuse, reject or fail on something that works now. At a terminal or with
+    /// --check, nothing is then changed. Otherwise the verdict is only printed.
+    Activate(activate::ActivateArgs),
     /// Evaluate a policy alongside the active one without applying its decisions, or show the results.
     Shadow {
         /// Policy digest, digest prefix or name.

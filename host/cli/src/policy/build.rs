@@ -2,6 +2,7 @@
 //!
 //! A crate requires cargo and the `wasm32-unknown-unknown` target. JavaScript requires Node and `jco`.
 
+use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use anyhow::{Context, anyhow};
 use clap::Args;
@@ -39,7 +40,9 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
             let declared = policy.fuel.as_deref().map(str::parse::<FuelBudget>).transpose();
             let declared =
                 declared.map_err(|error| anyhow!("invalid headwater.fuel in package.json: {error}"))?;
-            (policy.build()?, policy.out, args.fuel.or(declared).or(Some(FuelBudget::JAVASCRIPT)))
+            let (component, warnings) = policy.build()?;
+            warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
+            (component, policy.out, args.fuel.or(declared).or(Some(FuelBudget::JAVASCRIPT)))
         }
         None => {
             let (component, file) = build_wasm(&args.source, env)?;

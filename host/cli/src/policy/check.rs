@@ -1,21 +1,25 @@
 //! `headwater policy check`: validates and describes a component.
 
+use super::files::console;
+use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
-use headwater_policy::{Checked, FuelBudget};
+use headwater_policy::{Checked, FuelBudget, Trial, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
 pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: bool) -> anyhow::Result<Exit> {
     let Checked { report, needs_request, headers, missing_config, .. } =
-        headwater_policy::check_configured(component, config, nodes)?;
+        headwater_policy::check_with_console(component, config, nodes, console(""))?;
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
     let budget = FuelBudget::of(component)?;
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
     let description = report.description;
+    let warnings = file_warnings(component, config)?;
+    warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
     if as_json {
         print_json(&json!({
             "name": description.name,
@@ -24,6 +28,7 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
             "needs": { "labels": description.needs.labels, "load": description.needs.load, "request": needs_request },
             "headers": headers,
             "missing_config": missing_config,
+            "warnings": warnings,
             "digest": digest,
             "exports": report.exports,
             "size": report.size,
@@ -57,4 +62,12 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
     out!("route        {} fuel of {route_limit}", report.route_fuel);
     out!("no imports; deterministic across fresh instances and two engines");
     Ok(Exit::Done)
+}
+
+/// Warnings about a rules file. Other policies would take the empty list of nodes for an empty cluster.
+fn file_warnings(component: &[u8], config: Option<&Config>) -> anyhow::Result<Vec<String>> {
+    match config.filter(|_| shipped::get("rules") == Some(component)) {
+        Some(config) => Ok(Trial::load_configured(component, config)?.warnings(&[])),
+        None => Ok(Vec::new()),
+    }
 }

@@ -19,7 +19,11 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
 }
 
 /// Describes the settings on stderr, unless they are the defaults.
-pub fn print_summary(PolicySettings { version, config, on_failure, .. }: &PolicySettings) {
+pub fn print_summary(settings: &PolicySettings) {
+    let PolicySettings { version, config, on_failure, .. } = settings;
+    if let Some(end) = settings.probation_until_ms {
+        note!("on probation until {}", headwater_node_protocol::time::format(end));
+    }
     let config = match (config.len(), on_failure) {
         (0, FailureMode::Fallback) => return,
         (0, FailureMode::Refuse) => "no configuration".to_owned(),

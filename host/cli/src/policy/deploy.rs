@@ -1,12 +1,10 @@
-//! `headwater policy push`, `activate`, `rollback` and `remove`.
+//! `headwater policy push`, `rollback` and `remove`.
 
 use crate::client::{AdminClient, decode};
-use crate::output::format::sanitize;
+use crate::output::format::{sanitize, short_digest};
 use crate::output::{out, print_json};
 use crate::paths;
-use headwater_node_api::policies::{
-    ActivateRequest, ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest,
-};
+use headwater_node_api::policies::{ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest};
 use http::Method;
 use serde_json::Value;
 use std::time::Duration;
@@ -26,18 +24,17 @@ pub async fn push(
     let path = format!("{}?{}", paths::admin_policy(name), PushQuery { trusted });
     let body = client.timeout(PUSH_TIMEOUT).call(Method::PUT, &path, component.into()).await?;
     let PushedPolicy { digest, version, .. } = decode(&body)?;
-    let message = format!("pushed {name} {version}; activate it with `headwater policy activate {name}`");
+    let message = format!(
+        "pushed {name} {version} ({}); activate it with `headwater policy activate {name} --check`",
+        short_digest(&digest)
+    );
     print_result(&body, &digest, &message, as_json);
     Ok(())
 }
 
-pub async fn activate(client: &AdminClient, request: &ActivateRequest, as_json: bool) -> anyhow::Result<()> {
-    print_active(&client.submit("/admin/policies/activate", request).await?, as_json)
-}
-
 pub async fn rollback(client: &AdminClient, from: Option<String>, as_json: bool) -> anyhow::Result<()> {
     let request = RollbackRequest { digest: from };
-    print_active(&client.submit("/admin/policies/rollback", &request).await?, as_json)
+    print_active(&client.submit("/admin/policies/rollback", &request).await?, &[], as_json)
 }
 
 pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow::Result<()> {
@@ -47,13 +44,20 @@ pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow
     Ok(())
 }
 
-fn print_active(body: &Value, as_json: bool) -> anyhow::Result<()> {
-    let ActivePolicy { digest, name, activated_index, settings, without_effect, warnings } = decode(body)?;
-    let message = without_effect
-        .unwrap_or_else(|| format!("{name} is active on every node from log index {activated_index}"));
+/// Omits the warnings in `shown`.
+pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Result<()> {
+    let ActivePolicy { digest, name, version, activated_index, settings, without_effect, warnings } =
+        decode(body)?;
+    let version = version.map(|it| format!(" {it} ({})", short_digest(&digest))).unwrap_or_default();
+    let message = without_effect.unwrap_or_else(|| {
+        format!("{name}{version} is active on every node from log index {activated_index}")
+    });
     print_result(body, &digest, &message, as_json);
     if !as_json {
-        warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
+        warnings
+            .iter()
+            .filter(|it| !shown.contains(it))
+            .for_each(|warning| note!("warning: {}", sanitize(warning)));
         super::config::print_summary(&settings);
         if settings.enforced {
             note!(

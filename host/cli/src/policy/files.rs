@@ -1,11 +1,13 @@
 //! Reads the input files of the policy commands.
 
+use crate::output::format::escape;
 use anyhow::{Context, ensure};
 use headwater_env::Env;
 use headwater_metadata::decision::{Config, MAX_CONFIG};
 use headwater_policy::scenario::Suite;
-use headwater_policy::{Trial, shipped};
+use headwater_policy::{Console, Loaded, Trial, shipped};
 use std::path::Path;
+use std::sync::Arc;
 
 pub use headwater_node_server::input::read_text;
 
@@ -38,10 +40,20 @@ pub fn read_config(env: &Env, file: Option<&Path>) -> anyhow::Result<Config> {
     Ok(Config::new(&text))
 }
 
+/// Writes what a policy prints to stderr, with `label` before each line.
+pub fn console(label: &'static str) -> Arc<Console> {
+    Console::new(move |line| note!("{label}{}", escape(line)))
+}
+
 /// Reads, compiles and configures a component, and also returns the component.
-pub fn load_policy(env: &Env, file: &Path, config: &Config) -> anyhow::Result<(Trial, Vec<u8>)> {
+pub fn load_policy(
+    env: &Env,
+    file: &Path,
+    config: &Config,
+    console: Arc<Console>,
+) -> anyhow::Result<(Trial, Vec<u8>)> {
     let component = read_component(env, file)?;
-    let trial = Trial::load_configured(&component, config);
+    let trial = Loaded::new(&component).and_then(|policy| policy.with_console(console).trial(config));
     Ok((trial.with_context(|| format!("cannot load policy {}", file.display()))?, component))
 }
 

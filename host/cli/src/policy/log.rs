@@ -39,6 +39,9 @@ fn describe(entry: &AuditEntry) -> String {
         (AuditAction::Limited, Some(faults)) => format!("automatic rollback set to {faults} within a minute"),
         (AuditAction::Limited, None) => "automatic rollback disabled".to_owned(),
         (AuditAction::RolledBack, Some(faults)) => format!("rolled back after {faults}"),
+        (AuditAction::RolledBack, None) if entry.why.is_some() => {
+            format!("rolled back: {}", cell(&entry.why))
+        }
         (AuditAction::RolledBack, None) => "rolled back".to_owned(),
         (AuditAction::ShadowStarted, _) => "shadow started".to_owned(),
         (AuditAction::ShadowStopped, _) => "shadow stopped".to_owned(),

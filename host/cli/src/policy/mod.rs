@@ -1,5 +1,6 @@
 //! `headwater policy`: offline development tools, and policy management on a cluster.
 
+mod activate;
 mod args;
 mod bars;
 mod build;
@@ -28,7 +29,6 @@ use crate::output::print_json;
 use args::{ClusterCommand, OfflineCommand, PolicyCommand};
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_node_api::policies::ActivateRequest;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,10 +79,9 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
         ClusterCommand::Shadow { policy: None, stop, .. } => {
             shadow::show_or_stop(&client.timeout(ROLLOUT_TIMEOUT), stop, as_json).await?;
         }
-        ClusterCommand::Activate { policy, config, on_failure, rollback_after } => {
-            let request =
-                ActivateRequest { digest: policy, rollback_after, config: read_config(config)?, on_failure };
-            deploy::activate(&client.timeout(ROLLOUT_TIMEOUT), &request, as_json).await?;
+        ClusterCommand::Activate(args) => {
+            let config = read_config(args.config.clone())?;
+            activate::run(&client.timeout(ROLLOUT_TIMEOUT), &env, args, config, as_json).await?;
         }
         ClusterCommand::Rollback { policy } => {
             deploy::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;

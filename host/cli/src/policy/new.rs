@@ -128,6 +128,9 @@ fn render(name: &str, sdk: &Sdk) -> Vec<(&'static str, String)> {
         Sdk::Checkout(dir) => format!("path = {:?}", dir.join("guest/sdk").display().to_string()),
         Sdk::Git(url) => format!("git = {url:?}"),
     };
+    // An SDK from elsewhere may predate `console`.
+    let features: &[&str] = if *sdk == Sdk::Embedded { &["v3", "console"] } else { &["v3"] };
+    let dependency = format!("{dependency}, features = {features:?}");
     let fill = |text: &str| text.replace("{name}", name).replace("{sdk}", &dependency);
     let mut files: Vec<_> = FILES.into_iter().map(|(path, text)| (path, fill(text))).collect();
     if *sdk == Sdk::Embedded {

@@ -25,7 +25,7 @@ fn templates_render_to_a_valid_manifest_and_scenario() {
         headwater_policy::scenario::Suite::parse(scenario).expect("a scenario");
         let manifest = find("Cargo.toml").expect("a manifest");
         let source = match sdk {
-            Sdk::Embedded => "{ path = \"sdk\", features = [\"v3\"] }",
+            Sdk::Embedded => "{ path = \"sdk\", features = [\"v3\", \"console\"] }",
             Sdk::Checkout(_) => "{ path = \"/src/headwater/guest/sdk\", features = [\"v3\"] }",
             Sdk::Git(_) => "{ git = \"https://example.org/headwater\", features = [\"v3\"] }",
         };

@@ -10,6 +10,7 @@ macro_rules! embed {
 const SOURCES: &[(&str, &str)] = embed!(
     "LICENSE",
     "src/choose.rs",
+    "src/console.rs",
     "src/draw.rs",
     "src/exports.rs",
     "src/lib.rs",
@@ -22,6 +23,7 @@ const SOURCES: &[(&str, &str)] = embed!(
     "src/v3/writers.rs",
     "wit/policy.wit",
     "wit/0.3.0/policy.wit",
+    "wit/console/console.wit",
     "wit/context/context.wit"
 );
 const MANIFEST: &str = include_str!("template/sdk.toml.in");

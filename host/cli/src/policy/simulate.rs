@@ -1,7 +1,7 @@
 //! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots, step by step
 //! or over time.
 
-use super::files::{load_policy, read_config, read_scenario, read_text};
+use super::files::{console, load_policy, read_config, read_scenario, read_text};
 use super::timeline::{TimelineArgs, split_time};
 use super::{report, timeline_report};
 use crate::output::{out, print_json};
@@ -81,9 +81,11 @@ type Policy = (Trial, Vec<u8>);
 /// Runs the simulation, or two of them side by side.
 pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let setup = setup(args, env)?;
-    let mut policies = vec![load_policy(env, &args.file, &read_config(env, args.config.as_deref())?)?];
+    let mut policies =
+        vec![load_policy(env, &args.file, &read_config(env, args.config.as_deref())?, console(""))?];
     if let Some(file) = &args.against {
-        policies.push(load_policy(env, file, &read_config(env, args.against_config.as_deref())?)?);
+        let config = read_config(env, args.against_config.as_deref())?;
+        policies.push(load_policy(env, file, &config, console("--against: "))?);
     }
     let nodes = match args.timeline.is_selected() {
         true => over_time(args, env, &setup, &policies, as_json)?,

@@ -1,6 +1,6 @@
 //! `headwater policy test`: runs scenario files against a component.
 
-use super::files::{read_component, read_config, read_scenario};
+use super::files::{console, read_component, read_config, read_scenario};
 use crate::output::format::plural;
 use crate::output::{out, print_json};
 use anyhow::Context;
@@ -30,7 +30,8 @@ pub struct TestArgs {
 pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let config = args.config.as_deref().map(|file| read_config(env, Some(file))).transpose()?;
     let policy = Loaded::new(&read_component(env, &args.file)?)
-        .with_context(|| format!("cannot load policy {}", args.file.display()))?;
+        .with_context(|| format!("cannot load policy {}", args.file.display()))?
+        .with_console(console(""));
     let mut files = Vec::new();
     for path in &args.scenarios {
         let scenario = read_scenario(env, path)?;

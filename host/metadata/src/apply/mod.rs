@@ -102,11 +102,11 @@ impl State {
         let (mut asks, mut evicted) = (false, Vec::new());
         for command in &batch.commands {
             match command {
-                Command::ActivatePolicy { policy, .. } | Command::ActivateConfigured { policy, .. } => {
-                    decides = *policy != Digest::BUILTIN
-                }
+                Command::ActivatePolicy { policy, .. }
+                | Command::ActivateConfigured { policy, .. }
+                | Command::ActivateOnProbation { policy, .. } => decides = *policy != Digest::BUILTIN,
                 // A rollback can also switch from the built-in rule to a policy.
-                Command::RollBackPolicy { .. } => decides = true,
+                Command::RollBackPolicy { .. } | Command::EndProbation { .. } => decides = true,
                 Command::Place { .. } | Command::PlaceFirst { .. } => asks |= decides,
                 Command::Evict { session, .. } => evicted.push(*session),
                 _ => {}
@@ -256,9 +256,13 @@ impl Apply<'_> {
             }
             ActivatePolicy { policy, after } => self.activate_policy(*policy, &Settings::default(), *after),
             ActivateConfigured { policy, settings, after } => self.activate_policy(*policy, settings, *after),
+            ActivateOnProbation { policy, settings, after, period } => {
+                self.activate_on_probation(*policy, settings, *after, *period)
+            }
+            EndProbation { index, failure } => self.end_probation(*index, failure.as_deref()),
             RefusePolicy { name, policy, why } => self.refuse_policy(name, *policy, why),
             LimitFaults { policy, faults } => self.limit_faults(*policy, *faults),
-            RollBackPolicy { policy, index, faults } => self.roll_back_policy(*policy, *index, *faults),
+            RollBackPolicy { policy, index, faults } => self.roll_back_policy(*policy, *index, *faults, ""),
             ShadowPolicy { policy } => self.shadow_policy(*policy, &Config::default()),
             ShadowConfigured { policy, config } => self.shadow_policy(Some(*policy), config),
             RemovePolicy { policy } => self.remove_policy(*policy),

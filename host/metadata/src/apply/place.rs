@@ -126,6 +126,7 @@ impl Apply<'_> {
             let (index, at_ms) = (self.index, self.at_ms);
             let (policy, activation) = (self.state.active.policy, self.state.active.index);
             self.state.history.push(id, Event { index, at_ms, trigger, from, policy, activation, decision });
+            self.placement.decided(self.state, id, self.by.node);
         }
     }
 }

@@ -1,14 +1,15 @@
 //! Policy commands: `PutPolicy`, `RefusePolicy`, `ActivatePolicy`, `RollBackPolicy`, `ShadowPolicy`,
-//! `RemovePolicy` and `ResetPlacement`.
+//! `RemovePolicy`, `ResetPlacement` and probation.
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Outcome, Rejection};
-use crate::decision::{Config, Deployment, MAX_CONFIG, OnFailure, Settings};
+use crate::decision::{Config, Deployment, MAX_CONFIG, OnFailure, Probation, Settings};
 use crate::digest::sha256;
 use crate::model::*;
 use crate::records::*;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Largest component, in bytes.
 pub const MAX_COMPONENT: usize = 8 << 20;
@@ -18,7 +19,7 @@ pub const MAX_COMPONENTS: usize = 2 * MAX_COMPONENT;
 pub const MAX_POLICIES: usize = 32;
 /// Maximum length of the audit trail.
 const MAX_AUDIT: usize = 256;
-/// Size limit for the name and the reason of a rejected policy.
+/// Size limit for the name and the reason in an audit entry.
 const MAX_REASON_BYTES: usize = 1000;
 
 impl Apply<'_> {
@@ -94,6 +95,32 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Policy(policy)))
     }
 
+    pub(super) fn activate_on_probation(
+        &mut self,
+        policy: Digest,
+        settings: &Settings,
+        after: u64,
+        period: Duration,
+    ) -> CommandResult {
+        let done = self.activate_policy(policy, settings, Some(after))?;
+        if matches!(done, Done::Applied(_)) {
+            self.state.deployment.added.probation = Some(Probation { since_ms: self.at_ms, period });
+        }
+        Ok(done)
+    }
+
+    /// The first verdict in the log stands. A failure also rolls back a policy that fails closed.
+    pub(super) fn end_probation(&mut self, index: u64, failure: Option<&str>) -> CommandResult {
+        let policy = self.state.active.policy;
+        if self.state.active.index != index || self.state.deployment.added.probation.take().is_none() {
+            return Ok(Done::Redundant(Answer::Policy(policy)));
+        }
+        match failure {
+            Some(why) => self.roll_back_policy(policy, index, 0, why),
+            None => Ok(Done::Applied(Answer::Policy(policy))),
+        }
+    }
+
     /// Sets a policy's fault limit for automatic rollback.
     pub(super) fn limit_faults(&mut self, policy: Digest, faults: Option<u32>) -> CommandResult {
         let known = self.state.policy(policy).ok_or(Rejection::NoPolicy(policy))?;
@@ -110,7 +137,13 @@ impl Apply<'_> {
 
     /// Rolls back an activation once, however many nodes propose it. The rolled-back policy is not pushed
     /// onto the stack, so each further rollback reaches an earlier policy and finally the built-in rule.
-    pub(super) fn roll_back_policy(&mut self, policy: Digest, index: u64, faults: u64) -> CommandResult {
+    pub(super) fn roll_back_policy(
+        &mut self,
+        policy: Digest,
+        index: u64,
+        faults: u64,
+        why: &str,
+    ) -> CommandResult {
         let mut stack = self.state.rollback_stack();
         let (last, settings) = stack.pop().unwrap_or((Digest::BUILTIN, Settings::default()));
         let active = &self.state.active;
@@ -123,7 +156,7 @@ impl Apply<'_> {
         }
         self.state.set_rollback_stack(&stack);
         self.state.set_active(self.index, last, settings);
-        self.audit(PolicyChange::RolledBack(faults), policy);
+        self.note(PolicyChange::RolledBack(faults), policy, self.policy_name(policy), cut(why));
         Ok(Done::Applied(Answer::Policy(last)))
     }
 
@@ -210,14 +243,16 @@ impl Apply<'_> {
 
     /// Records a rejected component in the audit trail, truncating its name and reason.
     pub(super) fn refuse_policy(&mut self, name: &str, policy: Digest, why: &str) -> CommandResult {
-        let cut = |text: &str| text[..text.floor_char_boundary(MAX_REASON_BYTES)].into();
         self.note(PolicyChange::Refused, policy, cut(name), cut(why));
         Ok(Done::Applied(Answer::Done))
     }
 
     fn audit(&mut self, change: PolicyChange, policy: Digest) {
-        let name = self.state.policy(policy).map_or_else(|| "".into(), |policy| policy.name.clone());
-        self.note(change, policy, name, "".into());
+        self.note(change, policy, self.policy_name(policy), "".into());
+    }
+
+    fn policy_name(&self, policy: Digest) -> Arc<str> {
+        self.state.policy(policy).map_or_else(|| "".into(), |policy| policy.name.clone())
     }
 
     fn note(&mut self, change: PolicyChange, policy: Digest, name: Arc<str>, why: Arc<str>) {
@@ -231,6 +266,10 @@ impl Apply<'_> {
             self.state.audit.remove(&oldest);
         }
     }
+}
+
+fn cut(text: &str) -> Arc<str> {
+    text[..text.floor_char_boundary(MAX_REASON_BYTES)].into()
 }
 
 fn check_size(config: &Config) -> Result<(), Rejection> {

@@ -13,7 +13,7 @@ pub(crate) use groups::{Groups, Member};
 pub(crate) use history::History;
 pub use history::{Event, MAX_EVENTS, MAX_HISTORIES};
 pub(crate) use settings::Deployment;
-pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Settings};
+pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Probation, Settings};
 
 use crate::extension::extension;
 use crate::model::{Digest, NodeId};

@@ -8,6 +8,13 @@ use imbl::{OrdMap, OrdSet};
 
 #[doc(hidden)]
 impl State {
+    /// A view in which `policy` has just been activated. Its cost does not depend on the number of streams.
+    pub fn with_policy(&self, policy: Digest, settings: Settings) -> View {
+        let mut state = self.clone();
+        state.set_active(self.index, policy, settings);
+        state.view()
+    }
+
     /// A view in which `policy` is active and the nodes have only the streams that `keep` selects. Its other
     /// indexes and its digests do not match that, so it must only be used for planning.
     pub fn hypothetical(&self, policy: Digest, settings: Settings, keep: impl Fn(StreamId) -> bool) -> View {

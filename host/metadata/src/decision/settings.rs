@@ -1,13 +1,14 @@
 //! The settings that are activated and rolled back together with a policy.
 
 use crate::digest::{Sum, hash, sha256};
-use crate::extension::is_default;
+use crate::extension::{extension, is_default};
 use crate::model::Digest;
 use crate::records::Active;
 use crate::state::State;
 use crate::version::V15;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 /// Size limit of a configuration, in bytes.
 pub const MAX_CONFIG: usize = 64 << 10;
@@ -90,6 +91,16 @@ pub struct Settings {
     pub can_refuse: bool,
 }
 
+/// The time after an activation in which the nodes roll it back if it places worse than the previous one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Probation {
+    /// Its start by the proposer's wall clock. Only for display.
+    pub since_ms: u64,
+    /// Its length.
+    pub period: Duration,
+}
+
 /// Complements [`Active`]. Nothing here depends on a policy's result, so it is fencing state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Deployment {
@@ -100,6 +111,15 @@ pub(crate) struct Deployment {
     constraints_index: u64,
     /// Equal engines have disagreed about this activation.
     pub(crate) diverged: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) added: DeploymentExtension,
+}
+
+extension! {
+    /// Fields added after version 16.
+    pub(crate) struct DeploymentExtension {
+        1 => pub(crate) probation: Option<Probation>,
+    }
 }
 
 impl Deployment {
@@ -108,12 +128,12 @@ impl Deployment {
         if is_default(self) {
             return Sum::default();
         }
-        let Deployment { settings, before, shadow, constraints_index, diverged } = self;
+        let Deployment { settings, before, shadow, constraints_index, diverged, added } = self;
         let summary = |Settings { config, on_failure, can_refuse }: &Settings| {
             (config.digest, *on_failure, *can_refuse)
         };
         let before: Vec<_> = before.iter().map(summary).collect();
-        hash("deployment", &(summary(settings), before, shadow.digest, constraints_index, diverged))
+        hash("deployment", &(summary(settings), before, shadow.digest, constraints_index, diverged, added))
     }
 }
 
@@ -122,6 +142,11 @@ impl State {
     /// The settings of the active policy.
     pub fn policy_settings(&self) -> &Settings {
         &self.deployment.settings
+    }
+
+    /// The probation of the active policy, until it ends.
+    pub fn probation(&self) -> Option<Probation> {
+        self.deployment.added.probation
     }
 
     /// The configuration of the shadow policy.
@@ -161,6 +186,7 @@ impl State {
         }
         self.active = Active { policy, index, failing: 0, ..self.active.clone() };
         (self.deployment.settings, self.deployment.diverged) = (settings, false);
+        self.deployment.added.probation = None;
         // Another configuration may name other groups.
         self.groups = super::Groups::new();
         self.change_constraints(index);

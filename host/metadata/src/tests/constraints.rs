@@ -181,3 +181,30 @@ fn history_is_bounded() {
     assert_eq!(cluster.state.history(stream), []);
     assert_eq!(cluster.state.history.events.map().len(), MAX_HISTORIES);
 }
+
+#[test]
+fn the_first_verdict_of_a_probation_stands() {
+    let mut cluster = requiring("old");
+    cluster.state.version = version::V17;
+    let start = |cluster: &mut Cluster| {
+        let settings = Settings { config: Config::new("new"), ..cluster.state.policy_settings().clone() };
+        let (after, period) = (cluster.state.active_policy().index, std::time::Duration::from_secs(60));
+        cluster.propose(ONE, Command::ActivateOnProbation { policy: sha256(b"p"), settings, after, period });
+        cluster.state.active_policy().index
+    };
+    let end = |cluster: &mut Cluster, index, failure: Option<&str>| {
+        cluster.propose(ONE, Command::EndProbation { index, failure: failure.map(Into::into) });
+        (cluster.state.policy_settings().config.text().to_owned(), cluster.state.probation().is_some())
+    };
+    let first = start(&mut cluster);
+    let restored = crate::snapshot::decode(&crate::snapshot::encode(&cluster.state)).unwrap();
+    assert!(restored.probation().is_some());
+    assert_eq!(end(&mut cluster, first, Some("refused")), ("old".into(), false));
+    assert_eq!(&*cluster.state.audit().last().unwrap().why, "refused");
+
+    let second = start(&mut cluster);
+    assert_eq!(end(&mut cluster, first, Some("late")), ("new".into(), true));
+    assert_eq!(end(&mut cluster, second, None), ("new".into(), false));
+    assert_eq!(start(&mut cluster), second);
+    assert_eq!(end(&mut cluster, second, Some("late")), ("new".into(), false));
+}

@@ -2,7 +2,7 @@
 
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
-use crate::routing::{Pool, RecentFaults};
+use crate::routing::{Pool, RecentFaults, RouteReplay, SampledRequest};
 use crate::shadow::Shadow;
 use headwater_metadata::decision::{Config, Settings};
 use headwater_metadata::{Digest, NodeId, State};
@@ -74,6 +74,18 @@ impl Policies {
             self.shadow.store(Some(Arc::new(Shadow::new(digest, config.clone(), here, placement, routing))));
         }
         Ok(())
+    }
+
+    /// A sample of the requests that this node admitted in the last hour.
+    pub fn sampled_requests(&self) -> Vec<SampledRequest> {
+        self.requests.requests(self.options.clock.monotonic())
+    }
+
+    /// Prepares to route sampled requests with a compiled policy. Blocks unless the configuration is cached.
+    pub fn route_replay(&self, digest: Digest, config: &Config) -> Result<RouteReplay, NotReady> {
+        let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
+        let (compiled, prepared) = entry.configure(config)?;
+        Ok(RouteReplay::new(compiled.routing.with(prepared)))
     }
 
     /// Whether this is the shadow policy on this node.

@@ -210,7 +210,7 @@ impl Placement for Policies {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let policy = request.policy;
         count(&self.counters.placements);
-        match self
+        let verdict = match self
             .run_for_apply(policy, request.config, |entry, program| self.timed_place(entry, program, request))
         {
             Ok(verdict) => {
@@ -220,7 +220,13 @@ impl Placement for Policies {
                 verdict
             }
             Err(fault) => self.failed(policy, fault),
-        }
+        };
+        self.decisions.called(request, &verdict);
+        verdict
+    }
+
+    fn decided(&self, state: &State, stream: StreamId, proposer: NodeId) {
+        self.decisions.decided(state, stream, proposer);
     }
 
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {

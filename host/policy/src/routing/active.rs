@@ -35,7 +35,7 @@ impl Policies {
         self.evaluate(input, input.memory == Memory::Kept, is_node)
     }
 
-    /// Reports the final action for a request to the shadow policy, if there is one, and counts rejections.
+    /// Reports the final action for a request to the shadow policy, and counts or samples the request.
     #[doc(hidden)]
     pub fn routed_request(
         &self,
@@ -46,10 +46,20 @@ impl Policies {
     ) {
         if matches!(action, Action::Reject(..)) {
             count(&self.counters.rejections);
+        } else if let Some(request) = request {
+            let now = self.options.clock.monotonic();
+            self.requests.offer(now, operation, ownership, request, || self.headers_in_use());
         }
         if let Some(shadow) = self.shadow.load().as_ref() {
             shadow.routed(operation, ownership, action, request);
         }
+    }
+
+    /// The headers that the active and the shadow policy read.
+    fn headers_in_use(&self) -> Vec<String> {
+        let (active, shadow) = (self.active.load(), self.shadow.load());
+        let pools = active.iter().map(|it| &it.routing).chain(shadow.iter().map(|it| &it.routing));
+        pools.flat_map(|pool| pool.program().headers()).cloned().collect()
     }
 
     /// The number of requests that routing has rejected.

@@ -82,13 +82,16 @@ pub struct RequestData {
 impl RequestData {
     /// Copies the parts of a request that `program` sees.
     pub(crate) fn capture(source: &dyn RequestSource, program: &Program) -> RequestData {
-        let source = Masked(source, program.fields());
+        RequestData::copy(&Masked(source, program.fields()), program.headers())
+    }
+
+    pub(super) fn copy(source: &dyn RequestSource, headers: &[String]) -> RequestData {
         let header = |name: &String| Some((name.clone(), source.header(name)?.into_owned()));
         RequestData {
             path: source.path().to_owned(),
             host: source.host().into_owned(),
             client: source.client(),
-            headers: program.headers().iter().filter_map(header).collect(),
+            headers: headers.iter().filter_map(header).collect(),
         }
     }
 }

@@ -16,6 +16,8 @@ impl Trial {
         is_node: impl Fn(NodeId) -> bool,
     ) -> (Action, Option<Fault>) {
         let input = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        let program = self.routing.program();
+        program.print("route", |store, instance| super::call(store, instance, program, input));
         let result = self.routing.invoke(&self.counters, input);
         match result.and_then(|action| Ok(validate_action(action, here, is_node)?)) {
             Ok(action) => (action, None),

@@ -1,15 +1,38 @@
-//! Writes the input of a failed call as a scenario file. The case passes once the call no longer fails.
+//! Writes the input of a call as a scenario file. The case of a failure passes once the call no longer fails.
 
 use super::file::TRIGGERS;
 use crate::routing::{Operation, Ownership, RequestData};
 use crate::trial::NodeLoad;
 use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Cause, Context, PlaceRequest, Rates, Traffic};
+use headwater_metadata::decision::{Cause, Context, PlaceRequest, Rates, Traffic, Verdict};
 use std::collections::BTreeMap;
 
+const FAILED: &str = "A call that failed on a cluster.";
+const DECIDED: &str = "A decision on a cluster.";
+const REBUILT: &str = "The cluster at the time of a decision, without traffic or groups.";
+const ANY: &str = "expect = \"any\"";
+
 pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
+    placement(request, FAILED, ANY)
+}
+
+/// The case expects `verdict`. A rebuilt input has none.
+pub(crate) fn export_decision(request: &PlaceRequest<'_>, verdict: Option<&Verdict>) -> String {
+    let expectation = match verdict {
+        Some(Verdict::Node(node, _)) if request.candidates.iter().any(|it| it.id == *node) => {
+            format!("expect = {node}")
+        }
+        Some(Verdict::Refuse(_)) => "expect = \"refused\"".to_owned(),
+        Some(Verdict::NoPreference(_)) => format!("{ANY}\nfallback = \"no-answer\""),
+        Some(Verdict::Node(..) | Verdict::Fault(_)) => return export_placement(request),
+        None => return placement(request, REBUILT, ANY),
+    };
+    placement(request, DECIDED, &expectation)
+}
+
+fn placement(request: &PlaceRequest<'_>, about: &str, expectation: &str) -> String {
     let subject = request.subject;
-    let mut lines = header(request.config.text());
+    let mut lines = header(about, request.config.text());
     for node in request.candidates {
         lines.push(format!(
             "\n[[nodes]]\nid = {}\nslots = {}\nassigned = {}",
@@ -49,7 +72,7 @@ pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
     let trigger = TRIGGERS.iter().find(|(_, trigger)| *trigger == request.trigger);
     lines.extend(trigger.map(|(name, _)| format!("trigger = \"{name}\"")));
     lines.extend(request.context.into_iter().flat_map(inputs));
-    finish(&lines)
+    finish(&lines, expectation)
 }
 
 fn inputs(context: &Context) -> Vec<String> {
@@ -97,7 +120,7 @@ pub(crate) fn export_route(
         Ownership::Transferring { source, target } => format!("{{ transferring = [{source}, {target}] }}"),
         Ownership::Closed(node) => format!("{{ closed = {node} }}"),
     };
-    let mut lines = header(config);
+    let mut lines = header(FAILED, config);
     lines.extend([
         "\n[[route]]\nname = \"recorded route\"".to_owned(),
         format!("here = {here}"),
@@ -108,11 +131,11 @@ pub(crate) fn export_route(
     ]);
     lines.extend(request.client.map(|client| format!("request.client = \"{client}\"")));
     lines.extend(table("request.headers", &request.headers));
-    finish(&lines)
+    finish(&lines, ANY)
 }
 
-fn header(config: &str) -> Vec<String> {
-    let mut lines = vec!["about = \"A call that failed on a cluster.\"".to_owned()];
+fn header(about: &str, config: &str) -> Vec<String> {
+    let mut lines = vec![format!("about = {}", quote(about))];
     if config.contains("'''") || !config.chars().all(|c| is_printable(c) || c == '\n') {
         lines.push(format!("config = {}", quote(config)));
     } else if !config.is_empty() {
@@ -121,8 +144,8 @@ fn header(config: &str) -> Vec<String> {
     lines
 }
 
-fn finish(lines: &[String]) -> String {
-    lines.join("\n") + "\nexpect = \"any\"\n"
+fn finish(lines: &[String], expectation: &str) -> String {
+    format!("{}\n{expectation}\n", lines.join("\n"))
 }
 
 fn table(name: &str, entries: &BTreeMap<String, String>) -> Option<String> {

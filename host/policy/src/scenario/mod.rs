@@ -33,7 +33,7 @@ mod run;
 mod syntax;
 
 pub use expect::{Expected, Line};
-pub(crate) use export::{export_placement, export_route};
+pub(crate) use export::{export_decision, export_placement, export_route};
 #[doc(hidden)]
 pub use file::Suite;
 pub use run::{Outcome, run};

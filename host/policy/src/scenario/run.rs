@@ -57,6 +57,7 @@ impl Suite {
 }
 
 fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, ResourceError> {
+    policy.start_output_section();
     let mut nodes = nodes.to_vec();
     let asked = format!("{} for {}", described(&nodes), streams(case));
     let proposer = case.proposer.or(nodes.first().map(|node| node.id)).unwrap_or_default();
@@ -154,6 +155,7 @@ fn who_decided(case: &PlaceCase, fallbacks: &BTreeMap<Cause, u64>) -> Option<Lin
 }
 
 fn route(policy: &Trial, case: &RouteCase, nodes: &[Node]) -> Outcome {
+    policy.start_output_section();
     let ownership = case.ownership.into();
     let is_node = |id: NodeId| nodes.is_empty() || nodes.iter().any(|node| node.id == id.0);
     let (action, fault) =

@@ -196,7 +196,7 @@ export interface AuditEntry {
 
 export interface PolicyList {
   active: string
-  settings: { version: number; config: string; on_failure: FailureMode }
+  settings: { version: number; config: string; on_failure: FailureMode; probation_until_ms: number | null }
   previous: string | null
   shadow: string | null
   without_effect: string | null
@@ -222,7 +222,17 @@ export interface PolicyFailures {
   missing_nodes: number[]
 }
 
+export interface Rehearsal {
+  passed: boolean
+  summary: string
+  regressions: { examples: { input: string; reason: string }[] }[]
+  causes: string[]
+  warnings: string[]
+  gaps: string[]
+}
+
 export interface Preview {
+  rehearsal: Rehearsal | null
   streams: number
   evaluated: number
   groups: string[]

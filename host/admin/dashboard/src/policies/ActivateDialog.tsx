@@ -1,11 +1,12 @@
-import { useState } from "preact/hooks"
-import { change } from "../api/client"
-import type { FailureMode, PolicyList, Preview } from "../api/types"
+import { useEffect, useState } from "preact/hooks"
+import { change, request, toApiError } from "../api/client"
+import type { FailureMode, PolicyList, Preview, Rehearsal } from "../api/types"
 import { count, plural } from "../lib/format"
 import { Blocked } from "../placement/Rebalance"
 import { Confirm } from "../ui/dialog"
+import { Failure, Notice } from "../ui/status"
 import { inheritsSettings, nameOf, NATIVE, type Entry } from "./catalog"
-import { Warnings } from "./Warnings"
+import { Verdict } from "./Verdict"
 
 interface Props {
   list: PolicyList
@@ -21,17 +22,34 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
   )
   const [limit, setLimit] = useState(String(entry.stored?.rollback_after ?? ""))
   const canFail = digest !== NATIVE
+  const [probation, setProbation] = useState("")
+  const { rehearsal, error } = useRehearsal(digest, config, onFailure)
+  const isForced = canFail && (rehearsal?.passed === false || error !== undefined)
   const confirm = async () => {
     const rollback_after = onFailure === "fallback" && limit ? Number(limit) : undefined
-    await change("POST", "policies/activate", { digest, config, on_failure: onFailure, rollback_after })
+    await change("POST", "policies/activate", {
+      digest,
+      config,
+      on_failure: onFailure,
+      rollback_after,
+      check: canFail && !isForced,
+      probation: probation || undefined,
+    })
     return `The active policy is now ${name}.`
   }
   return (
-    <Confirm title={`Activate ${name}?`} verb="Activate" onConfirm={confirm}>
+    <Confirm
+      title={`Activate ${name}?`}
+      verb={isForced ? "Activate anyway" : "Activate"}
+      danger={isForced}
+      disabled={canFail && !rehearsal && !error}
+      onConfirm={confirm}
+    >
+      {rehearsal ? <Verdict rehearsal={rehearsal} /> : !error && <Notice tone="info">Rehearsing…</Notice>}
+      <Failure error={error} />
       <p>
         It replaces <strong>{nameOf(list, list.active)}</strong> on all nodes and decides for new streams and requests
-        at once. Existing streams stay until a rebalance, unless automatic rebalancing is on or the policy forbids their
-        node.
+        at once. An open stream stays on its node, even a forbidden one, until a rebalance moves it or it is released.
       </p>
       {preview && (
         <p>
@@ -39,7 +57,16 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
         </p>
       )}
       <Blocked streams={preview?.blocked ?? 0} />
-      <Warnings texts={preview?.warnings ?? []} />
+      {canFail && (
+        <label class="field">
+          Probation: roll back if it cannot place a stream that the present policy can
+          <select value={probation} onChange={(event) => setProbation(event.currentTarget.value)}>
+            <option value="">No probation</option>
+            <option value="5m">For 5 minutes</option>
+            <option value="1h">For 1 hour</option>
+          </select>
+        </label>
+      )}
       {canFail && (
         <label class="field">
           If the policy fails
@@ -64,4 +91,21 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
       )}
     </Confirm>
   )
+}
+
+/** Rehearses again for each failure mode, because the verdict depends on it. */
+function useRehearsal(digest: string, config: string, on_failure: FailureMode) {
+  const [result, setResult] = useState<{ rehearsal?: Rehearsal; error?: Error }>({})
+  useEffect(() => {
+    const controller = new AbortController()
+    setResult({})
+    request<Rehearsal>("POST", `policies/${digest}/rehearse`, { config, on_failure }, controller.signal).then(
+      (rehearsal) => setResult({ rehearsal }),
+      (error: unknown) => {
+        if (!controller.signal.aborted) setResult({ error: toApiError(error) })
+      },
+    )
+    return () => controller.abort()
+  }, [digest, config, on_failure])
+  return result
 }

@@ -1,17 +1,19 @@
 import { change } from "../api/client"
 import type { Resource } from "../api/poll"
 import type { PolicyList } from "../api/types"
+import { time } from "../lib/format"
 import { link } from "../lib/route"
 import { Action } from "../ui/action"
 import { Staleness } from "../ui/Card"
 import { ask, Confirm } from "../ui/dialog"
 import { Icon } from "../ui/Icon"
-import { Notice } from "../ui/status"
+import { Badge, Notice } from "../ui/status"
 import { Message } from "../ui/Text"
 import { nameOf } from "./catalog"
 
 export function ActivePolicy({ list, source }: { list: PolicyList; source: Resource<unknown> }) {
   const { active, previous, without_effect } = list
+  const probationEnd = list.settings.probation_until_ms
   return (
     <section class="card" aria-label="Active policy">
       <header>
@@ -19,6 +21,7 @@ export function ActivePolicy({ list, source }: { list: PolicyList; source: Resou
           <h2 class="eyebrow">Active policy</h2>
           <p class="title">{nameOf(list, active)}</p>
         </div>
+        {probationEnd !== null && <Badge tone="info">On probation until {time(probationEnd)}</Badge>}
         <Staleness source={source} />
         {previous !== null && (
           <Action onClick={() => ask(<RollbackDialog list={list} previous={previous} />)}>

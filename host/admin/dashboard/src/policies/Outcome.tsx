@@ -2,6 +2,7 @@ import { count, plural } from "../lib/format"
 import { Blocked, RebalanceButton } from "../placement/Rebalance"
 import { Failure, Notice } from "../ui/status"
 import type { PreviewState } from "./preview"
+import { Verdict } from "./Verdict"
 import { Warnings } from "./Warnings"
 
 interface Props {
@@ -20,16 +21,17 @@ export function Outcome({ preview: { data, error, isCurrent }, isActive, onRefre
   if (error) return <Failure error={error} action={refresh} />
   if (!data || !isCurrent) return <Notice tone="info">Planning…</Notice>
 
-  const { moves, evaluated, streams } = data
+  const { moves, evaluated, streams, rehearsal } = data
   const moving = `${count(moves)} of ${plural(evaluated, "stream")}`
   return (
     <>
+      {rehearsal ? <Verdict rehearsal={rehearsal} /> : <Warnings texts={data.warnings} />}
       {moves > 0 ? (
         <Notice tone="info" action={isActive ? <RebalanceButton primary /> : refresh}>
           <strong>{moving} would move.</strong>{" "}
           {isActive
             ? "New streams already follow this policy. Rebalance to move the others."
-            : "Activate the policy, then rebalance."}
+            : "Open streams move in a rebalance, after the activation."}
         </Notice>
       ) : (
         <Notice tone={isActive ? "good" : "info"} action={refresh}>
@@ -46,7 +48,7 @@ export function Outcome({ preview: { data, error, isCurrent }, isActive, onRefre
       )}
       <Blocked streams={data.blocked} />
       {data.failures > 0 && <Notice tone="warning">The policy failed for {plural(data.failures, "stream")}.</Notice>}
-      <Warnings texts={[...data.warnings, ...data.problems]} />
+      <Warnings texts={data.problems} />
     </>
   )
 }

@@ -1,0 +1,29 @@
+import type { Rehearsal } from "../api/types"
+import { Notice } from "../ui/status"
+import { Message, Text } from "../ui/Text"
+import { Warnings } from "./Warnings"
+
+/** The result of a rehearsal, as `policy activate` prints it. */
+export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
+  const { passed, summary, regressions, causes, warnings, gaps } = rehearsal
+  return (
+    <>
+      <Notice tone={passed ? "good" : "error"}>
+        <strong>Rehearsal {passed ? "passed" : "failed"}:</strong> <Text>{summary}</Text>.
+        {regressions
+          .flatMap(({ examples }) => examples)
+          .map(({ input, reason }) => (
+            <span class="detail">
+              <Text>{`${input}: ${reason}`}</Text>
+            </span>
+          ))}
+        {causes.map((cause) => (
+          <p>
+            <Message>{`Likely cause: ${cause}.`}</Message>
+          </p>
+        ))}
+      </Notice>
+      <Warnings texts={[...warnings, ...gaps]} />
+    </>
+  )
+}

@@ -1,0 +1,179 @@
+//! Selects the streams of a rehearsal with a bounded number of lookups.
+
+use super::interleave;
+use headwater_metadata::{
+    Expiry, NodeId, Ownership, Position, Runs, Stream, StreamEpoch, StreamId, View, canonical_name,
+};
+use headwater_policy::PlacementRecord;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const BY_PREFIX: usize = 2000;
+const BY_ID: usize = 1000;
+const RECENT: usize = 1000;
+const CONFIGURED: usize = 1024;
+/// Most ids may belong to deleted streams.
+const ID_LOOKUPS: u64 = 100_000;
+const MADE_UP_SEGMENT: &str = "example";
+
+/// A stream to place.
+pub(super) struct Case {
+    pub stream: Arc<Stream>,
+    /// The node that requested its last placement, if that is known.
+    pub proposer: Option<NodeId>,
+    /// Whether no such stream is known to have existed.
+    pub is_made_up: bool,
+}
+
+/// At least one case, and each name once.
+pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -> Vec<Case> {
+    let existing = |stream: &Arc<Stream>| Case { stream: stream.clone(), proposer: None, is_made_up: false };
+    let under = |prefix: &str| {
+        let exact = view.stream_by_name(prefix).filter(|stream| !stream.deleted);
+        exact.or_else(|| next(view, prefix, prefix)).map(existing).unwrap_or_else(|| {
+            let name = [prefix, if prefix.ends_with('/') { MADE_UP_SEGMENT } else { "" }].concat();
+            Case {
+                stream: unplaced(view.next_stream_id(), &name, "application/json"),
+                proposer: None,
+                is_made_up: true,
+            }
+        })
+    };
+    let recent = |record: &PlacementRecord| {
+        let id = StreamId(record.id);
+        let stream =
+            view.stream(id).cloned().unwrap_or_else(|| unplaced(id, &record.stream, &record.content_type));
+        Case { stream, proposer: Some(NodeId(record.proposer)), is_made_up: false }
+    };
+    let mut cases = interleave([
+        placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect(),
+        paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)).collect(),
+        by_prefix(view, BY_PREFIX).into_iter().map(existing).collect(),
+        by_id(view).take(BY_ID).map(existing).collect(),
+    ]);
+    if cases.is_empty() {
+        cases.push(under("/"));
+    }
+    let mut names = BTreeSet::new();
+    cases.retain(|case| names.insert(case.stream.name.clone()));
+    cases
+}
+
+/// The words of a configuration that look like paths. A policy probably treats them specially, whatever its format.
+fn paths_in(config: &str) -> impl Iterator<Item = String> {
+    let lines = config.lines().filter_map(|line| line.split('#').next());
+    let words = lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=,".contains(c)));
+    let paths = words.filter(|word| word.starts_with('/') && !word.starts_with("//"));
+    paths.map(|path| canonical_name(&path.replace('*', MADE_UP_SEGMENT)).into_owned())
+}
+
+/// A uniform sample, which finds what is common anywhere in a name.
+fn by_id(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
+    let ids = view.next_stream_id().0;
+    // Steps of the golden ratio do not follow any cycle in which streams were created.
+    let id =
+        move |n: u64| ((u128::from(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) * u128::from(ids)) >> 64) as u64;
+    (0..ID_LOOKUPS.min(ids)).filter_map(move |n| view.stream(StreamId(id(n)))).filter(|it| !it.deleted)
+}
+
+/// One stream for each of `limit` branches of the names' radix tree. Siblings get equal shares whatever their sizes,
+/// so a single stream is found next to a million others.
+fn by_prefix(view: &View, limit: usize) -> Vec<&Arc<Stream>> {
+    let Some(first) = next(view, "", "") else { return Vec::new() };
+    // The keys are the inverse of the share, and the prefix.
+    let (mut found, mut queue) = (vec![first], BTreeMap::from([((1_usize, ""), first)]));
+    while found.len() < limit
+        && let Some(((divisor, prefix), first)) = queue.pop_first()
+    {
+        let branches = branches(view, prefix, first);
+        let divisor = divisor.saturating_mul(branches.len());
+        found.extend(branches.iter().map(|(_, stream)| *stream).filter(|stream| stream.id != first.id));
+        queue.extend(branches.into_iter().map(|(prefix, stream)| ((divisor, prefix), stream)));
+    }
+    found.truncate(limit);
+    found
+}
+
+/// The prefixes at which the names under `prefix` diverge, each with its first stream.
+fn branches<'a>(view: &'a View, prefix: &str, first: &'a Arc<Stream>) -> Vec<(&'a str, &'a Arc<Stream>)> {
+    let Some(second) = next(view, prefix, &first.name) else { return Vec::new() };
+    let beyond = |branch: &str| next(view, prefix, &format!("{branch}{}", char::MAX));
+    let ends: Vec<_> = first.name.char_indices().map(|(at, c)| at + c.len_utf8()).collect();
+    let common = ends.partition_point(|end| *end <= prefix.len() || beyond(&first.name[..*end]).is_none());
+    let branch = |stream: &'a Arc<Stream>| {
+        let (at, c) = stream.name.char_indices().nth(common)?;
+        Some((&stream.name[..at + c.len_utf8()], stream))
+    };
+    // The first name may be the common prefix itself.
+    let start = branch(first).or_else(|| branch(second));
+    std::iter::successors(start, |(last, _)| branch(beyond(last)?).filter(|(next, _)| next > last))
+        .take(BY_PREFIX)
+        .collect()
+}
+
+/// The first stream above `after`, if its name starts with `prefix`.
+fn next<'a>(view: &'a View, prefix: &str, after: &str) -> Option<&'a Arc<Stream>> {
+    // Given a prefix that is not canonical, the listing would visit all of its streams.
+    view.streams_by_name(Some(after), "").next().filter(|stream| stream.name.starts_with(prefix))
+}
+
+fn unplaced(id: StreamId, name: &str, content_type: &str) -> Arc<Stream> {
+    Arc::new(Stream {
+        id,
+        name: name.into(),
+        content_type: content_type.into(),
+        created_ms: 0,
+        expiry: Expiry::Never,
+        touched_ms: 0,
+        ownership: Ownership::Unplaced,
+        epoch: StreamEpoch(0),
+        transfer: None,
+        start: Position::default(),
+        end: Position::default(),
+        eof: false,
+        runs: Runs::default(),
+        checkpoint: None,
+        damaged: false,
+        offsets: id,
+        losses: Vec::new(),
+        fork: None,
+        forks: 0,
+        deleted: false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_metadata::testing::{session, three};
+
+    const RARE: [&str; 7] = ["/a", "/a/b", "/a/bc", "/logs/audit/x", "/logs/gpu-1", "/z/1", "/z/2"];
+
+    fn with_logs(logs: usize) -> View {
+        let mut cluster = three();
+        for name in (0..logs).map(|n| format!("/logs/{n}")).chain(RARE.map(str::to_owned)) {
+            cluster.create(session(1, 10), &name);
+        }
+        cluster.state.view()
+    }
+
+    #[test]
+    fn rare_prefixes_are_sampled_next_to_a_large_one() {
+        let view = with_logs(1000);
+        let names = |limit| BTreeSet::from_iter(by_prefix(&view, limit).into_iter().map(|it| &*it.name));
+        let few = names(30);
+        assert!(few.len() == 30 && RARE.iter().all(|name| few.contains(name)), "{few:?}");
+        assert_eq!(names(BY_PREFIX).len(), 1000 + RARE.len());
+    }
+
+    #[test]
+    fn names_are_made_up_only_where_there_is_no_stream() {
+        let made_up = |view: &View, config: &str| {
+            let cases = cases(view, config, &[]).into_iter().filter(|case| case.is_made_up);
+            cases.map(|case| case.stream.name.to_string()).collect::<Vec<_>>()
+        };
+        let config = "a = '/z/' # not /this\nb=\"/t/*/rooms/\"\nc = '10.0.0.0/8'";
+        assert_eq!(made_up(&with_logs(0), config), ["/t/example/rooms/example"]);
+        assert_eq!(made_up(&View::default(), ""), ["/example"]);
+    }
+}

@@ -1,0 +1,194 @@
+//! The inputs of recent decisions, which `explain` exports as scenarios. Bounded, in memory and not replicated.
+//!
+//! Where apply called the policy, the input is exact. A transfer is decided before it enters the log, so its input
+//! is rebuilt from the state in which it was applied.
+
+use crate::policies::Policies;
+use crate::scenario::export_decision;
+use headwater_metadata::decision::{Config, Context, Event, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::{
+    Candidate, Digest, Needs, NodeId, Ownership, State, Stream, StreamId, Subject, canonical_name,
+};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+
+const MAX_DECISIONS: usize = 1000;
+const MAX_BYTES: usize = 8 << 20;
+
+/// A decision as a scenario file.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ExportedDecision {
+    /// The file's contents.
+    pub scenario: String,
+    /// Whether it has the input that the policy received, and not a reconstruction.
+    pub is_exact: bool,
+}
+
+/// An owned [`PlaceRequest`].
+#[derive(Clone)]
+struct Call {
+    policy: Digest,
+    config: Config,
+    subject: Subject,
+    candidates: Vec<Candidate>,
+    previous: Option<NodeId>,
+    trigger: Trigger,
+    context: Option<Context>,
+    /// `None` if the input is rebuilt.
+    verdict: Option<Verdict>,
+}
+
+impl Call {
+    fn rebuild(state: &State, stream: &Stream, proposer: NodeId, event: &Event) -> Call {
+        let needs = state.asked_policy().map_or_else(Needs::default, |policy| policy.needs);
+        // A planner names the owner as the proposer.
+        let proposer = stream.transfer.map_or(proposer, |transfer| transfer.source);
+        let (mut subject, mut candidates) = (state.subject(needs, proposer, stream), state.choices());
+        if state.policy_settings().can_refuse {
+            subject.name = canonical_name(&stream.name).into();
+        }
+        let is_counted = matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_));
+        let owner = stream.ownership.last_node().filter(|_| is_counted);
+        if let Some(owner) = candidates.iter_mut().find(|it| Some(it.id) == owner) {
+            owner.assigned = owner.assigned.saturating_sub(1);
+        }
+        let trigger = match event.trigger {
+            Trigger::Manual | Trigger::Forced => Trigger::Rebalance,
+            other => other,
+        };
+        let (policy, config) = (event.policy, state.policy_settings().config.clone());
+        Call {
+            policy,
+            config,
+            subject,
+            candidates,
+            previous: event.from,
+            trigger,
+            context: None,
+            verdict: None,
+        }
+    }
+
+    /// A check that keeps a stream on its node leads to no event, so the last call can be unrelated.
+    fn led_to(&self, state: &State, stream: StreamId, event: &Event) -> bool {
+        (self.subject.id, self.policy, self.previous) == (stream, event.policy, event.from)
+            && self.config.digest() == state.policy_settings().config.digest()
+            && event.decision.node.is_none_or(|node| self.candidates.iter().any(|it| it.id == node))
+    }
+
+    /// An estimate of its memory. The configuration is shared.
+    fn size(&self) -> usize {
+        const NODE: usize = 128;
+        const TREE: usize = 512;
+        let node = |labels: &BTreeMap<String, String>| {
+            let text: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
+            NODE + TREE * labels.len().div_ceil(8) + text
+        };
+        let others = self.context.iter().flat_map(|it| &it.nodes).map(|it| &it.labels);
+        let labels = self.candidates.iter().map(|it| &it.labels).chain(others);
+        self.subject.name.len() + labels.chain([&self.subject.proposer_labels]).map(node).sum::<usize>()
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct DecisionLog(Mutex<Recent>);
+
+#[derive(Default)]
+struct Recent {
+    last_call: Option<Call>,
+    /// With their log indexes, oldest first.
+    decisions: VecDeque<(u64, Call)>,
+    bytes: usize,
+}
+
+impl DecisionLog {
+    /// Notes a policy call of apply.
+    pub(crate) fn called(&self, request: &PlaceRequest<'_>, verdict: &Verdict) {
+        self.0.lock().last_call = Some(Call {
+            policy: request.policy,
+            config: request.config.clone(),
+            subject: request.subject.clone(),
+            candidates: request.candidates.to_vec(),
+            previous: request.previous,
+            trigger: request.trigger,
+            context: request.context.cloned(),
+            verdict: Some(verdict.clone()),
+        });
+    }
+
+    /// Keeps the input of the stream's latest event.
+    pub(crate) fn decided(&self, state: &State, id: StreamId, proposer: NodeId) {
+        let Some((stream, event)) = state.stream(id).zip(state.history(id).last()) else { return };
+        let mut recent = self.0.lock();
+        let call = recent.last_call.take().filter(|call| call.led_to(state, id, event));
+        let call = call.unwrap_or_else(|| Call::rebuild(state, stream, proposer, event));
+        // As in the history, a client that retries after a refusal must not displace other decisions.
+        let is_replaced = |(index, call): &(u64, Call)| {
+            call.subject.id == id && state.history(id).iter().all(|event| event.index != *index)
+        };
+        if event.decision.node.is_none()
+            && let Some(position) = recent.decisions.iter().rposition(is_replaced)
+        {
+            recent.remove(position);
+        }
+        recent.push(event.index, call);
+    }
+}
+
+impl Recent {
+    fn push(&mut self, index: u64, call: Call) {
+        self.bytes += call.size();
+        self.decisions.push_back((index, call));
+        while self.decisions.len() > MAX_DECISIONS || self.bytes > MAX_BYTES {
+            self.remove(0);
+        }
+    }
+
+    fn remove(&mut self, position: usize) {
+        self.bytes -= self.decisions.remove(position).map_or(0, |(_, call)| call.size());
+    }
+}
+
+impl ExportedDecision {
+    /// The decision about `stream` at a log index, if this node still has its input.
+    pub fn find(policies: &Policies, stream: StreamId, index: u64) -> Option<ExportedDecision> {
+        let is_wanted = |(at, call): &&(u64, Call)| (*at, call.subject.id) == (index, stream);
+        let call = policies.decisions.0.lock().decisions.iter().rfind(is_wanted)?.1.clone();
+        let Call { policy, ref config, ref subject, ref candidates, previous, trigger, .. } = call;
+        let context = call.context.as_ref();
+        let request = PlaceRequest { policy, config, subject, candidates, previous, trigger, context };
+        let scenario = export_decision(&request, call.verdict.as_ref());
+        Some(ExportedDecision { scenario, is_exact: call.verdict.is_some() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_the_newest_decisions_within_limits() {
+        let call = |name: &str| Call {
+            policy: Digest::BUILTIN,
+            config: Config::default(),
+            subject: Subject {
+                id: StreamId(1),
+                name: name.into(),
+                content_type: "text/plain".into(),
+                proposer: NodeId(1),
+                proposer_labels: BTreeMap::new(),
+            },
+            candidates: Vec::new(),
+            previous: None,
+            trigger: Trigger::FirstUse,
+            context: None,
+            verdict: None,
+        };
+        let mut recent = Recent::default();
+        (0..1500).for_each(|index| recent.push(index, call("/a")));
+        assert_eq!((recent.decisions.len(), recent.decisions[0].0), (MAX_DECISIONS, 500));
+        (0..3).for_each(|index| recent.push(index, call(&"a".repeat(MAX_BYTES / 3))));
+        assert_eq!((recent.decisions.len(), recent.decisions[0].0), (2, 1));
+    }
+}
