@@ -10,9 +10,8 @@ use headwater_metadata::{Session, WalSeq};
 use std::time::Duration;
 
 /// Concurrent reads at first. The window doubles with each round trip, so a short WAL costs few requests.
-const INITIAL_WINDOW: u64 = 16;
+const MIN_WINDOW: u64 = 16;
 const MAX_WINDOW: u64 = 64;
-const MIN_WINDOW: u64 = 8;
 /// A read that takes this much longer than the quickest one has waited in the store's queue, as live appends then do.
 const MAX_QUEUE_DELAY: Duration = Duration::from_millis(150);
 /// The object size assumed before any has been read.
@@ -55,7 +54,7 @@ impl<'a> Scan<'a> {
             session,
             reads,
             requested: from.0,
-            window: INITIAL_WINDOW,
+            window: MIN_WINDOW,
             quickest: Duration::MAX,
             object_bytes: ASSUMED_BYTES,
         }
