@@ -25,6 +25,7 @@ use std::time::Duration;
 /// The usual `Retry-After` of a 503.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+pub(crate) const OWNER_UNREACHABLE: &str = "stream owner is unreachable; retry later";
 const STORE_FULL: &str =
     "the shared store is full (QuotaExceeded or no space left); delete or trim streams, or add space";
 const STORE_FAILED: &str =
@@ -42,7 +43,7 @@ pub(crate) fn hide_peer_error(error: &PeerError) -> &'static str {
     tracing::debug!(%error, "request failed because of a peer");
     match error {
         PeerError::Broken { .. } => "no response to forwarded request; it may have taken effect",
-        _ => "stream owner is unreachable; retry later",
+        _ => OWNER_UNREACHABLE,
     }
 }
 

@@ -4,7 +4,7 @@ use super::policy::Route;
 use super::{Router, forward, redirect};
 use crate::body::Body;
 use crate::counters::Gauge;
-use crate::error::{Problem, RETRY_AFTER};
+use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
 use crate::observation::Handling;
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
@@ -16,10 +16,13 @@ use headwater_metadata::{NodeId, StreamId, View};
 use headwater_node_protocol::headers;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
 use http::{HeaderMap, HeaderName, Response, header};
+use std::time::Duration;
 
 /// With the value `1`, the client resends `Authorization` when it follows a redirect. With `0`, it cannot
 /// follow one.
 const FOLLOW_REDIRECTS: HeaderName = HeaderName::from_static("headwater-follow-redirects");
+/// Nothing is forwarded to an owner that has been unreachable for this long.
+const MAX_OUTAGE: Duration = Duration::from_secs(1);
 
 impl Router<'_> {
     pub(super) async fn send(
@@ -96,6 +99,11 @@ impl Router<'_> {
     }
 
     async fn forward(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
+        // Connections to such a node are closed, which would leave the outcome of an append unknown.
+        let outage = view.session_of(owner).and_then(|session| self.shared.log.unreachable_for(session));
+        if outage.is_some_and(|lasted| lasted >= MAX_OUTAGE) {
+            return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER));
+        }
         // The owner applies the policy again. Version 14 has no policy that needs the address.
         let client = self.input.client().filter(|_| view.version() >= V15);
         let span = self.observation.span.as_deref();
