@@ -6,7 +6,8 @@ use headwater_harness::{eventually, run};
 #[test]
 fn quorum_loss_is_reported_in_the_log_and_by_the_cli() {
     run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+        // Without a fixed timeout, node 2 could be evicted before node 3 dies.
+        let cluster = headwater_harness::cluster!().arg("--evict-after", "5s").start().await?;
         let node = cluster.node(1);
         cluster.client().create(node.url("/a")).await?;
         for id in [2, 3] {
