@@ -98,10 +98,15 @@ fn store_outage_moves_no_stream() {
         }
         cluster.faults.clear();
         cluster.faults.one_in(1, Op::Put, "", Fault::Unavailable);
-        let deletes = cluster.faults.asked(Op::Delete);
+        // Nodes delete their own test writes. An open gate only counts those requests.
+        let (gate, nodes) = (Gate::default(), [1, 2, 3].map(|node| cluster.faults_of(node)));
+        gate.open();
+        nodes.iter().for_each(|node| node.one_in(1, Op::Delete, "probe/", Fault::Late(gate.clone())));
+        let collected = || nodes.iter().map(|node| node.asked(Op::Delete) - node.failed()).sum::<u64>();
+        let deletes = collected();
         let (refused, failing) = peak(&cluster, write(&cluster, &mut writers, seconds(20))).await;
         assert!(refused > 0, "appends must fail while puts do");
-        assert!(cluster.faults.asked(Op::Delete) - deletes < 10, "garbage collection ran during the outage");
+        assert!(collected() - deletes < 10, "garbage collection ran during the outage");
         cluster.faults.clear();
         let started_at = tokio::time::Instant::now();
         // Concurrently, like clients that waited for the same store.
