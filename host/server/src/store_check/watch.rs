@@ -7,12 +7,11 @@
 use super::position::{self, ArchiveEnd};
 use crate::Components;
 use headwater_metadata::version::V17;
-use headwater_metadata::{Command, WalFormat, WalSeq};
+use headwater_metadata::{Command, Session, WalFormat, WalSeq, WalServer};
 use headwater_node_archive::Archive;
 use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -25,29 +24,23 @@ pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
         biased;
         error = wal_loss(parts, streams) => error,
         error = archive_loss(parts) => error,
-        never = follow_server(parts, streams) => match never {},
     }
 }
 
-/// Keeps the metadata's record of the database server up to date, so that a successor notices a change.
-async fn follow_server(parts: &Components, streams: &Streams) -> Infallible {
-    while parts.stores.wal().is_database() {
-        if let Err(why) = record_server(parts, streams).await {
-            tracing::debug!(%why, "failed to record the server that holds the WAL");
-        }
-        parts.env.clock.sleep(WAL_INTERVAL).await;
+/// The database server that holds the WAL, if the metadata has another.
+async fn new_server(parts: &Components, session: Session) -> Option<WalServer> {
+    if !parts.stores.wal().is_database() || parts.metadata.view().version() < V17 {
+        return None;
     }
-    pending().await
+    let server = parts.stores.wal().wal_server().await;
+    let server =
+        server.inspect_err(|why| tracing::debug!(%why, "failed to identify the server that holds the WAL"));
+    server.ok()?.filter(|server| parts.metadata.view().wal_server(session).as_ref() != Some(server))
 }
 
-/// Records the current server once it has everything of the WAL that is not committed.
-async fn record_server(parts: &Components, streams: &Streams) -> anyhow::Result<()> {
+/// Records a server once it has everything of the WAL that is not committed, so that a successor notices a change.
+async fn record_server(parts: &Components, streams: &Streams, server: WalServer) -> anyhow::Result<()> {
     let (store, session) = (parts.stores.wal(), streams.session());
-    if parts.metadata.view().version() < V17 {
-        return Ok(());
-    }
-    let is_new = |server: &_| parts.metadata.view().wal_server(session).as_ref() != Some(server);
-    let Some(server) = store.wal_server().await?.filter(is_new) else { return Ok(()) };
     // Afterwards, every group that went to the former server is below `end`.
     streams.wal().prove().await?;
     let end = streams.wal().durable();
@@ -71,10 +64,14 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     }
     // A round that fails leaves its position for the next, so the last one before an outage is among them.
     let mut unchecked = BTreeSet::new();
-    let mut newest = streams.wal().durable();
+    let mut newest = WalSeq(0);
     'rounds: loop {
-        parts.env.clock.sleep(WAL_INTERVAL).await;
         unchecked.insert(std::mem::replace(&mut newest, streams.wal().durable()));
+        let server = new_server(parts, session).await;
+        // Recording a server writes a group, and the next commit would trim a lost one before it unnoticed.
+        if server.is_some() {
+            unchecked.extend([newest, streams.wal().durable()]);
+        }
         while let Some(end) = unchecked.first().copied() {
             match has_lost(parts, streams, end).await {
                 Ok(true) => break 'rounds,
@@ -85,6 +82,12 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
                 }
             };
         }
+        if let Some(server) = server.filter(|_| unchecked.is_empty())
+            && let Err(why) = record_server(parts, streams, server).await
+        {
+            tracing::debug!(%why, "failed to record the server that holds the WAL");
+        }
+        parts.env.clock.sleep(WAL_INTERVAL).await;
     }
     let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
     let Some((location, _)) = parts.stores.separate() else { return super::outdated(&evidence) };
