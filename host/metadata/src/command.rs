@@ -433,6 +433,15 @@ pub enum Command {
         /// Why the policy is rolled back. `None` keeps it.
         failure: Option<Arc<str>>,
     },
+    /// Sets or removes a quota.
+    SetQuota {
+        /// The canonical prefix, without a trailing slash.
+        prefix: String,
+        /// Applies to each segment below the prefix instead of the prefix as a whole.
+        each: bool,
+        /// The new quota.
+        quota: Option<crate::tenant::Quota>,
+    },
 }
 
 impl Command {
@@ -481,6 +490,9 @@ pub struct ForkOf {
 }
 
 /// Bytes that were copied to another object. `from` and `to` differ only in their location.
+///
+/// From cluster version 17, consecutive moves with the same `from` may instead name the parts of a run that can still
+/// be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     /// The stream that they belong to.
@@ -769,6 +781,9 @@ pub enum Rejection {
     /// The session already has a WAL in another store.
     #[error("session {0} cannot move its WAL to another store: restart the node")]
     WalInUse(Session),
+    /// A quota leaves no room for a new stream.
+    #[error(transparent)]
+    QuotaExceeded(crate::tenant::QuotaExceeded),
 }
 
 /// The state of a session.

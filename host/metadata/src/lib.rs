@@ -13,6 +13,7 @@
 //! - `subscription/`: subscription types, commands, indexes and path matching
 //! - `access.rs`: access tokens and the keys of signed URLs
 //! - `defaults.rs`: the TTL and retention of new streams, by prefix
+//! - `tenant.rs`: usage and quotas, by prefix
 //! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
@@ -49,6 +50,7 @@ mod salt;
 pub mod snapshot;
 mod state;
 mod subscription;
+pub mod tenant;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(test)]

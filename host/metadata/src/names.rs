@@ -8,6 +8,7 @@ use crate::digest::{EntryHash, Sums, hash};
 use crate::model::StreamId;
 use crate::packed::NameTree;
 use crate::state::State;
+use crate::tenant::Usage;
 use crate::version::V15;
 use imbl::OrdSet;
 use std::borrow::Cow;
@@ -17,23 +18,26 @@ use std::sync::Arc;
 /// The index of stream names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Names {
-    stored: NameTree,
+    pub(crate) stored: NameTree,
     /// The canonical form of each stored name that differs from it.
     aliases: OrdSet<(Arc<str>, StreamId)>,
+    long_name_bytes: u64,
 }
 
 impl Names {
-    pub(crate) fn insert(&mut self, name: &str, id: StreamId) {
+    pub(crate) fn insert(&mut self, name: &str, id: StreamId, usage: Usage) {
         let canonical = canonical_name(name);
         if *canonical != *name {
             self.aliases.insert((canonical.into(), id));
         }
-        self.stored.insert(name, id);
+        self.stored.insert(name, id, usage);
+        self.long_name_bytes += excess(name);
     }
 
     fn remove(&mut self, name: &str) {
         if let Some(id) = self.stored.remove(name) {
             self.aliases.remove(&(canonical_name(name).into(), id));
+            self.long_name_bytes -= excess(name);
         }
     }
 
@@ -66,6 +70,11 @@ impl Names {
     }
 }
 
+/// The bytes by which a name is longer than an ordinary one.
+fn excess(name: &str) -> u64 {
+    name.len().saturating_sub(256) as u64
+}
+
 /// A stream that has outlived one with an equivalent name.
 impl EntryHash<StreamId> for () {
     fn hash_entry(&self, stream: &StreamId) -> Sums {
@@ -76,6 +85,11 @@ impl EntryHash<StreamId> for () {
 impl State {
     pub(crate) fn normalizes_names(&self) -> bool {
         self.version >= V15
+    }
+
+    /// The bytes of all names beyond their first 256.
+    pub fn long_name_bytes(&self) -> u64 {
+        self.derived.names.long_name_bytes
     }
 
     /// The form in which this cluster version compares names and stores new ones.

@@ -21,6 +21,7 @@ use crate::removal::Removal;
 use crate::salt::OffsetSalt;
 use crate::state::State;
 use crate::subscription::model::{SigningKey, Subscription};
+use crate::tenant::Quotas;
 use crate::version::{self, V14, V15};
 use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
@@ -99,6 +100,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             health: state.health.map().clone().into_iter().collect(),
             lease_bounds: state.lease_bounds.map().clone().into_iter().collect(),
             doubts: state.doubts.map().clone().into_iter().collect(),
+            quotas: state.quotas.map().clone().into_iter().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -214,6 +216,7 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.health = image.added.health.into_iter().collect();
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
+    state.quotas = image.added.quotas.into_iter().collect();
     state
 }
 
@@ -287,6 +290,7 @@ extension! {
         27 => doubts: Vec<(StreamId, Doubt)>,
         28 => health: Vec<(NodeId, Health)>,
         29 => lease_bounds: Vec<(Session, LeaseBound)>,
+        30 => quotas: Vec<(String, Quotas)>,
     }
 }
 

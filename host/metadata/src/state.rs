@@ -22,6 +22,7 @@ use crate::removal::Removal;
 use crate::salt::OffsetSalt;
 use crate::subscription::follow::Following;
 use crate::subscription::model::{SigningKey, Subscription};
+use crate::tenant::{Quotas, Usage};
 use crate::version::V14;
 use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
@@ -66,6 +67,7 @@ pub struct State {
     pub(crate) retentions: Table<StreamId, Retention>,
     pub(crate) defaults: Table<String, Defaults>,
     pub(crate) default_ttls: Table<StreamId, DefaultTtl>,
+    pub(crate) quotas: Table<String, Quotas>,
     pub(crate) next_subscription: SubscriptionId,
     /// The log index at which a subscription was last created or linked to a stream.
     pub(crate) interests_index: u64,
@@ -181,6 +183,7 @@ impl State {
             retentions: Table::new(),
             defaults: Table::new(),
             default_ttls: Table::new(),
+            quotas: Table::new(),
             next_subscription: SubscriptionId(1),
             interests_index: 0,
             subscriptions: Table::new(),
@@ -225,6 +228,7 @@ impl State {
         sums.add(self.retentions.sums());
         sums.add(self.defaults.sums());
         sums.add(self.default_ttls.sums());
+        sums.add(self.quotas.sums());
         sums.add(self.subscriptions.sums());
         sums.add(self.signing_keys.sums());
         sums.add(self.pins.sums());
@@ -268,7 +272,7 @@ impl State {
         let id = stream.id;
         let derived = &mut self.derived;
         stream.content_type = derived.content_type(&stream.content_type);
-        derived.names.insert(&stream.name, id);
+        derived.names.insert(&stream.name, id, Usage::of(&stream));
         if let Some(fork) = stream.fork {
             derived.forks.insert((fork.source, id));
         }
@@ -283,9 +287,22 @@ impl State {
         self.streams.insert(stream);
     }
 
+    /// Changes a stream and updates the usage of its prefixes.
+    fn modify_stream<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
+        self.streams.modify(id, |stream| {
+            let old = Usage::of(stream);
+            let result = change(stream);
+            let new = Usage::of(stream);
+            if new != old {
+                self.derived.names.stored.insert(&stream.name, id, new);
+            }
+            result
+        })
+    }
+
     /// Changes a stream and updates derived data. `change` must not touch the runs or the checkpoint.
     pub(crate) fn change_stream(&mut self, id: StreamId, change: impl FnOnce(&mut Stream)) {
-        let changed = self.streams.modify(id, |stream| {
+        let changed = self.modify_stream(id, |stream| {
             let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, expires_at(it));
             let old = seen(stream);
             change(stream);
@@ -385,7 +402,7 @@ impl State {
             return;
         }
         // One change, because each hashes the stream twice.
-        let replaced = self.streams.modify(id, |stream| {
+        let replaced = self.modify_stream(id, |stream| {
             if let Some(run) = run {
                 stream.runs.push(run);
                 stream.end = run.end;
@@ -403,7 +420,7 @@ impl State {
 
     /// Replaces the runs in `range` with one run.
     pub(crate) fn replace_runs(&mut self, id: StreamId, range: Range<usize>, run: Run) {
-        let replaced = self.streams.modify(id, |stream| {
+        let replaced = self.modify_stream(id, |stream| {
             let old: Vec<Run> = stream.runs.iter().take(range.end).skip(range.start).copied().collect();
             stream.runs.replace(range, run);
             old
@@ -419,7 +436,7 @@ impl State {
 
     /// Removes the runs before the first retained position that are not otherwise needed.
     pub(crate) fn drop_runs(&mut self, id: StreamId, is_needed: impl Fn(&Run) -> bool) {
-        let dropped = self.streams.modify(id, |stream| {
+        let dropped = self.modify_stream(id, |stream| {
             let before = stream.runs.iter().take_while(|run| run.end <= stream.start).count();
             stream.runs.drop_first(before, is_needed)
         });
@@ -441,7 +458,7 @@ impl State {
 
     /// Sets the checkpoint of a stream.
     pub(crate) fn set_checkpoint(&mut self, id: StreamId, checkpoint: Option<Checkpoint>) {
-        let old = self.streams.modify(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
+        let old = self.modify_stream(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
         self.relink_checkpoint(old.flatten(), checkpoint);
     }
 

@@ -104,7 +104,7 @@ impl Command {
             UseWalStore(_) => V16,
             SetDefaults { .. } => V16,
             SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
-            ActivateOnProbation { .. } | EndProbation { .. } => V17,
+            ActivateOnProbation { .. } | EndProbation { .. } | SetQuota { .. } => V17,
         }
     }
 }

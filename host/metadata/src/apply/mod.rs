@@ -18,6 +18,7 @@ mod open_close;
 mod pins;
 mod place;
 mod policies;
+mod quotas;
 mod recover;
 mod removal;
 mod sessions;
@@ -246,6 +247,7 @@ impl Apply<'_> {
             Relocate { moved } => self.relocate(moved),
             Trim { stream, start } => self.trim(*stream, *start),
             SetDefaults { prefix, defaults } => self.set_defaults(prefix, *defaults),
+            SetQuota { prefix, each, quota } => self.set_quota(prefix, *each, *quota),
             SetRetention { stream, retention } => self.set_retention(*stream, *retention),
             Forget { objects } => self.forget(objects),
             AcceptLoss { stream, epoch, now_ms } => self.accept_loss(*stream, *epoch, *now_ms),

@@ -44,6 +44,7 @@ impl Apply<'_> {
                 return Err(Rejection::NotContiguous { start: run.start, end: begin });
             }
         }
+        self.state.admit_stream(&create.name).map_err(Rejection::QuotaExceeded)?;
         if let Some(fork) = create.fork {
             self.state.change_stream(fork.source, |source| source.forks += 1);
         }

@@ -1,23 +1,27 @@
-//! A persistent B+ tree from names to stream ids, without an allocation per name.
+//! A persistent B+ tree from names to stream ids, without an allocation per name. Each entry carries the usage
+//! below it, so the usage of any prefix is a sum along two paths.
 //!
 //! Empty nodes are removed, but sparse ones are not merged: a node's size follows its contents.
 
 use super::List;
 use crate::model::StreamId;
+use crate::tenant::Usage;
 use std::sync::Arc;
 
 /// A node splits above either limit, which bounds the cost of copying it.
 const MAX_KEYS: usize = if cfg!(test) { 4 } else { 64 };
 const MAX_KEY_BYTES: usize = 4 << 10;
+/// With fewer keys in each node, the branches would hold a second copy of most long names.
+const MIN_SPLIT_KEYS: usize = if cfg!(test) { 4 } else { 16 };
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameTree(Arc<Node>);
 
 #[derive(Clone, Debug)]
 enum Node {
-    Leaf(List<StreamId>),
+    Leaf(List<(StreamId, Usage)>),
     /// Each key is a lower bound of its child. The first key is unused.
-    Branch(List<Arc<Node>>),
+    Branch(List<(Arc<Node>, Usage)>),
 }
 
 impl Default for Node {
@@ -31,29 +35,37 @@ impl NameTree {
         let (mut node, key) = (&*self.0, name.as_bytes());
         loop {
             match node {
-                Node::Branch(children) => node = &children.values[children.child(key)],
-                Node::Leaf(ids) => return ids.search(0, key).ok().map(|index| ids.values[index]),
+                Node::Branch(children) => node = &children.values[children.child(key)].0,
+                Node::Leaf(ids) => return ids.search(0, key).ok().map(|index| ids.values[index].0),
             }
         }
     }
 
-    pub(crate) fn insert(&mut self, name: &str, id: StreamId) {
-        if let Some(right) = Arc::make_mut(&mut self.0).insert(name.as_bytes(), id) {
+    /// The usage of the name `prefix` and of the names below it.
+    pub(crate) fn usage(&self, prefix: &str) -> Usage {
+        // `0` follows `/`.
+        let [next, below, end] = [b'\0', b'/', b'0'].map(|byte| [prefix.as_bytes(), &[byte]].concat());
+        self.0.usage_between(prefix.as_bytes(), &next).plus(self.0.usage_between(&below, &end))
+    }
+
+    /// Adds a name, or replaces its values.
+    pub(crate) fn insert(&mut self, name: &str, id: StreamId, usage: Usage) {
+        if let (_, Some(right)) = Arc::make_mut(&mut self.0).insert(name.as_bytes(), id, usage) {
             let mut children = List::default();
-            children.insert(0, &[], self.0.clone());
-            children.insert(1, right.first_key(), right.clone());
+            children.insert(0, &[], (self.0.clone(), self.0.total()));
+            children.insert(1, right.first_key(), (right.clone(), right.total()));
             self.0 = Arc::new(Node::Branch(children));
         }
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<StreamId> {
-        let id = Arc::make_mut(&mut self.0).remove(name.as_bytes());
+        let removed = Arc::make_mut(&mut self.0).remove(name.as_bytes());
         while let Node::Branch(children) = &*self.0
-            && let [only] = &children.values[..]
+            && let [(only, _)] = &children.values[..]
         {
             self.0 = only.clone();
         }
-        id
+        removed.map(|(id, _)| id)
     }
 
     /// The names that are at least `first`, in order.
@@ -68,11 +80,10 @@ impl NameTree {
                 Node::Branch(children) => {
                     let index = children.child(first.as_bytes());
                     path.push((node, index + 1));
-                    node = &children.values[index];
+                    node = &children.values[index].0;
                 }
                 Node::Leaf(ids) => {
-                    let (Ok(index) | Err(index)) = ids.search(0, first.as_bytes());
-                    path.push((node, index));
+                    path.push((node, ids.lower_bound(first.as_bytes())));
                     break;
                 }
             }
@@ -83,8 +94,8 @@ impl NameTree {
                 if index < node.len() {
                     path.push((node, index + 1));
                     match node {
-                        Node::Branch(children) => path.push((&*children.values[index], 0)),
-                        Node::Leaf(ids) => return Some((ids.bytes(index), ids.values[index])),
+                        Node::Branch(children) => path.push((&*children.values[index].0, 0)),
+                        Node::Leaf(ids) => return Some((ids.bytes(index), ids.values[index].0)),
                     }
                 }
             }
@@ -94,7 +105,7 @@ impl NameTree {
 
 impl PartialEq for NameTree {
     fn eq(&self, other: &NameTree) -> bool {
-        self.iter_from("").eq(other.iter_from(""))
+        self.iter_from("").eq(other.iter_from("")) && self.0.total() == other.0.total()
     }
 }
 
@@ -113,39 +124,71 @@ impl Node {
         }
     }
 
-    /// Returns the upper half if the node was split.
-    fn insert(&mut self, key: &[u8], id: StreamId) -> Option<Arc<Node>> {
-        let right = match self {
-            Node::Leaf(ids) => {
-                match ids.search(0, key) {
-                    Ok(index) => ids.values[index] = id,
-                    Err(index) => ids.insert(index, key, id),
-                }
-                Node::Leaf(ids.split_if_full()?)
-            }
-            Node::Branch(children) => {
-                let index = children.child(key);
-                let right = Arc::make_mut(&mut children.values[index]).insert(key, id)?;
-                children.insert(index + 1, right.first_key(), right.clone());
-                Node::Branch(children.split_if_full()?)
-            }
-        };
-        Some(Arc::new(right))
+    fn total(&self) -> Usage {
+        match self {
+            Node::Leaf(ids) => sum(&ids.values),
+            Node::Branch(children) => sum(&children.values),
+        }
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<StreamId> {
+    /// The usage of the keys in `from..to`.
+    fn usage_between(&self, from: &[u8], to: &[u8]) -> Usage {
+        match self {
+            Node::Leaf(ids) => sum(&ids.values[ids.lower_bound(from)..ids.lower_bound(to)]),
+            Node::Branch(children) => match &children.values[children.child(from)..=children.child(to)] {
+                [(only, _)] => only.usage_between(from, to),
+                [(first, _), between @ .., (last, _)] => {
+                    first.usage_between(from, to).plus(sum(between)).plus(last.usage_between(from, to))
+                }
+                [] => Usage::default(),
+            },
+        }
+    }
+
+    /// Returns the key's previous usage, and the upper half if the node was split.
+    fn insert(&mut self, key: &[u8], id: StreamId, usage: Usage) -> (Usage, Option<Arc<Node>>) {
+        let (old, right) = match self {
+            Node::Leaf(ids) => match ids.search(0, key) {
+                Ok(index) => (std::mem::replace(&mut ids.values[index], (id, usage)).1, None),
+                Err(index) => {
+                    ids.insert(index, key, (id, usage));
+                    (Usage::default(), ids.split_if_full().map(Node::Leaf))
+                }
+            },
+            Node::Branch(children) => {
+                let index = children.child(key);
+                let (child, total) = &mut children.values[index];
+                let (old, right) = Arc::make_mut(child).insert(key, id, usage);
+                *total = total.minus(old).plus(usage);
+                let Some(right) = right else { return (old, None) };
+                let moved = right.total();
+                *total = total.minus(moved);
+                children.insert(index + 1, right.first_key(), (right.clone(), moved));
+                (old, children.split_if_full().map(Node::Branch))
+            }
+        };
+        (old, right.map(Arc::new))
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<(StreamId, Usage)> {
         match self {
             Node::Leaf(ids) => ids.search(0, key).ok().map(|index| ids.remove(index)),
             Node::Branch(children) => {
                 let index = children.child(key);
-                let id = Arc::make_mut(&mut children.values[index]).remove(key);
-                if children.values[index].len() == 0 {
+                let (child, total) = &mut children.values[index];
+                let (id, usage) = Arc::make_mut(child).remove(key)?;
+                *total = total.minus(usage);
+                if child.len() == 0 {
                     children.remove(index);
                 }
-                id
+                Some((id, usage))
             }
         }
     }
+}
+
+fn sum<V>(entries: &[(V, Usage)]) -> Usage {
+    entries.iter().fold(Usage::default(), |total, (_, usage)| total.plus(*usage))
 }
 
 impl<V: Clone> List<V> {
@@ -163,14 +206,18 @@ impl<V: Clone> List<V> {
         Err(low)
     }
 
+    /// The index of the first key that is at least `key`.
+    fn lower_bound(&self, key: &[u8]) -> usize {
+        self.search(0, key).unwrap_or_else(|next| next)
+    }
+
     /// The index of the child that covers `key`.
     fn child(&self, key: &[u8]) -> usize {
         self.search(1, key).unwrap_or_else(|next| next - 1)
     }
 
     fn split_if_full(&mut self) -> Option<List<V>> {
-        // Both halves need two keys, or long names would make the tree degenerate.
-        if self.len() < 4 || (self.len() <= MAX_KEYS && self.bytes.len() <= MAX_KEY_BYTES) {
+        if self.len() < MIN_SPLIT_KEYS || (self.len() <= MAX_KEYS && self.bytes.len() <= MAX_KEY_BYTES) {
             return None;
         }
         let middle = self.len() / 2;
@@ -195,7 +242,7 @@ mod tests {
     proptest! {
         #[test]
         fn every_version_matches_a_plain_map(
-            steps in proptest::collection::vec(("[abü]{0,4}", any::<bool>()), 0..250),
+            steps in proptest::collection::vec(("[a/.0ü]{0,4}", any::<bool>()), 0..250),
             stretch in prop_oneof![Just(1), Just(700)],
         ) {
             let (mut tree, mut model, mut versions) = (NameTree::default(), BTreeMap::new(), Vec::new());
@@ -204,7 +251,7 @@ mod tests {
                 let name = name.repeat(stretch);
                 prop_assert_eq!(tree.get(&name), model.get(&name).copied());
                 if insert {
-                    tree.insert(&name, StreamId(id));
+                    tree.insert(&name, StreamId(id), Usage { streams: 1, bytes: id });
                     model.insert(name.clone(), StreamId(id));
                 } else {
                     prop_assert_eq!(tree.remove(&name), model.remove(&name));
@@ -217,6 +264,12 @@ mod tests {
             for (tree, model, first) in versions {
                 let expected = model.range(first.clone()..).map(|(name, id)| (name.as_bytes(), *id));
                 prop_assert!(tree.iter_from(&first).eq(expected));
+                for prefix in ["", "a", "/", &first] {
+                    let covers = |name: &str| name == prefix || name.starts_with(&format!("{prefix}/"));
+                    let covered = model.iter().filter(|(name, _)| covers(name));
+                    let usages = covered.map(|(_, id)| Usage { streams: 1, bytes: id.0 });
+                    prop_assert_eq!(tree.usage(prefix), usages.fold(Usage::default(), Usage::plus));
+                }
             }
         }
     }

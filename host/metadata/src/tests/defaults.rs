@@ -5,13 +5,6 @@ use crate::defaults::MAX_DEFAULTS;
 
 const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };
 
-fn at_version(version: u32) -> Cluster {
-    let mut cluster = Cluster::default();
-    applied(cluster.entry(&Entry::Upgrade(version)).remove(0));
-    applied(cluster.register(registration(1, 100)));
-    cluster
-}
-
 fn set(prefix: &str, ttl: Option<u64>) -> Command {
     let retention = Retention { age: ttl, bytes: None };
     Command::SetDefaults { prefix: prefix.into(), defaults: Some(Defaults { ttl, retention }) }
@@ -23,13 +16,13 @@ fn remove(prefix: &str) -> Command {
 
 #[test]
 fn defaults_need_version_16() {
-    let outcome = at_version(version::V15).propose(ONE, set("/", Some(1)));
+    let outcome = Cluster::at_version(version::V15).propose(ONE, set("/", Some(1)));
     assert_eq!(rejected(outcome), Rejection::NeedsVersion(version::V16));
 }
 
 #[test]
 fn the_longest_prefix_of_whole_segments_wins() {
-    let mut cluster = at_version(version::V16);
+    let mut cluster = Cluster::at_version(version::V16);
     for (prefix, ttl) in [("/", Some(1)), ("/a", Some(2)), ("/a/b/", Some(3)), ("/a/keep/", None)] {
         applied(cluster.propose(ONE, set(prefix, ttl)));
     }
@@ -51,7 +44,7 @@ fn the_longest_prefix_of_whole_segments_wins() {
 
 #[test]
 fn the_request_wins() {
-    let mut cluster = at_version(version::V16);
+    let mut cluster = Cluster::at_version(version::V16);
     applied(cluster.propose(ONE, set("/", Some(5))));
     let dated = cluster.create_as(ONE, CreateStream { expiry: Expiry::At(9), ..create("/dated") });
     assert_eq!((cluster.stream(dated).expiry, cluster.state.retention(dated).age), (Expiry::At(9), Some(5)));
@@ -62,7 +55,7 @@ fn the_request_wins() {
 
 #[test]
 fn a_repeated_create_matches_however_the_defaults_change() {
-    let mut cluster = at_version(version::V16);
+    let mut cluster = Cluster::at_version(version::V16);
     let earlier = cluster.create(ONE, "/earlier");
     applied(cluster.propose(ONE, set("/", Some(5))));
     let defaulted = cluster.create(ONE, "/defaulted");
@@ -83,7 +76,7 @@ fn a_repeated_create_matches_however_the_defaults_change() {
 
 #[test]
 fn a_full_table_can_be_changed_but_not_extended() {
-    let mut cluster = at_version(version::V16);
+    let mut cluster = Cluster::at_version(version::V16);
     for number in 0..MAX_DEFAULTS {
         cluster.state.defaults.insert(format!("/{number}/"), Defaults::default());
     }

@@ -31,6 +31,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.retentions.recomputed());
     sums.add(state.defaults.recomputed());
     sums.add(state.default_ttls.recomputed());
+    sums.add(state.quotas.recomputed());
     sums.add(state.subscriptions.recomputed());
     sums.add(state.signing_keys.recomputed());
     sums.add(state.pins.recomputed());
@@ -51,6 +52,10 @@ pub(crate) fn check(state: &State) {
     assert_eq!(again.index, state.index);
 
     state.streams.scan().for_each(|stream| check_stream(state, &stream));
+    for stream in state.streams.scan().filter(|stream| stream.name.starts_with('/')) {
+        assert_eq!(state.usage(&stream.name), again.usage(&stream.name), "usage equals a recount");
+    }
+    assert_eq!(state.usage("").streams, state.derived.totals.total());
     for (session, _) in state.live.map() {
         assert_eq!(state.session_of(session.node), Some(*session), "only registered sessions have progress");
     }

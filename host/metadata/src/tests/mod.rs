@@ -20,6 +20,7 @@ mod numbering;
 mod ownership;
 mod policies;
 mod properties;
+mod quotas;
 mod ranges;
 mod recovery;
 mod removal;
@@ -182,6 +183,14 @@ pub(crate) fn rejected(outcome: Outcome) -> Rejection {
 }
 
 impl Cluster {
+    /// Node 1 at this cluster version.
+    pub(crate) fn at_version(version: u32) -> Cluster {
+        let mut cluster = Cluster::default();
+        applied(cluster.entry(&Entry::Upgrade(version)).remove(0));
+        applied(cluster.register(registration(1, 100)));
+        cluster
+    }
+
     /// Nodes 1 to `nodes`, each registered at epoch 100 with one slot.
     pub(crate) fn of(nodes: u64) -> Cluster {
         let mut cluster = Cluster::default();

@@ -1,0 +1,235 @@
+//! Usage and quotas by prefix. See `docs/design/quotas.md`.
+//!
+//! A prefix is a canonical path without a trailing slash, so the root is empty. `/a` covers `/a` and `/a/b`, but
+//! not `/ab`.
+
+use crate::digest::{EntryHash, Sums, hash};
+use crate::model::{Digest, Position, Stream};
+use crate::state::State;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Maximum number of prefixes on which a quota is set.
+pub(crate) const MAX_QUOTAS: usize = 100_000;
+
+/// What the streams of a prefix hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Streams that are not deleted.
+    pub streams: u64,
+    /// The sum of their [`Stream::retained_bytes`], including that of deleted streams.
+    pub bytes: u64,
+}
+
+/// The limits of a prefix. `None` is unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Quota {
+    /// Streams.
+    pub streams: Option<u64>,
+    /// Retained bytes.
+    pub bytes: Option<u64>,
+    /// Live readers on each node.
+    pub live_readers: Option<u64>,
+}
+
+/// The quotas that are set on one prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Quotas {
+    pub(crate) own: Option<Quota>,
+    /// For each segment below the prefix that has none of its own.
+    pub(crate) each: Option<Quota>,
+}
+
+/// What a quota limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Resource {
+    /// Streams.
+    Streams,
+    /// Retained bytes.
+    Bytes,
+    /// Live readers on one node.
+    LiveReaders,
+}
+
+/// A quota that has been reached.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub struct QuotaExceeded {
+    /// The prefix, with a trailing slash.
+    pub prefix: String,
+    /// What is limited.
+    pub resource: Resource,
+    /// The limit.
+    pub limit: u64,
+    /// The current use.
+    pub usage: u64,
+}
+
+impl Usage {
+    pub(crate) fn of(stream: &Stream) -> Usage {
+        Usage { streams: (!stream.deleted).into(), bytes: stream.retained_bytes() }
+    }
+
+    // Wrapping keeps the sums reversible, whatever sizes a corrupt snapshot holds.
+    pub(crate) fn plus(self, other: Usage) -> Usage {
+        Usage {
+            streams: self.streams.wrapping_add(other.streams),
+            bytes: self.bytes.wrapping_add(other.bytes),
+        }
+    }
+
+    pub(crate) fn minus(self, other: Usage) -> Usage {
+        Usage {
+            streams: self.streams.wrapping_sub(other.streams),
+            bytes: self.bytes.wrapping_sub(other.bytes),
+        }
+    }
+}
+
+impl Quota {
+    /// A quota with these limits.
+    pub fn new(streams: Option<u64>, bytes: Option<u64>, live_readers: Option<u64>) -> Quota {
+        Quota { streams, bytes, live_readers }
+    }
+}
+
+impl Resource {
+    /// Its name in JSON and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Resource::Streams => "streams",
+            Resource::Bytes => "bytes",
+            Resource::LiveReaders => "live_readers",
+        }
+    }
+
+    /// Fails if `usage` leaves no room below `limit`.
+    pub fn check(self, prefix: &str, limit: Option<u64>, usage: u64) -> Result<(), QuotaExceeded> {
+        match limit.filter(|limit| usage >= *limit) {
+            Some(limit) => Err(QuotaExceeded { prefix: format!("{prefix}/"), resource: self, limit, usage }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for QuotaExceeded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let QuotaExceeded { prefix, resource, limit, usage } = self;
+        let (unit, remedy) = match resource {
+            Resource::Streams => ("streams", "delete streams"),
+            Resource::Bytes => ("bytes", "delete or trim streams"),
+            Resource::LiveReaders => ("live readers on this node", "close other readers"),
+        };
+        write!(
+            f,
+            "quota exceeded: {prefix} uses {usage} of {limit} {unit}; {remedy}, or have the quota raised"
+        )
+    }
+}
+
+impl EntryHash<String> for Quotas {
+    fn hash_entry(&self, prefix: &String) -> Sums {
+        Sums::fencing(hash("quotas", &(prefix, self)))
+    }
+}
+
+impl Stream {
+    /// The committed bytes that are stored for this stream. Data that a fork inherits counts for its source, also
+    /// after the source has trimmed or deleted it.
+    pub fn retained_bytes(&self) -> u64 {
+        let first = self.fork.map_or(Position(0), |fork| fork.at).max(self.start);
+        let for_forks = self.runs.iter().take_while(|run| self.forks > 0 && run.start < first);
+        let for_forks = for_forks.map(|run| run.end.min(first).0.saturating_sub(run.start.0));
+        for_forks.fold(self.end.0.saturating_sub(first.0), u64::saturating_add)
+    }
+}
+
+impl State {
+    /// The usage of a prefix. Takes logarithmic time.
+    pub fn usage(&self, prefix: &str) -> Usage {
+        self.derived.names.stored.usage(prefix)
+    }
+
+    /// The segments directly below a prefix that have streams, each with the first name in it. Starts at the
+    /// segment whose first name is at least `from`.
+    pub fn segments<'a>(
+        &'a self,
+        prefix: &str,
+        from: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        let (names, parent) = (&self.derived.names.stored, format!("{prefix}/"));
+        let mut rest = names.iter_from(from.max(&parent));
+        std::iter::from_fn(move || {
+            loop {
+                let name = str::from_utf8(rest.next()?.0).ok()?;
+                let Some(length) = name.strip_prefix(&parent)?.find('/') else { return Some((name, name)) };
+                let segment = &name[..parent.len() + length];
+                // `0` follows `/`.
+                rest = names.iter_from(&format!("{segment}0"));
+                // A stream with the segment's own name has reported it already.
+                if names.get(segment).is_none() {
+                    return Some((segment, name));
+                }
+            }
+        })
+    }
+
+    /// The quotas as they were set, by prefix. The flag marks those that apply to each segment below it.
+    pub fn quotas(&self) -> impl Iterator<Item = (&str, bool, Quota)> {
+        self.quotas.map().iter().flat_map(|(prefix, quotas)| {
+            let both = [(false, quotas.own), (true, quotas.each)];
+            both.into_iter().filter_map(|(each, quota)| Some((prefix.as_str(), each, quota?)))
+        })
+    }
+
+    /// A value that changes whenever a quota does.
+    pub fn quotas_version(&self) -> Digest {
+        self.quotas.sums().digests().fencing
+    }
+
+    /// The quota of exactly this prefix: its own, or else the one for each segment below its parent.
+    pub fn quota(&self, prefix: &str) -> Option<Quota> {
+        let table = self.quotas.map();
+        let own = table.get(prefix).and_then(|quotas| quotas.own);
+        own.or_else(|| table.get(prefix.rsplit_once('/')?.0)?.each)
+    }
+
+    /// The prefixes with a quota that cover a canonical name, shortest first. All of them apply.
+    pub fn quotas_for<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, Quota)> {
+        let (table, mut each) = (self.quotas.map(), None);
+        let prefixes = name.match_indices('/').map(|(at, _)| &name[..at]).chain([name]);
+        prefixes.take_while(|_| !table.is_empty()).filter_map(move |prefix| {
+            let quotas = table.get(prefix).copied().unwrap_or_default();
+            let inherited = std::mem::replace(&mut each, quotas.each);
+            Some((prefix, quotas.own.or(inherited)?))
+        })
+    }
+
+    /// Every prefix that has a quota of its own, and every segment with streams that has one from its parent.
+    pub fn limited_prefixes(&self) -> impl Iterator<Item = (&str, Quota)> {
+        self.quotas.map().iter().flat_map(move |(prefix, quotas)| {
+            let below = quotas.each.into_iter().flat_map(move |each| {
+                let has_own =
+                    |segment: &str| self.quotas.map().get(segment).is_some_and(|it| it.own.is_some());
+                let segments = self.segments(prefix, "").map(|(segment, _)| segment);
+                segments.filter(move |segment| !has_own(segment)).map(move |segment| (segment, each))
+            });
+            quotas.own.map(|own| (prefix.as_str(), own)).into_iter().chain(below)
+        })
+    }
+
+    /// Fails if a quota leaves no room for a new stream with this name.
+    pub fn admit_stream(&self, name: &str) -> Result<(), QuotaExceeded> {
+        if self.quotas.map().is_empty() {
+            return Ok(());
+        }
+        self.quotas_for(&self.name_key(name)).try_for_each(|(prefix, quota)| {
+            let usage = self.usage(prefix);
+            Resource::Streams.check(prefix, quota.streams, usage.streams)?;
+            Resource::Bytes.check(prefix, quota.bytes, usage.bytes)
+        })
+    }
+}
