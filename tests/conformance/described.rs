@@ -373,6 +373,10 @@ fn client_responses_are_documented_and_allow_cors() {
         owner.command(&["defaults", "set", "/kept/", "--retain-age", "1d", "--retain-bytes", "1MiB"]).await?;
         coverage.request(owner, 201, "PUT", "/kept/a", &[BYTES], "").await?;
         coverage.request(owner, 200, "HEAD", "/kept/a", &[], "").await?;
+        owner.command(&["quota", "set", "/full/", "--streams", "1", "--live-readers", "0"]).await?;
+        coverage.request(owner, 201, "PUT", "/full/a", &[BYTES], "").await?;
+        coverage.request(owner, 403, "PUT", "/full/b", &[BYTES], "").await?;
+        coverage.request(owner, 429, "GET", "/full/a?offset=now&live=long-poll", &[], "").await?;
         cover_subscriptions(&mut coverage, redirects).await?;
         cover_bodies(&mut coverage, owner, stream).await?;
         cover_forwarding(&mut coverage, forwards).await?;
@@ -409,6 +413,7 @@ fn client_responses_are_documented_and_allow_cors() {
             "{subscription} 429",
             "{subscription}/streams 429",
             "__ds/streams",
+            "__ds/usage",
             "__ds/signed-urls",
             // For an offset of lost data.
             "__ds/trim 410 headwater-earliest-offset",
@@ -557,7 +562,11 @@ fn admin_responses_match_the_document() {
         cover_streams(&mut coverage, &cluster).await?;
         cover_policies(&mut coverage, node).await?;
         cover_defaults(&mut coverage, node).await?;
+        cover_quotas(&mut coverage, node).await?;
         cover_pins(&mut coverage, node).await?;
+        let purge = coverage.call(node, 200, "POST", "/admin/purge", json!({})).await?;
+        coverage.call(node, 200, "POST", "/admin/purge", json!({ "index": purge["index"] })).await?;
+        coverage.call(node, 400, "POST", "/admin/purge", json!({ "index": u32::MAX })).await?;
         cover_tokens(&mut coverage, node).await?;
         cover_nodes(&mut coverage, &cluster).await?;
         let huge = Bytes::from(vec![b' '; 9 << 20]);
@@ -643,6 +652,11 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
     coverage.call(cluster.node(1), 409, "DELETE", &filled("/admin/tokens/{token}"), Value::Null).await?;
     coverage.call(cluster.node(1), 409, "POST", "/admin/defaults", json!({ "prefix": "/" })).await?;
     coverage.call(cluster.node(1), 409, "DELETE", "/admin/defaults?prefix=/", Value::Null).await?;
+    coverage
+        .call(cluster.node(1), 409, "POST", "/admin/quotas", json!({ "prefix": "/", "bytes": 1 }))
+        .await?;
+    coverage.call(cluster.node(1), 409, "DELETE", "/admin/quotas?prefix=/", Value::Null).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/purge", json!({})).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
         ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
@@ -770,6 +784,23 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     }
     coverage.call(node, 200, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
     coverage.call(node, 404, "DELETE", "/admin/policies/highest-id", Value::Null).await?;
+    Ok(())
+}
+
+async fn cover_quotas(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    for (status, request) in [
+        (400, json!({ "prefix": "/a/" })),
+        (400, json!({ "prefix": "/a/*", "streams": 1 })),
+        (200, json!({ "prefix": "/", "each": true, "streams": 1000 })),
+    ] {
+        coverage.call(node, status, "POST", "/admin/quotas", request).await?;
+    }
+    for (status, path) in [(200, "/admin/quotas"), (200, "/admin/usage"), (400, "/admin/usage?prefix=a")] {
+        coverage.call(node, status, "GET", path, Value::Null).await?;
+    }
+    for (status, query) in [(400, ""), (404, "?prefix=/"), (200, "?prefix=/&each=true")] {
+        coverage.call(node, status, "DELETE", &format!("/admin/quotas{query}"), Value::Null).await?;
+    }
     Ok(())
 }
 

@@ -4,8 +4,9 @@ use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
     activation, balance, cluster, defaults, events, explain, health, metrics, nodes, pins, placements,
-    policies, policy_failures, preview, problems, rebalance, rehearsal, removal, retention, role, shadow,
-    shipped, simulation, streams, subscriptions, tail, tokens, top, traffic, transfers, upgrade,
+    policies, policy_failures, preview, problems, purge, rebalance, rehearsal, removal, retention, role,
+    shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens, top, traffic, transfers,
+    upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -37,6 +38,8 @@ pub fn table() -> RouteTable {
             routes!(streams::list),
             routes!(tail::read),
             routes!(defaults::list, defaults::set, defaults::remove),
+            routes!(tenants::usage),
+            routes!(tenants::list, tenants::set, tenants::remove),
             routes!(subscriptions::list),
             routes!(transfers::start, transfers::cancel),
             routes!(rebalance::progress, rebalance::start),
@@ -56,6 +59,7 @@ pub fn table() -> RouteTable {
             routes!(shipped::list),
             routes!(shipped::push),
             routes!(placements::list),
+            routes!(purge::run),
             routes!(pins::acquire),
             routes!(pins::renew, pins::release),
             routes!(tokens::list, tokens::create),

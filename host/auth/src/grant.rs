@@ -8,9 +8,11 @@ use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Whom a credential stands for. Rate limits apply per holder.
+/// Whom a credential stands for. Rate limits and shares of live readers apply per holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Holder {
+#[non_exhaustive]
+pub enum Holder {
+    /// A stored token.
     Token(TokenId),
     /// A hash of a JWT's subject.
     Subject(u64),
@@ -31,6 +33,16 @@ impl Grant {
     /// What it permits.
     pub fn scope(&self) -> &Scope {
         &self.scope
+    }
+
+    /// Whom it stands for.
+    pub fn holder(&self) -> Holder {
+        self.holder
+    }
+
+    /// The time in which its byte rate pays for `bytes`, if it has one.
+    pub fn time_for(&self, bytes: u64) -> Option<Duration> {
+        self.limiter.as_ref()?.time_for(bytes)
     }
 
     /// The time until it expires.

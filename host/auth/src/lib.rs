@@ -23,7 +23,7 @@ pub mod signature;
 pub mod token;
 
 pub use authenticator::{Authenticator, Loaded, Options};
-pub use grant::{Denial, Grant};
+pub use grant::{Denial, Grant, Holder};
 pub use jwks::JwksSource;
 pub use jwt::JwtOptions;
 pub use scope::{Permission, Prefix, Scope};

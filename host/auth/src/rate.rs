@@ -48,6 +48,10 @@ impl Limiter {
         paid.bytes = paid.bytes.max(now).saturating_add(cost(bytes as u64, rate));
         paid.bytes.saturating_sub(now + BURST)
     }
+
+    pub fn time_for(&self, bytes: u64) -> Option<Duration> {
+        self.limits.bytes.map(|rate| cost(bytes, rate))
+    }
 }
 
 fn cost(units: u64, rate: NonZeroU64) -> Duration {

@@ -10,6 +10,7 @@ macro_rules! note {
 }
 
 mod address;
+mod any_api;
 mod backup;
 mod bench;
 pub mod client;
@@ -34,6 +35,8 @@ mod nesting;
 mod output;
 mod paths;
 mod policy;
+mod purge;
+mod quota;
 #[cfg(test)]
 mod reference;
 mod remedy;
@@ -45,6 +48,7 @@ mod store;
 mod stream;
 mod token;
 mod upgrade;
+mod usage;
 mod verify;
 mod version;
 
@@ -85,6 +89,14 @@ enum Command {
     },
     /// Set the default TTL and retention of new streams, by prefix.
     Defaults(defaults::DefaultsArgs),
+    /// Show the streams, retained bytes and quotas of each segment below a prefix.
+    Usage(usage::UsageArgs),
+    /// Limit the streams, bytes and live readers of a prefix.
+    Quota(quota::QuotaArgs),
+    /// Erase deleted, expired and trimmed data from the stores now, instead of within 24 hours.
+    ///
+    /// Live data that shares an object with it is copied. Forks and backups keep their data.
+    Purge(purge::PurgeArgs),
     /// Create, list and revoke the access tokens of stream clients.
     Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
@@ -153,6 +165,9 @@ async fn run(command: Command) -> Exit {
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
         Command::Doctor { admin } => doctor::run(admin, env).boxed_local(),
         Command::Defaults(args) => defaults::run(args, env).boxed_local(),
+        Command::Usage(args) => usage::run(args, env).boxed_local(),
+        Command::Quota(args) => quota::run(args, env).boxed_local(),
+        Command::Purge(args) => purge::run(args, env).boxed_local(),
         Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),

@@ -69,15 +69,24 @@ fn table(rows: impl Iterator<Item = String>) -> String {
     if rows.is_empty() { rows } else { format!("\n| Argument | Meaning |\n| --- | --- |\n{rows}") }
 }
 
+/// The rows of the common options. Commands refer to them by name, so only a name's most frequent meaning is one.
+fn common_rows(commands: &[&Command]) -> Vec<String> {
+    let mut uses: BTreeMap<&str, BTreeMap<String, usize>> = BTreeMap::new();
+    for option in commands.iter().flat_map(|it| arguments(it)) {
+        if let Some(name) = option.get_long() {
+            *uses.entry(name).or_default().entry(row(option)).or_default() += 1;
+        }
+    }
+    let most_frequent =
+        uses.into_values().filter_map(|rows| rows.into_iter().max_by_key(|(_, count)| *count));
+    most_frequent.filter(|(_, count)| *count >= COMMON_FROM).map(|(row, _)| row).collect()
+}
+
 fn render() -> String {
     let mut root = crate::Cli::command();
     root.build();
     let commands = descendants(&root);
-    let mut uses: BTreeMap<String, usize> = BTreeMap::new();
-    for option in commands.iter().flat_map(|it| arguments(it)).filter(|it| !it.is_positional()) {
-        *uses.entry(row(option)).or_default() += 1;
-    }
-    uses.retain(|_, count| *count >= COMMON_FROM);
+    let common_rows = common_rows(&commands);
 
     let mut page = format!("{INTRODUCTION}\n| Command | Purpose |\n| --- | --- |\n");
     for command in root.get_subcommands().filter(|it| commands.iter().any(|shown| std::ptr::eq(*shown, *it)))
@@ -85,12 +94,13 @@ fn render() -> String {
         let (name, about) = (command.get_name(), command.get_about().map(ToString::to_string));
         writeln!(page, "| [`{name}`](#headwater-{name}) | {} |", escape(&about.unwrap_or_default())).unwrap();
     }
-    write!(page, "\n## Common options\n{}", table(uses.keys().cloned())).unwrap();
+    write!(page, "\n## Common options\n{}", table(common_rows.iter().cloned())).unwrap();
     for command in commands {
         let text = |text: Option<&clap::builder::StyledStr>| {
             paragraphs(&text.cloned().unwrap_or_default().to_string())
         };
-        let (common, own): (Vec<_>, Vec<_>) = arguments(command).partition(|it| uses.contains_key(&row(it)));
+        let (common, own): (Vec<_>, Vec<_>) =
+            arguments(command).partition(|it| common_rows.contains(&row(it)));
         writeln!(page, "\n## {}", command.get_bin_name().unwrap()).unwrap();
         page += &text(command.get_long_about().or(command.get_about()));
         writeln!(page, "\n```text\n{}\n```", command.clone().render_usage()).unwrap();

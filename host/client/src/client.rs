@@ -8,7 +8,7 @@ use crate::roots::Roots;
 use crate::session::{RetryObserver, Session};
 use crate::token::{Token, bearer};
 use crate::transport::Transport;
-use crate::{Error, Page, Result, Stream, list};
+use crate::{Error, Page, Result, Stream, UsagePage, list, usage};
 use headwater_env::Env;
 use std::fmt;
 use std::sync::Arc;
@@ -74,6 +74,12 @@ impl Client {
     /// Lists up to 1,000 streams whose names start with `prefix`. Pass [`Page::next`] as `after` to continue.
     pub async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page> {
         list::page(&self.session, &stream_path(prefix), after).await
+    }
+
+    /// Returns the usage of `prefix` and of up to 1,000 segments below it. Pass [`UsagePage::next`] as `from` to
+    /// continue.
+    pub async fn usage(&self, prefix: &str, from: Option<&str>) -> Result<UsagePage> {
+        usage::page(&self.session, &stream_path(prefix), from).await
     }
 
     /// Replaces the token, also for running tails and producers. Call it before a short-lived token expires,

@@ -46,7 +46,7 @@ pub enum ErrorKind {
     Conflict,
     /// The stream was deleted, or the data at this offset was trimmed (410). See [`Error::earliest_offset`].
     Gone,
-    /// A rate limit or the limit on producers was exceeded (429).
+    /// A rate limit, a quota of live readers or the limit on producers was exceeded (429).
     TooManyRequests,
     /// Another producer has used this id with the same or a higher epoch.
     Fenced,
@@ -56,6 +56,8 @@ pub enum ErrorKind {
     InvalidResponse,
     /// The store has lost data of the stream (424). Retrying cannot help until an operator acts.
     Damaged,
+    /// The stream's prefix has reached its quota of streams or bytes (403). Nothing was stored.
+    QuotaExceeded,
 }
 
 impl Error {

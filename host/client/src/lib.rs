@@ -71,6 +71,7 @@ mod token;
 #[cfg(test)]
 mod token_test;
 mod transport;
+mod usage;
 mod verifier;
 
 pub use client::{Builder, Client};
@@ -80,6 +81,7 @@ pub use list::{ListedStream, Page};
 pub use producer::Producer;
 pub use reader::{Chunk, NOW, Reader, START};
 pub use stream::{AppendOptions, Expiry, Metadata, Stream};
+pub use usage::{Quota, Usage, UsagePage};
 
 /// Shared with the `headwater` binary. Not part of the public API.
 #[doc(hidden)]

@@ -108,6 +108,7 @@ impl Response {
         let problem: ErrorBody = serde_json::from_slice(&self.body).unwrap_or_default();
         let kind = match status {
             401 => ErrorKind::Unauthorized,
+            403 if problem.code.as_deref() == Some("quota-exceeded") => ErrorKind::QuotaExceeded,
             403 if self.headers.contains_key(PRODUCER_EPOCH) => ErrorKind::Fenced,
             403 if has_token && problem.code.as_deref() != Some("policy-rejected") => ErrorKind::Forbidden,
             404 => ErrorKind::NotFound,

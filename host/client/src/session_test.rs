@@ -111,6 +111,7 @@ async fn statuses_have_kinds() {
         ("403 X", ErrorKind::Forbidden),
         ("403 X\r\nproducer-epoch: 2", ErrorKind::Fenced),
         ("403 X\r\n\r\n{\"code\":\"policy-rejected\"}", ErrorKind::Rejected),
+        ("403 X\r\n\r\n{\"code\":\"quota-exceeded\"}", ErrorKind::QuotaExceeded),
         ("409 X\r\nstream-closed: true", ErrorKind::Closed),
         ("410 X\r\nheadwater-earliest-offset: 5", ErrorKind::Gone),
     ] {

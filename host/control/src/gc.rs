@@ -15,9 +15,9 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long an unlinked object is kept, so that earlier reads can finish.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum objects per command.
-const BATCH_SIZE: usize = 500;
+pub const BATCH_SIZE: usize = 500;
 /// A probe object older than this is abandoned.
 const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
 /// A failing WAL store delays garbage collection in the main store by at most this.
@@ -79,21 +79,26 @@ async fn collect(controller: &Controller, seen: &mut BTreeMap<ObjectKey, Duratio
     let is_due = |since: &Duration| now.saturating_sub(*since) >= GRACE_PERIOD;
     let due: Vec<ObjectKey> =
         seen.iter().filter(|(_, since)| is_due(since)).map(|(object, _)| *object).take(BATCH_SIZE).collect();
-    // Deletion is irreversible, so do not act on state that no other node has.
-    if due.is_empty() || controller.metadata.barrier().await.is_err() || !note_reached(controller).await {
-        return false;
-    }
-    let objects = store::delete(&controller.stores.main, &due).await;
-    for object in &objects {
+    let deleted = delete_unlinked(controller, &due).await;
+    for object in &deleted {
         seen.remove(object);
     }
-    let deleted = objects.len();
-    tracing::debug!(deleted, "deleted unreferenced objects");
-    if let Err(why) = controller.metadata.propose(Command::Forget { objects }).await {
-        tracing::debug!(%why, "failed to remove deleted objects from the metadata");
-        return false;
+    deleted.len() == BATCH_SIZE
+}
+
+/// Deletes and forgets objects that a view has unlinked. Returns those for which both succeeded.
+pub async fn delete_unlinked(controller: &Controller, objects: &[ObjectKey]) -> Vec<ObjectKey> {
+    // Deletion is irreversible, so do not act on state that no other node has.
+    if objects.is_empty() || controller.metadata.barrier().await.is_err() || !note_reached(controller).await {
+        return Vec::new();
     }
-    deleted == BATCH_SIZE
+    let objects = store::delete(&controller.stores.main, objects).await;
+    tracing::debug!(deleted = objects.len(), "deleted unreferenced objects");
+    if let Err(why) = controller.metadata.propose(Command::Forget { objects: objects.clone() }).await {
+        tracing::debug!(%why, "failed to remove deleted objects from the metadata");
+        return Vec::new();
+    }
+    objects
 }
 
 /// Waits until an earlier session of this process is recovered, then deletes its orphans. An upload delayed

@@ -8,6 +8,7 @@
 //! - `preview`, `simulation`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
+//! - `erasure`: removes deleted data from the stores by a deadline
 //! - `prune`: drops recovered sessions from the metadata
 //! - `health`, `store_timing`, `report`: store health and load reports
 //! - `rehearsal`: finds what a policy would break, before it is activated
@@ -17,6 +18,7 @@ pub mod assignment;
 mod auto_rebalance;
 mod compat;
 mod drain;
+mod erasure;
 mod evaluate;
 mod execute;
 pub mod figures;

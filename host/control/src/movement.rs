@@ -50,6 +50,8 @@ pub struct Movement {
     pub(crate) draining: tokio::sync::RwLock<()>,
     /// Held during [`Controller::evaluate`].
     pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
+    /// Here because every controller of a process shares this struct, including those of the released API.
+    pub(crate) erasures: crate::erasure::Erasures,
 }
 
 /// The progress of a drain, as seen by one process.

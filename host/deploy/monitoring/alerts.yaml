@@ -212,6 +212,17 @@ groups:
           summary: "{{ $labels.instance }} cannot load its {{ $labels.role }} certificate files"
           description: It uses the previous certificate, but would fail to restart. Its log gives the cause.
 
+  - name: headwater-quotas
+    rules:
+      - alert: HeadwaterQuotaNearLimit
+        # A limit of 0 blocks a prefix on purpose.
+        expr: max by (job, prefix, resource) (headwater_quota_usage / (headwater_quota_limit > 0)) >= 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.resource }}"
+          description: Requests are refused at the limit. Run `headwater usage`, and free space or raise the quota.
+
   - name: headwater-placement
     rules:
       - alert: HeadwaterPolicyFailing

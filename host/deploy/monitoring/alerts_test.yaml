@@ -331,6 +331,24 @@ tests:
         exp_samples:
           - { labels: '{alertname="HeadwaterPolicyFailing",job="headwater",decision="route"}', value: 1 }
 
+  - name: a prefix near a limit is reported once, unless the limit is 0
+    interval: 1m
+    input_series:
+      - { series: 'headwater_quota_usage{job="headwater",instance="a",prefix="/a/",resource="bytes"}', values: '89 90x7 10x5' }
+      - { series: 'headwater_quota_limit{job="headwater",instance="a",prefix="/a/",resource="bytes"}', values: '100x15' }
+      - { series: 'headwater_quota_usage{job="headwater",instance="b",prefix="/a/",resource="bytes"}', values: '89 90x7 10x5' }
+      - { series: 'headwater_quota_limit{job="headwater",instance="b",prefix="/a/",resource="bytes"}', values: '100x15' }
+      - { series: 'headwater_quota_usage{job="headwater",instance="a",prefix="/a/",resource="streams"}', values: '500x15' }
+      - { series: 'headwater_quota_usage{job="headwater",instance="a",prefix="/b/",resource="bytes"}', values: '5x15' }
+      - { series: 'headwater_quota_limit{job="headwater",instance="a",prefix="/b/",resource="bytes"}', values: '0x15' }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterQuotaNearLimit",job="headwater",prefix="/a/",resource="bytes"}', value: 1 }
+      - { expr: *firing, eval_time: 10m, exp_samples: [] }
+
   - name: policy gauges
     interval: 1m
     input_series:

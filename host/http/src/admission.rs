@@ -3,16 +3,44 @@
 //! A connection's purpose is unknown until its first request, so the listener accepts connections beyond the point
 //! at which the node is *crowded*. Those cannot start a live read, and are closed after a read.
 
+use crate::access::Credential;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::memory::{LOW_MEMORY, Pressure};
 use crate::overload::{ClientConnection, Limit, Overload};
+use crate::route::PolicyInput;
 use crate::shared::Shared;
+use crate::shares::Place;
+use futures_util::future::OptionFuture;
+use headwater_metadata::View;
+use headwater_node_stream::quota::ReaderSlot;
+use http::Version;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A quarter of `--max-connections`, up to this many, is not available to live readers.
 const MAX_RESERVED: usize = 1_000;
 /// Approximate memory of a connection or a live reader.
 const CLIENT_BYTES: u64 = 32 << 10;
+/// Longer names count against the share for long names.
+const SHORT_NAME: usize = 256;
+
+const TOO_MANY_LONG_NAMES: &str = "cannot create the stream: names over 256 bytes have used up their share of memory; \
+    use a shorter name, delete such streams or raise --memory-limit";
+const DISPLACED: &str =
+    "the node is full, and this token has more than its share of the live readers; retry later";
+
+/// What a live read holds until its response ends.
+pub struct AdmittedReader {
+    _quota: ReaderSlot,
+    /// `None` with `--auth none`.
+    place: Option<Place>,
+}
+
+impl AdmittedReader {
+    /// Whether it has lost its place to a reader with another credential.
+    pub fn is_displaced(&self) -> bool {
+        self.place.as_ref().is_some_and(|place| place.displaced.is_cancelled())
+    }
+}
 
 impl Shared {
     pub fn has_pressure(&self, at_least: Pressure) -> bool {
@@ -25,13 +53,18 @@ impl Shared {
             || self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
     }
 
-    /// Rejects a new stream under critical pressure, because no queue bounds the memory of streams.
-    pub fn admit_new_stream(&self) -> Result<(), Problem> {
-        if !self.has_pressure(Pressure::Critical) {
+    /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
+    pub fn admit_new_stream(&self, view: &View, name: &str) -> Result<(), Problem> {
+        let share = self.settings.memory.long_names.filter(|_| name.len() > SHORT_NAME);
+        let cause = if self.has_pressure(Pressure::Critical) {
+            LOW_MEMORY
+        } else if share.is_some_and(|share| view.long_name_bytes() >= share) {
+            TOO_MANY_LONG_NAMES
+        } else {
             return Ok(());
-        }
+        };
         self.admission.refused_write.record(Limit::Memory, &self.env);
-        Err(Problem::unavailable(LOW_MEMORY, RETRY_AFTER))
+        Err(Problem::unavailable(cause, RETRY_AFTER))
     }
 
     /// Whether there is memory for another connection. Those of live readers do not count against it.
@@ -40,24 +73,64 @@ impl Shared {
         self.has_memory_for(self.counters.connections.load(Relaxed).saturating_sub(readers))
     }
 
-    /// Admits a live read that this node serves or forwards. A request from a peer has no `connection`.
-    pub fn admit_reader(&self, connection: Option<&ClientConnection>) -> Result<(), Problem> {
-        let readers = self.counters.live_readers.load(Relaxed);
-        let limit = if readers >= self.settings.max_live {
-            Some(Limit::LiveReaders)
-        } else if !self.has_memory_for(readers) {
-            Some(Limit::Memory)
-        } else {
-            connection.and_then(|connection| self.crowded(connection))
-        };
-        if let Some(limit) = limit {
+    /// Admits a live read that this node serves or forwards.
+    pub fn admit_reader(
+        &self,
+        input: PolicyInput<'_>,
+        credential: Option<&Credential>,
+    ) -> Result<AdmittedReader, Problem> {
+        // First, so that a refused reader displaces nobody.
+        let _quota = input.accounts().admit_reader()?;
+        let (shares, connection) = (&self.admission.shares, input.connection);
+        let holder = credential.map(|credential| credential.grant.holder());
+        let crowded = connection.and_then(|connection| self.crowded(connection));
+        if let Some(limit) = self.reader_limit().or(crowded) {
+            // The reads of relaying nodes have no holder and cannot be displaced, so they may keep out only half.
+            let is_full_of_relays = limit == Limit::LiveReaders
+                && crowded.is_none()
+                && self.has_memory_for(self.counters.live_readers.load(Relaxed))
+                && shares.total() < self.settings.max_live / 2;
             self.admission.refused_reader.record(limit, &self.env);
-            return Err(Problem::unavailable(limit.detail(), RETRY_AFTER));
+            if self.auth.is_none() || !(is_full_of_relays || shares.make_room(holder, crowded.is_some())) {
+                return Err(Problem::unavailable(limit.detail(), RETRY_AFTER));
+            }
         }
         if connection.is_some_and(|connection| !connection.has_reader.swap(true, Relaxed)) {
             self.admission.reader_connections.fetch_add(1, Relaxed);
         }
-        Ok(())
+        let place = self.auth.is_some().then(|| shares.add(holder, input.head.version >= Version::HTTP_2));
+        Ok(AdmittedReader { _quota, place })
+    }
+
+    /// Whether another node may relay a new live read. If not, it forwards the request, which has a credential.
+    pub fn admits_relay(&self) -> bool {
+        self.reader_limit().inspect(|limit| self.admission.refused_reader.record(*limit, &self.env)).is_none()
+    }
+
+    /// The limit that the live readers have reached, if any.
+    fn reader_limit(&self) -> Option<Limit> {
+        let readers = self.counters.live_readers.load(Relaxed);
+        if readers >= self.settings.max_live {
+            Some(Limit::LiveReaders)
+        } else {
+            (!self.has_memory_for(readers)).then_some(Limit::Memory)
+        }
+    }
+
+    /// Resolves to the cause when a live read must end early.
+    pub fn interruption(
+        &self,
+        reader: Option<&AdmittedReader>,
+    ) -> impl Future<Output = &'static str> + use<> {
+        let mut stop = self.stop.subscribe();
+        let displaced = reader.and_then(|reader| Some(reader.place.as_ref()?.displaced.clone()));
+        async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => "the node is stopping",
+                Some(()) = OptionFuture::from(displaced.as_ref().map(|it| it.cancelled())) => DISPLACED,
+            }
+        }
     }
 
     /// The limit whose room for writers `connection` takes, if any. One with a live reader was admitted below it.

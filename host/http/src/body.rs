@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,6 +18,26 @@ pub enum Body {
     Full(Bytes),
     /// A streamed body.
     Stream(UnsyncBoxBody<Bytes, BoxError>),
+}
+
+impl Body {
+    /// Calls `observer` with the size of each piece, and keeps it until the last one is sent.
+    pub(crate) fn observe(&mut self, observer: impl Fn(usize) + Send + 'static) {
+        *self = match std::mem::replace(self, Body::Empty) {
+            Body::Empty => Body::Empty,
+            Body::Full(bytes) => {
+                observer(bytes.len());
+                Body::Full(bytes)
+            }
+            Body::Stream(body) => {
+                let observe = move |frame: Frame<Bytes>| {
+                    observer(frame.data_ref().map_or(0, Bytes::len));
+                    frame
+                };
+                Body::Stream(body.map_frame(observe).boxed_unsync())
+            }
+        };
+    }
 }
 
 impl http_body::Body for Body {

@@ -14,6 +14,7 @@ use headwater_node_protocol::name::BadName;
 use headwater_node_protocol::offset::{self, BadOffset, Lineage};
 use headwater_node_protocol::query::BadQuery;
 use headwater_node_stream::StreamError;
+use headwater_node_stream::quota::{QuotaExceeded, Resource};
 use headwater_node_transport::PeerError;
 use headwater_raft::NoQuorum;
 use http::header::{self, HeaderName, HeaderValue};
@@ -54,8 +55,15 @@ pub struct Problem {
     code: &'static str,
     detail: Cow<'static, str>,
     headers: Vec<(HeaderName, HeaderValue)>,
-    denial: Option<Box<Denial>>,
+    refusal: Option<Box<Refusal>>,
     is_store_failure: bool,
+}
+
+/// Why a client is not allowed what it asked for.
+#[derive(Debug)]
+enum Refusal {
+    Access(Denial),
+    Quota(QuotaExceeded),
 }
 
 impl Problem {
@@ -66,7 +74,7 @@ impl Problem {
             code,
             detail: detail.into(),
             headers: Vec::new(),
-            denial: None,
+            refusal: None,
             is_store_failure: false,
         }
     }
@@ -263,7 +271,15 @@ impl Problem {
 
     /// Why access control denied the request, if it did.
     pub(crate) fn denial(&self) -> Option<&Denial> {
-        self.denial.as_deref()
+        match self.refusal.as_deref()? {
+            Refusal::Access(denial) => Some(denial),
+            Refusal::Quota(_) => None,
+        }
+    }
+
+    /// Whether the client has exceeded a limit of its own, and should come back later.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.status == StatusCode::TOO_MANY_REQUESTS && self.refusal.is_some()
     }
 
     /// Whether the same request may succeed later.
@@ -275,13 +291,19 @@ impl Problem {
     pub fn into_response(self, method: &Method) -> Response<Body> {
         let mut response = response::empty(self.status);
         if method != Method::HEAD {
-            let problem = serde_json::json!({
+            let mut problem = serde_json::json!({
                 "type": "about:blank",
                 "title": self.status.canonical_reason().unwrap_or_default(),
                 "status": self.status.as_u16(),
                 "code": self.code,
                 "detail": self.detail,
             });
+            if let Some(Refusal::Quota(quota)) = self.refusal.as_deref() {
+                problem["prefix"] = quota.prefix.as_str().into();
+                problem["resource"] = quota.resource.as_str().into();
+                problem["limit"] = quota.limit.into();
+                problem["usage"] = quota.usage.into();
+            }
             *response.body_mut() = Body::Full(problem.to_string().into());
             let kind = HeaderValue::from_static("application/problem+json");
             response.headers_mut().insert(header::CONTENT_TYPE, kind);
@@ -317,7 +339,20 @@ impl From<Denial> for Problem {
             },
             Denial::Unavailable(_) => Problem::unavailable(text, RETRY_AFTER),
         };
-        Problem { denial: Some(Box::new(denial)), ..problem }
+        Problem { refusal: Some(Box::new(Refusal::Access(denial))), ..problem }
+    }
+}
+
+impl From<QuotaExceeded> for Problem {
+    fn from(exceeded: QuotaExceeded) -> Problem {
+        let problem = |status| Problem::new(status, "quota-exceeded", exceeded.to_string());
+        let problem = match exceeded.resource {
+            Resource::LiveReaders => {
+                problem(StatusCode::TOO_MANY_REQUESTS).with(header::RETRY_AFTER, RETRY_AFTER.as_secs())
+            }
+            _ => problem(StatusCode::FORBIDDEN),
+        };
+        Problem { refusal: Some(Box::new(Refusal::Quota(exceeded))), ..problem }
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{cors, spelling};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, boxed, count};
 use headwater_metadata::{NodeId, canonical_name};
-use headwater_node_auth::{Authenticator, Denial, Permission};
+use headwater_node_auth::{Authenticator, Permission};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
@@ -29,6 +29,7 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::{Operation, Policies};
+use headwater_store::internal::Budget;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -36,7 +37,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
@@ -73,7 +74,7 @@ impl Dependencies {
     /// Creates a frontend that responds 503 until [`Frontend::set_streams`] is called.
     pub fn build(self, settings: Settings) -> Frontend {
         let Dependencies { node, log, peers, policies, watermarks, subscriptions, env, auth, tracer } = self;
-        let uploads = Arc::new(Semaphore::new(settings.memory.uploads));
+        let uploads = Budget::new(settings.memory.uploads);
         let compression = Compression::new(env.clone(), settings.memory.compression);
         let last_id = Padded(env.entropy.u64().into());
         let shared = Shared {
@@ -197,8 +198,7 @@ impl Frontend {
             if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
                 auth.record(denial);
             }
-            let is_limited = matches!(problem.denial(), Some(Denial::RateLimited(_)));
-            if (problem.is_retryable() || is_limited) && is_event_source(&head) {
+            if (problem.is_retryable() || problem.is_throttled()) && is_event_source(&head) {
                 count(&self.shared.counters.put_off);
                 return live::reconnect(self.shared.retry());
             }
@@ -222,10 +222,17 @@ impl Frontend {
         }
         // An SSE client may have vanished, so do not keep its connection.
         let is_sse = response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
-        if (is_sse || crowding.is_some()) && head.version < Version::HTTP_2 {
+        let is_displaced = upload.reader.as_ref().is_some_and(|reader| reader.is_displaced());
+        if (is_sse || is_displaced || crowding.is_some()) && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        let credential = upload.credential.take().filter(|_| head.method == Method::GET);
+        // A long-poll frees its place now, because the next one may follow the last byte at once.
+        if let Some(reader) = upload.reader.take().filter(|_| is_sse) {
+            response.body_mut().observe(move |_| {
+                let _ = &reader;
+            });
+        }
+        let credential = upload.credential.take_if(|_| head.method == Method::GET);
         if credential.is_some() || response::may_be_restricted(&head.headers) {
             response::make_private(response.headers_mut());
         }
@@ -285,8 +292,7 @@ impl Frontend {
         }
         // First, because whether a path is ambiguous depends on the streams that exist.
         if let Some(auth) = &self.shared.auth {
-            let grant = Gate { auth, sender, head }.stream(path).await?;
-            upload.credential = grant.map(|grant| Credential { grant, is_metered: sender == Sender::Client });
+            Gate { auth, sender, head }.stream(path, &mut upload.credential).await?;
         }
         let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
         let request = parse_head(head)?;
@@ -309,6 +315,9 @@ impl Frontend {
             }
         };
         self.shared.report_outage(&mut result);
+        if let (Ok(response), &Method::GET) = (&mut result, &head.method) {
+            input.count_read(response);
+        }
         result
     }
 }

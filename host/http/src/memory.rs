@@ -14,11 +14,13 @@ pub struct MemoryOptions {
     pub compression: usize,
     /// Connections and live readers, which may exceed it while memory is free. `None` without a limit.
     pub connections: Option<u64>,
+    /// What the cluster's stream names may hold beyond 256 bytes each. `None` without a limit.
+    pub long_names: Option<u64>,
 }
 
 impl Default for MemoryOptions {
     fn default() -> MemoryOptions {
-        MemoryOptions { uploads: MAX_UPLOADS, compression: 32 << 20, connections: None }
+        MemoryOptions { uploads: MAX_UPLOADS, compression: 32 << 20, connections: None, long_names: None }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The limits at which a node refuses clients, and its record of recent refusals.
 
 use crate::memory::LOW_MEMORY;
+use crate::shares::Shares;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::net::IpAddr;
@@ -65,6 +66,8 @@ impl LastRefusal {
 pub struct Admission {
     /// Open connections that have carried a live read.
     pub reader_connections: Arc<AtomicU64>,
+    /// The live readers of each credential. Empty with `--auth none`.
+    pub shares: Arc<Shares>,
     pub refused_reader: LastRefusal,
     pub refused_connection: LastRefusal,
     pub refused_write: LastRefusal,

@@ -17,10 +17,11 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::Policies;
+use headwater_store::internal::Budget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 /// Lets a step report its own, more specific timeout before the request deadline does.
@@ -45,7 +46,7 @@ pub struct Shared {
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
     /// Memory budget of request bodies, in bytes.
-    pub uploads: Arc<Semaphore>,
+    pub uploads: Budget,
     /// The current [`Pressure`](crate::Pressure).
     pub pressure: AtomicU8,
     pub admission: Admission,

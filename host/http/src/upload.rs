@@ -5,6 +5,7 @@
 //! could discard the response.
 
 use crate::access::Credential;
+use crate::admission::AdmittedReader;
 use crate::body::{Body, BoxError};
 use crate::error::Problem;
 use crate::memory::Pressure;
@@ -12,7 +13,7 @@ use crate::overload::Limit;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use headwater_env::{Env, add, count};
+use headwater_env::{add, count};
 use headwater_node_auth::Denial;
 use headwater_node_protocol::limits::{MAX_BODY, PACE};
 use http::{StatusCode, Version, header, request};
@@ -22,7 +23,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Why a request body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +73,8 @@ pub struct Upload {
     shared: Arc<Shared>,
     /// Set once the request is authorized, unless it needs no credential.
     pub credential: Option<Credential>,
+    /// Set once a live read is admitted.
+    pub reader: Option<Box<AdmittedReader>>,
 }
 
 /// Where a request body comes from.
@@ -106,7 +109,7 @@ impl Upload {
             Source::Wire(incoming) => State::Wire(incoming),
             Source::Received(bytes) => State::Received(bytes),
         };
-        Upload { place, held_back, http2, deadline, shared, credential: None }
+        Upload { place, held_back, http2, deadline, shared, credential: None, reader: None }
     }
 
     /// The request's monotonic deadline.
@@ -178,12 +181,12 @@ impl Upload {
         let (bytes, permit, waited) = match &mut self.place {
             State::Wire(incoming) => {
                 self.held_back = false;
-                let read = read_whole(incoming, &self.shared, self.deadline).await;
+                let read = read_whole(incoming, &self.shared, self.credential.as_ref(), self.deadline).await;
                 self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
                 read?
             }
             State::Received(bytes) => {
-                let permit = reserve(&self.shared, bytes.len(), self.deadline).await?;
+                let permit = reserve(&self.shared, bytes.len(), bytes.len(), self.deadline).await?;
                 (std::mem::take(bytes), permit, Duration::ZERO)
             }
             State::Memory(bytes, _) => return Ok(bytes.clone()),
@@ -191,16 +194,13 @@ impl Upload {
         };
         self.deadline += waited;
         self.place = State::Memory(bytes.clone(), permit);
-        self.account(bytes.len(), waited)?;
+        self.check_credential(waited)?;
         Ok(bytes)
     }
 
-    /// Counts a body that was read. A slow upload must not outlive its credential.
-    fn account(&self, bytes: usize, waited: Duration) -> Result<(), UploadError> {
+    /// A slow upload must not outlive its credential.
+    fn check_credential(&self, waited: Duration) -> Result<(), UploadError> {
         let (Some(credential), Some(auth)) = (&self.credential, &self.shared.auth) else { return Ok(()) };
-        if credential.is_metered {
-            auth.charge(&credential.grant, bytes);
-        }
         if waited.is_zero() { Ok(()) } else { auth.check(&credential.grant).map_err(UploadError::Denied) }
     }
 
@@ -211,7 +211,7 @@ impl Upload {
             return;
         }
         if let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) {
-            drain(incoming, &self.shared.env).await;
+            drain(incoming, &self.shared, self.credential.as_ref()).await;
         }
     }
 
@@ -252,8 +252,8 @@ impl Drop for Upload {
     fn drop(&mut self) {
         let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) else { return };
         if !incoming.is_end_stream() && !self.held_back {
-            let env = self.shared.env.clone();
-            tokio::spawn(async move { drain(incoming, &env).await });
+            let (shared, credential) = (self.shared.clone(), self.credential.take());
+            tokio::spawn(async move { drain(incoming, &shared, credential.as_ref()).await });
         }
     }
 }
@@ -265,25 +265,34 @@ const DRAIN_BYTES: usize = 64 << 20;
 /// Time limit for draining an unread body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Counts received bytes against the credential's rate, whatever becomes of the request.
+fn charge(shared: &Shared, credential: Option<&Credential>, bytes: usize) {
+    if let Some((credential, auth)) = credential.zip(shared.auth.as_deref()) {
+        credential.charge_upload(auth, bytes);
+    }
+}
+
 /// Discards the body. Beyond the limits the connection is closed.
-async fn drain(mut incoming: Incoming, env: &Env) {
+async fn drain(mut incoming: Incoming, shared: &Shared, credential: Option<&Credential>) {
     let mut left = DRAIN_BYTES;
     let all = async {
         while let Some(Ok(frame)) = incoming.frame().await {
             let length = frame.data_ref().map_or(0, Bytes::len);
+            charge(shared, credential, length);
             match left.checked_sub(length) {
                 Some(rest) => left = rest,
                 None => return,
             }
         }
     };
-    env.timeout(DRAIN_TIMEOUT, all).await;
+    shared.env.timeout(DRAIN_TIMEOUT, all).await;
 }
 
 /// Returns the body, its memory permit and the time spent waiting for the client.
 async fn read_whole(
     incoming: &mut Incoming,
     shared: &Shared,
+    credential: Option<&Credential>,
     deadline: Duration,
 ) -> Result<(Bytes, OwnedSemaphorePermit, Duration), UploadError> {
     let limit = shared.settings.memory.max_body();
@@ -292,12 +301,13 @@ async fn read_whole(
     let most =
         hint.upper().and_then(|upper| usize::try_from(upper).ok()).map_or(limit, |upper| upper.min(limit));
     // Reserve memory for received bytes only: announcing a large body costs a client nothing.
-    let mut claimed = declared.min(INITIAL_RESERVATION);
-    let mut permit = reserve(shared, claimed, deadline).await?;
+    let mut claimed = most.min(INITIAL_RESERVATION);
+    let mut permit = reserve(shared, claimed, declared, deadline).await?;
     let mut bytes = BytesMut::new();
     let mut rate = RateCheck::default();
     while let Some(frame) = rate.next_frame(incoming, shared).await? {
         let Ok(data) = frame.into_data() else { continue };
+        charge(shared, credential, data.len());
         let length = bytes.len() + data.len();
         if length > limit {
             return Err(UploadError::TooLarge { limit });
@@ -310,9 +320,14 @@ async fn read_whole(
             let begins = claimed <= INITIAL_RESERVATION;
             let more = if begins { SECOND_RESERVATION } else { claimed };
             let more = more.max(length - claimed).min(most.max(length) - claimed);
-            // Waiters hold almost no memory, so they cannot deadlock.
-            permit.merge(if begins { reserve(shared, more, deadline).await? } else { grow(shared, more)? });
             claimed += more;
+            if begins {
+                // Waiters hold almost no memory, so they cannot deadlock. The first permit may be from the
+                // reserve for small bodies, so it is replaced.
+                permit = reserve(shared, claimed, most, deadline).await?;
+            } else {
+                permit.merge(grow(shared, more)?);
+            }
         }
         if length > bytes.capacity() {
             bytes.reserve(claimed - bytes.len());
@@ -377,16 +392,18 @@ const SECOND_RESERVATION: usize = 64 << 10;
 /// How long a request waits for upload memory before it gets 503.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Reserves `bytes` for a body of `length`.
 async fn reserve(
     shared: &Shared,
     bytes: usize,
+    length: usize,
     deadline: Duration,
 ) -> Result<OwnedSemaphorePermit, UploadError> {
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-    if let Ok(permit) = shared.uploads.clone().try_acquire_many_owned(permits) {
+    if let Some(permit) = shared.uploads.try_acquire(permits, length) {
         return Ok(permit);
     }
-    let wait = Semaphore::acquire_many_owned(shared.uploads.clone(), permits);
+    let wait = Box::pin(shared.uploads.acquire(permits, length));
     let left = deadline.saturating_sub(shared.env.clock.monotonic());
     match shared.env.timeout(left.min(RESERVE_TIMEOUT), wait).await {
         Some(Ok(permit)) => Ok(permit),
@@ -394,10 +411,10 @@ async fn reserve(
     }
 }
 
-/// Extends a reservation without waiting, because permit holders that wait could deadlock.
+/// Extends the reservation of a large body without waiting, because permit holders that wait could deadlock.
 fn grow(shared: &Shared, bytes: usize) -> Result<OwnedSemaphorePermit, UploadError> {
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-    shared.uploads.clone().try_acquire_many_owned(permits).map_err(|_| busy(shared))
+    shared.uploads.try_acquire(permits, usize::MAX).ok_or_else(|| busy(shared))
 }
 
 fn busy(shared: &Shared) -> UploadError {

@@ -11,6 +11,7 @@ use crate::records::*;
 use crate::state::{State, Totals};
 use imbl::OrdSet;
 use imbl::ordset::DiffItem;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -76,6 +77,11 @@ impl State {
     /// Looks up a stream, including a deleted one that is kept for its forks.
     pub fn stream(&self, id: StreamId) -> Option<&Arc<Stream>> {
         self.streams.get(id)
+    }
+
+    /// All streams by id, including deleted ones that are kept for their forks. Unlike lookups, this caches nothing.
+    pub fn all_streams(&self) -> impl Iterator<Item = Cow<'_, Stream>> {
+        self.streams.scan()
     }
 
     /// Whether a stream, including a deleted one, was ever open at this epoch. A WAL record for one that was

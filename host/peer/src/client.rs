@@ -22,6 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a session tries to erase, so that its own error is the one reported.
+const ERASE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Why an RPC returned no value.
 #[derive(Debug, thiserror::Error)]
@@ -173,6 +175,12 @@ impl PeerClient {
         self.call_with(node, Rpc::Page, rpc::encode(&request), local).await
     }
 
+    /// See [`PeerService::erase_session`]. From cluster version 17.
+    pub async fn erase_session(&self, node: NodeId) -> Result<Result<Session, String>, RpcError> {
+        let call = self.dispatch(node, Rpc::EraseSession, rpc::encode(&()), self.local.erase_session());
+        self.env.timeout(ERASE_TIMEOUT, call).await.ok_or(RpcError::Timeout)?
+    }
+
     /// Whether a node is running and reachable.
     pub async fn is_reachable(&self, node: NodeId) -> bool {
         // The protocol has no ping. This RPC is cheap and always has a value.
@@ -202,13 +210,20 @@ impl PeerClient {
         body: ForwardBody,
         local: impl Future<Output = Option<T>>,
     ) -> Result<T, RpcError> {
-        let call = async {
-            if node == self.node {
-                return local.await.ok_or(RpcError::NotFound);
-            }
-            send(&self.peers, node, rpc, body).await
-        };
-        self.env.timeout(RPC_TIMEOUT, call).await.ok_or(RpcError::Timeout)?
+        self.env.timeout(RPC_TIMEOUT, self.dispatch(node, rpc, body, local)).await.ok_or(RpcError::Timeout)?
+    }
+
+    async fn dispatch<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        rpc: Rpc,
+        body: ForwardBody,
+        local: impl Future<Output = Option<T>>,
+    ) -> Result<T, RpcError> {
+        if node == self.node {
+            return local.await.ok_or(RpcError::NotFound);
+        }
+        send(&self.peers, node, rpc, body).await
     }
 }
 

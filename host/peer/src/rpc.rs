@@ -32,6 +32,7 @@ const TRAFFIC_HISTORY: &str = "/traffic-history";
 const VERSION: &str = "/version";
 const RECOVERIES: &str = "/recoveries";
 const SAMPLED_REQUESTS: &str = "/sampled-requests";
+const ERASE_SESSION: &str = "/erase-session";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +79,8 @@ pub(crate) enum Rpc {
     Recoveries,
     /// Gets a sample of recent requests.
     SampledRequests,
+    /// Deletes the session's copies of deleted data. From cluster version 17.
+    EraseSession,
 }
 
 impl Rpc {
@@ -111,6 +114,7 @@ impl Rpc {
             VERSION => Some(Rpc::Version),
             RECOVERIES => Some(Rpc::Recoveries),
             SAMPLED_REQUESTS => Some(Rpc::SampledRequests),
+            ERASE_SESSION => Some(Rpc::EraseSession),
             _ => None,
         }
     }
@@ -138,6 +142,7 @@ impl Rpc {
             Rpc::Version => VERSION.to_owned(),
             Rpc::Recoveries => RECOVERIES.to_owned(),
             Rpc::SampledRequests => SAMPLED_REQUESTS.to_owned(),
+            Rpc::EraseSession => ERASE_SESSION.to_owned(),
         }
     }
 }
@@ -210,6 +215,7 @@ mod tests {
             (Rpc::Version, "/version"),
             (Rpc::Recoveries, "/recoveries"),
             (Rpc::SampledRequests, "/sampled-requests"),
+            (Rpc::EraseSession, "/erase-session"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

@@ -56,6 +56,9 @@ pub trait PeerService: Send + Sync + 'static {
     fn page(&self, request: PageRequest) -> BoxFuture<'_, Option<Result<Page, PageError>>>;
     /// Whether this node's store has the caller's marker. `None` stands for a caller whose store is full.
     fn compare_store(&self, marker: Option<u128>) -> BoxFuture<'_, StoreComparison>;
+    /// Deletes the session's copies of deleted data, and returns the session or why that failed. `None` without a
+    /// session.
+    fn erase_session(&self) -> BoxFuture<'_, Option<Result<Session, String>>>;
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
 }
@@ -97,6 +100,7 @@ async fn serve(
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
         Rpc::SampledRequests => response(Some(service.sampled_requests())),
         Rpc::CatchUp => response(service.catch_up().await),
+        Rpc::EraseSession => response(service.erase_session().await),
         Rpc::Report => response(service.report().await),
         Rpc::Excerpt => match decode(request).await {
             Some(excerpt) => response(service.excerpt(excerpt).await),

@@ -119,6 +119,13 @@ impl PeerService for LocalService {
         })
     }
 
+    fn erase_session(&self) -> BoxFuture<'_, Option<Result<Session, String>>> {
+        Box::pin(async {
+            let streams = self.streams.load_full()?;
+            Some(streams.erase_session().await.map(|()| streams.session()).map_err(|error| error.to_string()))
+        })
+    }
+
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {
         self.streams.load_full().map(|streams| headwater_node_subscriptions::ends(&streams, interest))
     }

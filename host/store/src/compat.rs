@@ -26,7 +26,7 @@ impl Default for WalOptions {
 
 impl From<WalOptions> for WalSettings {
     fn from(WalOptions { in_flight, object_bytes, memory_bytes }: WalOptions) -> WalSettings {
-        WalSettings { in_flight, object_bytes, memory_bytes, ..WalSettings::default() }
+        WalSettings { in_flight, object_bytes, memory_bytes, reorders: false, ..WalSettings::default() }
     }
 }
 

@@ -18,6 +18,7 @@
 
 mod backend;
 mod bucket;
+mod budget;
 pub mod cache;
 mod checksum;
 pub mod collect;
@@ -70,8 +71,10 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 /// For the other crates of the workspace. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::budget::Budget;
     pub use crate::health::time_write;
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
     pub use crate::stores::{StoreOpener, Stores};
+    pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
     pub use crate::wal::writer::{look_for_seal, wal_started};
 }

@@ -7,10 +7,11 @@
 //! - `write`: append admission, producer state and commits to data objects
 //! - `read`: catch-up reads, live reads and freshness checks
 //! - `lifecycle`: create, fork, acquire, release, expire, delete and recover
-//! - `maintenance`: compaction, relocation, retention and orphan cleanup
+//! - `maintenance`: compaction, relocation, retention, erasure and orphan cleanup
 //! - `losses`: committed data that the store has lost
 //! - `age`: the timestamps that retention relies on
 //! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
+//! - [`quota`]: limits on bytes and live readers, by prefix
 //! - `traffic`: rates per stream, for policies and `headwater top`
 //! - [`log`]: the interface to the replicated metadata
 
@@ -24,6 +25,7 @@ pub mod log;
 mod losses;
 mod maintenance;
 mod open;
+pub mod quota;
 mod read;
 mod registry;
 mod settings;
@@ -43,7 +45,7 @@ pub use load::StreamLoad;
 pub use log::{Log, note_reached};
 #[doc(hidden)]
 pub use losses::LostData;
-pub use maintenance::relocate;
+pub use maintenance::{erase, relocate};
 pub use read::freshness::Lease;
 #[doc(hidden)]
 pub use read::history::{HistoryError, Selection};
@@ -60,7 +62,7 @@ use headwater_metadata::decision::Cause;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
-use headwater_store::internal::Stores;
+use headwater_store::internal::{Budget, Stores};
 use headwater_store::object::{CheckpointReader, Keys};
 use headwater_store::tail::TailBudget;
 use lifecycle::acquire::Openers;
@@ -73,7 +75,7 @@ use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use write::schedule::CommitSignal;
 
 /// How long a commit waits for cluster time before using the local clock.
@@ -100,6 +102,7 @@ struct Inner {
     lease: Option<Arc<dyn Lease>>,
     next_barrier: NextBarrier,
     registry: Arc<Registry>,
+    ledger: quota::Ledger,
     openers: Openers,
     recoveries: recover::progress::Recoveries,
     /// Earliest monotonic time at which another stream may be released for failing to load.
@@ -109,9 +112,11 @@ struct Inner {
     orphans: OrphanCandidates,
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
-    memory: Arc<Semaphore>,
+    memory: Budget,
     /// Held for each batch of compaction or relocation, because they share a memory budget.
     rewrite_lock: tokio::sync::Mutex<()>,
+    /// Keeps commits sequential, because an erasure commits too.
+    commit_lock: tokio::sync::Mutex<()>,
     signal: Arc<CommitSignal>,
     counters: Arc<Counters>,
     load_sample: Mutex<LoadSample>,
@@ -154,6 +159,7 @@ impl Streams {
         let counters = Arc::<Counters>::default();
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
+            ledger: quota::Ledger::new(log.clone()),
             log,
             cache,
             checkpoints: CheckpointReader::new(&stores.main),
@@ -170,8 +176,9 @@ impl Streams {
             next_eviction_scan: Default::default(),
             orphans: OrphanCandidates::default(),
             tails: TailBudget::new(settings.tail_bytes),
-            memory: Arc::new(Semaphore::new(settings.uncommitted_bytes)),
+            memory: Budget::new(settings.uncommitted_bytes),
             rewrite_lock: Default::default(),
+            commit_lock: Default::default(),
             signal,
             counters,
             load_sample: Mutex::default(),
@@ -184,6 +191,7 @@ impl Streams {
         spawn_critical("stream-session", inner.clone().watch_session());
         spawn_critical("wal-version", inner.clone().follow_cluster_version());
         spawn_critical("commit", inner.clone().commit_loop());
+        spawn_critical("quotas", inner.clone().quota_loop());
         spawn_critical("idle-release", inner.clone().idle_loop());
         spawn_critical("compaction", inner.clone().compact_loop());
         spawn_critical("orphan-cleanup", inner.clone().orphan_loop());
@@ -198,12 +206,12 @@ impl Streams {
 
     /// Registers a stream, or finds it with the same configuration.
     pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
-        Box::pin(self.inner.create(create))
+        Box::pin(async { self.try_create(create).await?.map_err(quota::as_unavailable) })
     }
 
     /// Appends a record and waits until it is durable.
     pub async fn append(&self, stream: StreamId, append: Append) -> Result<Appended, StreamError> {
-        self.inner.append(stream, append).await
+        self.try_append(stream, append).await?.map_err(quota::as_unavailable)
     }
 
     /// Returns the stream's current state without renewing its TTL.

@@ -10,6 +10,7 @@
 use crate::age::COMMIT_SPAN;
 use crate::api::{Append, Info, Producer, StreamError};
 use crate::lifecycle::expiry;
+use crate::quota::{Accounts, CachedAccounts, Ledger, QuotaExceeded};
 use crate::usage::Usage;
 use crate::write::append::APPEND_LIMIT;
 use crate::write::checkpoint::{RecordMeta, Writers};
@@ -107,6 +108,7 @@ struct State {
     durable: usize,
     /// The producer state as of the committed end.
     base: Writers,
+    accounts: CachedAccounts,
 }
 
 /// A record that is not committed.
@@ -133,6 +135,8 @@ pub enum Submitted {
     Duplicate(crate::api::Appended),
     /// The stream is not accepting appends.
     NotServing,
+    /// The append is valid, but a quota has no room for it.
+    OverQuota(QuotaExceeded),
 }
 
 /// Part of a stream that can be committed.
@@ -190,7 +194,13 @@ impl OpenStream {
             content_type: stream.content_type.clone(),
             expiry: stream.expiry,
             bytes: TailBytes::new(budget, stream.end),
-            state: Mutex::new(State { tail, pending: VecDeque::new(), durable: 0, base: writers }),
+            state: Mutex::new(State {
+                tail,
+                pending: VecDeque::new(),
+                durable: 0,
+                base: writers,
+                accounts: CachedAccounts::default(),
+            }),
             published: watch::Sender::new(published),
             accepted: Notify::new(),
             usage: Usage::new(now.monotonic, expiry::recorded_touch(stream)),
@@ -206,9 +216,9 @@ impl OpenStream {
     pub fn submit(
         &self,
         append: &Append,
-        permit: Permit,
-        memory: OwnedSemaphorePermit,
+        (permit, memory): (Permit, OwnedSemaphorePermit),
         wal: &Wal,
+        ledger: &Ledger,
         now: Now,
         latest_ms: Option<u64>,
     ) -> Result<Submitted, StreamError> {
@@ -221,6 +231,12 @@ impl OpenStream {
             Admission::Duplicate(appended) => return Ok(Submitted::Duplicate(appended)),
             Admission::Admit(admitted) => admitted,
         };
+        if !admitted.bytes.is_empty()
+            && let Err(exceeded) =
+                state.accounts.get(ledger, &self.name).admit_bytes(admitted.bytes.len() as u64)
+        {
+            return Ok(Submitted::OverQuota(exceeded));
+        }
         let guard = AbortOnPanic;
         self.usage.touch(latest_ms);
         state.tail.accept(&admitted);
@@ -371,6 +387,12 @@ impl OpenStream {
     /// End of everything assigned.
     pub fn assigned(&self) -> Position {
         self.state.lock().tail.end
+    }
+
+    /// The counters of its quotas, and the end of everything that they have counted.
+    pub fn accounts(&self, ledger: &Ledger) -> (Accounts, Position) {
+        let mut state = self.state.lock();
+        (state.accounts.get(ledger, &self.name).clone(), state.tail.end)
     }
 
     /// Changes the phase. Returns false if the current phase is not in `from`.

@@ -45,6 +45,13 @@ fn operator_mistakes_change_nothing() {
         ensure!(node.admin().node(1).await?["state"] == "registered");
 
         client.create(node.url("/kept")).await?;
+        client.put(node.url("/sized")).body("x".repeat(1536)).create().await?;
+        let listed = node.command(&["ls", "-l"]).await?;
+        let rows = Vec::from_iter(listed.lines().map(|row| Vec::from_iter(row.split_whitespace()).join(" ")));
+        ensure!(
+            rows[..2] == ["OWNER SIZE NAME", "- 0 B /kept"] && rows[2].ends_with(" 1.5 KiB /sized"),
+            "{listed}"
+        );
         let both = json!({ "age": "10080m", "bytes": 1_u64 << 30 });
         let none = json!({ "age": null, "bytes": null });
         for (limits, kept) in [
@@ -62,7 +69,8 @@ fn operator_mistakes_change_nothing() {
             (&["zone=b"], json!({ "zone": "b", "rack": "1" })),
             (&["--remove", "rack"], json!({ "zone": "b" })),
         ] {
-            node.command(&[&["label", "1"], change].concat()).await?;
+            let printed = node.command(&[&["label", "1"], change].concat()).await?;
+            ensure!(printed.starts_with("node      1 (registered)\nlabels    "), "{printed}");
             let now = node.admin().node(1).await?["labels"].take();
             ensure!(now == labels, "after {change:?}: {now}");
         }

@@ -98,7 +98,7 @@ fn the_dashboard_queries_are_valid() {
 #[test]
 fn promtool_accepts_a_scrape_that_has_every_metric_in_use() {
     run(async {
-        // With TLS, a peer and a WAL store, so that their metrics exist.
+        // With TLS, a peer, a WAL store and a quota, so that their metrics exist.
         let builder = cluster!().nodes(2).tls().slow_eviction().each(|settings| {
             settings
                 .args
@@ -106,6 +106,7 @@ fn promtool_accepts_a_scrape_that_has_every_metric_in_use() {
         });
         let cluster = builder.start().await?;
         let leader = cluster.node(cluster.leader().await?);
+        leader.command(&["quota", "set", "/", "--each", "--bytes", "1KiB"]).await?;
         placed_stream(&cluster, leader, "/a").await?;
         let response = leader.admin().get("/metrics").await?.expect(200)?;
         ensure!(response.header("content-type") == Some("text/plain; version=0.0.4; charset=utf-8"));

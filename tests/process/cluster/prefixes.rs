@@ -63,8 +63,25 @@ fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
         ensure!(delete(cluster.node(2), &arguments, "", 1).await?.contains("--allow-listing"));
 
         let printed = delete(node, &arguments[..2], "y\n", 0).await?;
-        ensure!(printed.contains("deleted 1001 streams"), "{printed}");
-        ensure!(delete(node, &arguments, "", 0).await?.contains("no streams"));
+        for expected in ["deleted 1001 streams", "`headwater purge --wait`", "add --admin URL"] {
+            ensure!(printed.contains(expected), "{printed}");
+        }
+
+        for (root, name) in [("/a", "inside"), ("/ab", "outside")] {
+            node.command(&["token", "create", "--prefix", root, "--allow", "read", "--name", name]).await?;
+            node.command(&["defaults", "set", &format!("{root}/d/"), "--ttl", "1d"]).await?;
+            node.command(&["quota", "set", root, "--each", "--streams", "5"]).await?;
+            let spec = json!({ "type": "pull-wake", "pattern": "none/*", "wake_stream": "wake" });
+            let subscription = client.put(node.url(&format!("{root}/__ds/subscriptions/{name}")));
+            subscription.body(spec.to_string()).send().await?.expect(201)?;
+        }
+        let admin = node.admin();
+        let printed = delete(node, &[&arguments[..], &["--admin", admin.base()]].concat(), "", 0).await?;
+        for expected in
+            ["no streams", "(inside) for /a", "/a/__ds/subscriptions/inside", "/a/d/", "/a/ --each"]
+        {
+            ensure!(printed.contains(expected) && !printed.contains("/ab"), "{printed}");
+        }
         assert_eq!(names(node).await?, ["/a", "/ab", "/ab/1", "/fork"]);
         assert_eq!(client.read_all(&node.url("/fork")).await?, "data");
         Ok(())

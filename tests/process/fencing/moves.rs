@@ -24,7 +24,9 @@ fn transfer_waits_for_open_and_unopened_streams() {
         let target = 1 + owner % 3;
         // Through the node that is neither source nor target.
         let third = 1 + (owner + 1) % 3;
-        command(&cluster, third, &["transfer", open, "--to", &target.to_string(), "--wait"]).await?;
+        let printed =
+            command(&cluster, third, &["transfer", open, "--to", &target.to_string(), "--wait"]).await?;
+        assert_eq!(printed, format!("{open} is on node {target}\n"));
         ensure!(cluster.agreed_owner(open).await? == target, "it is not on node {target}");
         // The target opens the stream without any client request.
         let info = shows(cluster.node(target), open, "open at its target", |it| it["ownership"] == "opened");

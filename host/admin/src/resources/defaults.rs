@@ -77,7 +77,7 @@ pub async fn remove(
     Ok(describe_all(&state.metadata.view()))
 }
 
-fn canonical(prefix: &str) -> Result<String, Problem> {
+pub fn canonical(prefix: &str) -> Result<String, Problem> {
     prefix.parse::<Prefix>().map(|prefix| prefix.as_str().to_owned()).map_err(Problem::bad)
 }
 

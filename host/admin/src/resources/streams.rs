@@ -139,6 +139,7 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         epoch: stream.epoch.0,
         start: stream.start.0,
         end: stream.end.0,
+        bytes: Some(stream.retained_bytes()),
         tail: None,
         earliest_offset: offset::encode(&Lineage::of(view, stream), stream.start),
         retention: Retention { age: age.map(Duration::from_secs).map(show_duration), bytes },

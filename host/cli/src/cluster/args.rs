@@ -31,7 +31,7 @@ pub enum ClusterCommand {
     /// than the owner, which redirected or forwarded them, and VIA lists the nodes that clients use. --json
     /// prints once, in the form that `headwater policy simulate` replays.
     Top(super::top::TopArgs),
-    /// Show a stream's owner, epoch and retained range.
+    /// Show a stream's owner, size and retention.
     Stream {
         /// Stream name (its URL path).
         #[arg(value_parser = stream_path)]

@@ -8,6 +8,7 @@ mod rebalance;
 mod removal;
 mod status;
 mod streams;
+mod summary;
 mod top;
 mod wait;
 
@@ -32,10 +33,12 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             status::subscriptions(&client(&admin)?, admin.json()).await?
         }
         ClusterCommand::Slots { id, slots, admin } => {
-            show(&nodes::set_slots(&client(&admin)?, id, slots).await?, admin.json());
+            let node = nodes::set_slots(&client(&admin)?, id, slots).await?;
+            summary::print(&node, admin.json(), summary::node)?;
         }
         ClusterCommand::Label { id, labels, remove, admin } => {
-            show(&nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?, admin.json());
+            let node = nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?;
+            summary::print(&node, admin.json(), summary::node)?;
         }
         ClusterCommand::Drain { id, wait, admin } => {
             let client = client(&admin)?;
@@ -43,10 +46,11 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             if wait {
                 node = wait::for_drain(&client, &env, id).await?;
             }
-            show(&node, admin.json());
+            summary::print(&node, admin.json(), summary::node)?;
         }
         ClusterCommand::Undrain { id, admin } => {
-            show(&nodes::set_draining(&client(&admin)?, id, false).await?, admin.json());
+            let node = nodes::set_draining(&client(&admin)?, id, false).await?;
+            summary::print(&node, admin.json(), summary::node)?;
         }
         ClusterCommand::Evict { id, force, admin } => {
             show(&nodes::evict(&client(&admin)?, id, force).await?, admin.json());
@@ -65,7 +69,8 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             if accept_loss {
                 streams::accept_loss(&client, &name).await?;
             }
-            show(&streams::get(&client, &name).await?, admin.json());
+            let stream = streams::get(&client, &name).await?;
+            summary::print(&stream, admin.json(), summary::stream)?;
         }
         ClusterCommand::Transfer { name, to: Some(to), wait, force, cancel: _, admin } => {
             let client = client(&admin)?;
@@ -73,18 +78,21 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             if wait {
                 stream = wait::for_transfer(&client, &env, &name, to).await?;
             }
-            show(&stream, admin.json());
+            summary::print(&stream, admin.json(), summary::location)?;
         }
         ClusterCommand::Transfer { name, to: None, admin, .. } => {
-            show(&streams::cancel_transfer(&client(&admin)?, &name).await?, admin.json());
+            let stream = streams::cancel_transfer(&client(&admin)?, &name).await?;
+            summary::print(&stream, admin.json(), summary::location)?;
         }
         ClusterCommand::Retain { name, age, bytes, forever, admin } => {
             let limits = RetentionRequest { age: age.map(show_duration), bytes };
-            show(&streams::retain(&client(&admin)?, &name, limits, forever).await?, admin.json());
+            let stream = streams::retain(&client(&admin)?, &name, limits, forever).await?;
+            summary::print(&stream, admin.json(), summary::stream)?;
         }
         ClusterCommand::Trim { name, before, older_than, keep, admin } => {
             let request = TrimRequest { before, older_than: older_than.map(show_duration), keep };
-            show(&streams::trim(&client(&admin)?, &name, &request).await?, admin.json());
+            let stream = streams::trim(&client(&admin)?, &name, &request).await?;
+            summary::print(&stream, admin.json(), summary::stream)?;
         }
         ClusterCommand::Explain { name, export: true, index, admin } => {
             explain::export(&client(&admin)?, &name, index, admin.json()).await?

@@ -84,7 +84,7 @@ fn is_blocked(drain: &Drain) -> bool {
     drain.cannot_move.iter().map(|blocked| blocked.streams).sum::<u64>() > drain.recovering
 }
 
-fn summary(drain: &Drain) -> String {
+pub fn summary(drain: &Drain) -> String {
     let blocked: String = drain
         .cannot_move
         .iter()

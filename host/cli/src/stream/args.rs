@@ -1,6 +1,7 @@
 //! Arguments of the stream commands.
 
 use super::history::HistoryArgs;
+use super::leftovers::LeftoverArgs;
 use super::list::ListArgs;
 use crate::credentials::Credentials;
 use clap::{Args, Subcommand};
@@ -8,11 +9,13 @@ use headwater_node_api::values::duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub const DEFAULT_URL: &str = "http://127.0.0.1:4437";
+
 /// The node to connect to.
 #[derive(Args, Clone, Debug)]
 pub struct UrlArgs {
     /// URL or HOST:PORT of any node in the cluster.
-    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL)]
     pub url: String,
     #[command(flatten)]
     pub credentials: Credentials,
@@ -114,6 +117,8 @@ pub enum StreamCommand {
         /// With --prefix, do not ask for confirmation.
         #[arg(long, conflicts_with = "name")]
         yes: bool,
+        #[command(flatten)]
+        leftovers: LeftoverArgs,
         #[command(flatten)]
         node: UrlArgs,
     },

@@ -5,6 +5,7 @@
 
 use super::args::UrlArgs;
 use super::connect::connect;
+use super::leftovers::{self, LeftoverArgs};
 use crate::address::locate_stream;
 use crate::confirm::confirm;
 use crate::output::format::{plural, sanitize};
@@ -22,24 +23,37 @@ const CONCURRENCY: usize = 64;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const EXAMPLES: usize = 5;
 
-pub async fn run(env: &Env, prefix: &str, is_confirmed: bool, node: &UrlArgs) -> Result<()> {
+pub async fn run(
+    env: &Env,
+    prefix: &str,
+    is_confirmed: bool,
+    node: &UrlArgs,
+    admin: LeftoverArgs,
+) -> Result<()> {
     let (url, prefix) = locate_stream(prefix, &node.url)?;
     let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
     let client = connect(env, url, &node.credentials)?;
     let names = list(&client, &prefix).await.context("cannot list the streams to delete")?;
     if names.is_empty() {
         note!("no streams below {prefix} at {url}");
-        return Ok(());
+    } else {
+        announce(&names, &prefix, url);
+        if !is_confirmed {
+            confirm(env, "delete").await?;
+        }
+        delete(env, &client, names).await?;
+        note!("Deleted data stays in the stores for a while. To erase it now, run `headwater purge --wait`.");
     }
+    leftovers::report(env, &prefix, url, &node.credentials.ca, admin).await;
+    Ok(())
+}
+
+fn announce(names: &[String], prefix: &str, url: &str) {
     note!("Deleting {} below {prefix} at {url}, with all data:", plural(names.len() as u64, "stream"));
     names.iter().take(EXAMPLES).for_each(|name| note!("  {}", paths::display(name)));
     if names.len() > EXAMPLES {
         note!("  and {} more", names.len() - EXAMPLES);
     }
-    if !is_confirmed {
-        confirm(env, "delete").await?;
-    }
-    delete(env, &client, names).await
 }
 
 /// Returns the canonical prefix.

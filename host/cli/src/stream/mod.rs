@@ -2,10 +2,11 @@
 
 mod append;
 mod args;
-mod connect;
+pub mod connect;
 mod delete_prefix;
 mod history;
 mod inspect;
+mod leftovers;
 mod lifecycle;
 mod lines;
 mod list;
@@ -51,8 +52,8 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
         StreamCommand::Delete { name: Some(name), node, .. } => lifecycle::delete(&open(&name, &node)?).await,
-        StreamCommand::Delete { name: None, prefix, yes, node } => {
-            delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node).await
+        StreamCommand::Delete { name: None, prefix, yes, leftovers, node } => {
+            delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node, leftovers).await
         }
     }
 }

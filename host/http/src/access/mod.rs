@@ -6,7 +6,7 @@ mod credential;
 mod response;
 
 pub use credential::Credential;
-pub use response::protect;
+pub use response::{pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;
@@ -36,11 +36,12 @@ pub struct Gate<'a> {
 }
 
 impl Gate<'_> {
-    /// Authorizes a request for the stream with this canonical name. Returns `None` if it needs no credential.
-    pub async fn stream(&self, name: &str) -> Result<Option<Arc<Grant>>, Denial> {
+    /// Authorizes a request for the stream with this canonical name. Sets `credential` as soon as the
+    /// request counts against one, so that a forbidden request pays for its body too.
+    pub async fn stream(&self, name: &str, credential: &mut Option<Credential>) -> Result<(), Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
-            return Ok(None);
+            return Ok(());
         }
         let is_signed = is_read && !self.head.headers.contains_key(header::AUTHORIZATION);
         let grant = match self.head.uri.query().filter(|_| is_signed).and_then(signature::find) {
@@ -48,6 +49,7 @@ impl Gate<'_> {
             None => self.bearer().await?,
         };
         self.admit(&grant)?;
+        let grant = &credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
         match self.head.method {
             Method::POST => grant.require_appending(name)?,
             Method::PUT => grant.require(Permission::Create, name)?,
@@ -59,7 +61,7 @@ impl Gate<'_> {
         if matches!(self.head.method, Method::POST | Method::PUT) && headers::closes(&self.head.headers) {
             grant.check_close(name)?;
         }
-        Ok(Some(grant))
+        Ok(())
     }
 
     /// Authorizes a request for `{root}__ds/{rest}`. Handlers check the streams that its query or body names.

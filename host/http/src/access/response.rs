@@ -3,6 +3,7 @@
 use super::credential::Credential;
 use crate::body::{Body, BoxError};
 use crate::response::EVENT_STREAM;
+use crate::shared::Shared;
 use bytes::Bytes;
 use headwater_env::wake::Relay;
 use headwater_env::{BoxFuture, Clock};
@@ -27,12 +28,32 @@ pub fn protect(
         return;
     }
     let is_events = response.headers().get(header::CONTENT_TYPE) == Some(&EVENT_STREAM);
-    *response.body_mut() = match std::mem::replace(response.body_mut(), Body::Empty) {
+    let body = std::mem::replace(response.body_mut(), Body::Empty);
+    *response.body_mut() = protect_body(auth, clock, credential, body, is_events);
+}
+
+/// Paces a body that will be compressed by its original size, because that is what the node reads and encodes.
+pub fn pace_uncompressed(shared: &Shared, credential: Option<&mut Credential>, body: Body) -> Body {
+    match shared.auth.as_ref().zip(credential.and_then(Credential::take_meter)) {
+        Some((auth, credential)) => protect_body(auth, &shared.env.clock, credential, body, false),
+        None => body,
+    }
+}
+
+fn protect_body(
+    auth: &Arc<Authenticator>,
+    clock: &Arc<dyn Clock>,
+    credential: Credential,
+    body: Body,
+    is_events: bool,
+) -> Body {
+    match body {
         Body::Stream(inner) => {
             let body = ProtectedBody {
                 inner,
                 ended: Some(Relay::new(auth.clone().ended(credential.grant.clone()))),
                 pause: None,
+                sent: 0,
                 is_events,
                 is_between_events: is_events,
                 auth: auth.clone(),
@@ -41,12 +62,12 @@ pub fn protect(
             };
             Body::Stream(body.boxed_unsync())
         }
-        Body::Full(bytes) if credential.is_metered => {
-            auth.charge(&credential.grant, bytes.len());
+        Body::Full(bytes) => {
+            credential.charge_response(auth, 0, bytes.len());
             Body::Full(bytes)
         }
-        other => other,
-    };
+        Body::Empty => Body::Empty,
+    }
 }
 
 struct ProtectedBody {
@@ -55,6 +76,7 @@ struct ProtectedBody {
     ended: Option<Relay<BoxFuture<'static, Denial>>>,
     /// Pays for the previous frame.
     pause: Option<BoxFuture<'static, ()>>,
+    sent: u64,
     is_events: bool,
     is_between_events: bool,
     auth: Arc<Authenticator>,
@@ -84,10 +106,9 @@ impl http_body::Body for ProtectedBody {
         let frame = ready!(Pin::new(&mut this.inner).poll_frame(context));
         if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
             this.is_between_events = this.is_events && completes_events(data);
-            if this.credential.is_metered {
-                let pause = this.auth.charge(&this.credential.grant, data.len());
-                this.pause = (!pause.is_zero()).then(|| this.clock.sleep(pause));
-            }
+            let pause = this.credential.charge_response(&this.auth, this.sent, data.len());
+            this.pause = (!pause.is_zero()).then(|| this.clock.sleep(pause));
+            this.sent += data.len() as u64;
         }
         Poll::Ready(frame)
     }

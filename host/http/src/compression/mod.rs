@@ -41,8 +41,13 @@ impl Compression {
     }
 
     /// Converts an uncompressed 200 to the variant that the client prefers, or to a 304 if the client has that
-    /// variant. Other responses only gain `Vary`.
-    pub fn negotiate(&self, request: &request::Parts, response: Response<Body>) -> Response<Body> {
+    /// variant. Other responses only gain `Vary`. `input` wraps a body that is about to be compressed.
+    pub fn negotiate(
+        &self,
+        request: &request::Parts,
+        response: Response<Body>,
+        input: impl FnOnce(Body) -> Body,
+    ) -> Response<Body> {
         let (mut head, body) = response.into_parts();
         head.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
         let length =
@@ -60,7 +65,7 @@ impl Compression {
             Body::Empty
         } else if let Some(compressor) = self.compressor(coding) {
             head.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
-            compressor.compress(body)
+            compressor.compress(input(body))
         } else {
             return Response::from_parts(head, body);
         };

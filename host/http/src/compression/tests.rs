@@ -40,7 +40,8 @@ async fn bodies_round_trip_for_any_frame_size() {
     for coding in ["gzip", "zstd"] {
         for (length, frame_bytes) in [(1024, 1), (128 << 10, 1000), (300_000, 300_000)] {
             let text = text(length);
-            let response = compression.negotiate(&accepting(coding), response(&text, frame_bytes, None));
+            let response =
+                compression.negotiate(&accepting(coding), response(&text, frame_bytes, None), |it| it);
             assert_eq!(response.headers()["content-encoding"], coding);
             assert!(!response.headers().contains_key("content-length"));
             let bytes = response.into_body().collect().await.unwrap().to_bytes();
@@ -54,7 +55,7 @@ async fn bodies_round_trip_for_any_frame_size() {
 async fn a_failed_read_aborts_the_body_without_a_trailer() {
     for coding in ["gzip", "zstd"] {
         let failing = response(&text(400_000), 1000, Some("store failed".into()));
-        let mut body = one_encoder().negotiate(&accepting(coding), failing).into_body();
+        let mut body = one_encoder().negotiate(&accepting(coding), failing, |it| it).into_body();
         let mut received = Vec::new();
         while let Ok(frame) = body.frame().await.expect("the body must fail before it ends") {
             received.extend_from_slice(frame.data_ref().unwrap());
@@ -66,7 +67,7 @@ async fn a_failed_read_aborts_the_body_without_a_trailer() {
 #[tokio::test]
 async fn responses_are_uncompressed_while_all_encoders_are_in_use() {
     let compression = one_encoder();
-    let get = || compression.negotiate(&accepting("gzip"), response(&text(2000), 2000, None));
+    let get = || compression.negotiate(&accepting("gzip"), response(&text(2000), 2000, None), |it| it);
     let (first, second) = (get(), get());
     assert!(!second.headers().contains_key("content-encoding"));
     assert_eq!(second.headers()["etag"], "\"1\"");

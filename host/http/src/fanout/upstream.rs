@@ -63,7 +63,7 @@ async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBo
     let query = query.ok_or(ReadError::Declined)?;
     // While authentication is being turned on, only some nodes check tokens.
     let lacks_token = shared.auth.is_some() && !query.is_authorized;
-    if lacks_token || (query.is_new && shared.admit_reader(None).is_err()) {
+    if lacks_token || (query.is_new && !shared.admits_relay()) {
         return Err(ReadError::Declined);
     }
     let _waiting = (!query.wait.is_zero()).then(|| Gauge::new(&shared.counters, |c| &c.live_readers));

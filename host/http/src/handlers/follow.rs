@@ -1,6 +1,6 @@
 //! Streams a live read as server-sent events until `--sse-life` or its credential expires.
 
-use crate::access::{Credential, limit_wait};
+use crate::access::limit_wait;
 use crate::body::{Body, BoxError};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
@@ -8,6 +8,7 @@ use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
 use crate::handlers::live;
 use crate::shared::Shared;
 use crate::target::Target;
+use crate::upload::Upload;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::wake::Relay;
@@ -35,7 +36,7 @@ pub struct Follower {
     read: Option<Read>,
     /// Bytes taken from `read` and not yet encoded.
     unsent: Bytes,
-    /// Resolves when the response's time is up or the node stops. Registered once, not for every event.
+    /// Resolves when the response's time is up or it is interrupted. Registered once, not for every event.
     ended: Relay<BoxFuture<'static, ()>>,
     cursor: u64,
     shared: Arc<Shared>,
@@ -45,25 +46,25 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Begins with what was read already, and ends no later than `credential` expires.
+    /// Begins with what was read already, and ends no later than the request's credential expires.
     pub fn new(
         shared: Arc<Shared>,
         mut reader: Reader,
         target: &Target,
         read: Read,
         cursor: u64,
-        credential: Option<&Credential>,
+        upload: &Upload,
     ) -> Follower {
         let encoding = Encoding::of(&read.content_type);
         // Jitter spreads the reconnects.
         let (env, life) = (&shared.env, shared.settings.sse_life);
         let early = live::within(life / 6, env.entropy.u64());
-        let expired = env.clock.sleep(limit_wait(credential, env, life - early));
-        let mut stop = shared.stop.subscribe();
+        let expired = env.clock.sleep(limit_wait(upload.credential.as_ref(), env, life - early));
+        let interrupted = shared.interruption(upload.reader.as_deref());
         let ended = async move {
             tokio::select! {
                 biased;
-                _ = stop.wait_for(|stop| *stop) => {}
+                _ = interrupted => {}
                 () = expired => {}
             }
         };

@@ -1,10 +1,12 @@
 //! Reads with `tail`, `since` or `before`. See `docs/design/history.md`.
 
 use super::stream::{Failure, Handler};
+use crate::access::Credential;
 use crate::body::Body;
 use crate::error::Problem;
 use crate::target::Target;
 use headwater_metadata::Position;
+use headwater_node_auth::Denial;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::history::History;
 use headwater_node_protocol::offset;
@@ -32,11 +34,15 @@ impl Handler<'_> {
         selection: Selection,
         limit: u64,
         target: &Target,
+        credential: Option<&Credential>,
     ) -> Result<Read, Failure> {
-        let read = self.streams.read_history(target.id, selection, limit);
+        let payer = credential.zip(self.shared.auth.as_deref());
+        let meter = |bytes| payer.map_or(Ok(()), |(credential, auth)| credential.charge_scan(auth, bytes));
+        let read = selection.read_metered(self.streams, target.id, limit, &meter);
         let read = match self.step(target, self.deadline, read).await? {
             Ok(read) => Ok(read),
             Err(HistoryError::Stream(error)) => Err(error),
+            Err(HistoryError::RateLimited(wait)) => return Err(Denial::RateLimited(wait).into()),
             Err(error) => return Err(Problem::bad("query", error).into()),
         };
         self.read_of(read, target)

@@ -11,3 +11,4 @@ pub mod stream;
 pub mod subscriptions;
 mod tail;
 mod trim;
+mod usage;

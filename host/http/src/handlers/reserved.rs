@@ -1,6 +1,6 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
-use super::{listing, signed_url, subscriptions, trim};
+use super::{listing, signed_url, subscriptions, trim, usage};
 use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::error::Problem;
@@ -29,7 +29,7 @@ pub async fn handle(
         Some(auth) => Gate { auth, sender, head }.reserved(root, rest).await?,
         None => None,
     };
-    upload.credential = grant.clone().map(|grant| Credential { grant, is_metered: sender == Sender::Client });
+    upload.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
     if rest == trim::PATH {
         let mut result = trim::handle(shared, input, root, id, upload).await;
         shared.report_outage(&mut result);
@@ -41,13 +41,18 @@ pub async fn handle(
         |method: Method| if head.method == method { Ok(()) } else { Err(Problem::only_method(&method)) };
     match rest {
         // Without tokens, a name that cannot be guessed may be all that protects a stream.
-        listing::PATH if grant.is_none() && !shared.settings.allow_listing => {
+        listing::PATH | usage::PATH if grant.is_none() && !shared.settings.allow_listing => {
             Err(disabled("listing needs a node that runs with `--allow-listing` or `--auth required`"))
         }
         listing::PATH => {
             require(Method::GET)?;
             let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
             listing::list(shared, grant.as_deref(), root, query, upload.deadline()).await
+        }
+        usage::PATH => {
+            require(Method::GET)?;
+            let query = head.uri.query().unwrap_or_default();
+            usage::report(shared, grant.as_deref(), root, query, upload.deadline()).await
         }
         signed_url::PATH => {
             let Some((auth, grant)) = shared.auth.as_ref().zip(grant) else {

@@ -3,6 +3,7 @@
 //! If the stream has another owner, a handler returns [`Failure::Moved`] and the request is routed again.
 
 use super::data;
+use crate::access::{Credential, pace_uncompressed};
 use crate::body::Body;
 use crate::compression;
 use crate::error::Problem;
@@ -183,9 +184,9 @@ impl Handler<'_> {
             }),
         };
         let create = Create { name, content_type, expiry, eof, body, fork, retention };
-        let created = self.shared.with_quorum(upload.deadline(), self.streams.create(create)).await?;
+        let created = self.shared.with_quorum(upload.deadline(), self.streams.try_create(create)).await?;
         // Offsets in the error of a fork refer to its source.
-        let created = created.map_err(|e| self.failed(e, source.as_ref().or(known)))?;
+        let created = created.map_err(|e| self.failed(e, source.as_ref().or(known)))??;
         let (status, info) = match created {
             Created::New(info) => (StatusCode::CREATED, info),
             Created::Existing(info) => (StatusCode::OK, info),
@@ -236,10 +237,10 @@ impl Handler<'_> {
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
         let content_type = content_type.map(str::to_owned);
         let append = Append { content_type, body, eof, producer, seq, expected };
-        let appended = self.step(target, upload.deadline(), self.streams.append(target.id, append)).await;
+        let appended = self.step(target, upload.deadline(), self.streams.try_append(target.id, append)).await;
         let appended =
             appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
-        let appended = appended.map_err(|e| self.failed(e, Some(target)))?;
+        let appended = appended.map_err(|e| self.failed(e, Some(target)))??;
         Ok(data::appended(appended, &self.lineage(target), sends_data))
     }
 
@@ -277,19 +278,28 @@ impl Handler<'_> {
         target: &Target,
     ) -> HandlerResult {
         match query.live {
-            Live::No => self.catch_up(self.begin(query.offset, target).await?, history, target).await,
+            Live::No => {
+                let from = self.begin(query.offset, target).await?;
+                self.catch_up(from, history, target, upload.credential.as_mut()).await
+            }
             Live::LongPoll | Live::Sse => self.tail(upload, query, history, target, None).await,
         }
     }
 
-    async fn catch_up(&self, from: ReadFrom, history: Option<&History>, target: &Target) -> HandlerResult {
+    async fn catch_up(
+        &self,
+        from: ReadFrom,
+        history: Option<&History>,
+        target: &Target,
+        credential: Option<&mut Credential>,
+    ) -> HandlerResult {
         let requested = query::max_bytes(self.head.uri.query())
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
         let limit = requested.unwrap_or(u64::MAX).min(self.shared.settings.max_catch_up);
         let (read, before) = match history {
             Some(history) => {
                 let selection = self.select(from, history, target).await?;
-                (self.read_history(selection, limit, target).await?, selection.before)
+                (self.read_history(selection, limit, target, credential.as_deref()).await?, selection.before)
             }
             None => {
                 let read = self.streams.read(target.id, from, limit);
@@ -303,7 +313,12 @@ impl Handler<'_> {
         if history.is_some() {
             self.report_start(start, target, &mut response);
         }
-        Ok(if is_compressible { self.shared.compression.negotiate(self.head, response) } else { response })
+        let input = |body| pace_uncompressed(self.shared, credential, body);
+        Ok(if is_compressible {
+            self.shared.compression.negotiate(self.head, response, input)
+        } else {
+            response
+        })
     }
 
     /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.

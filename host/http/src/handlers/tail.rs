@@ -49,7 +49,7 @@ impl Handler<'_> {
             (None, None) => Origin::Local,
         };
         match query.live {
-            Live::Sse => self.sse(origin, upload.credential.as_ref(), from, query.cursor, target).await,
+            Live::Sse => self.sse(origin, upload, from, query.cursor, target).await,
             _ => self.long_poll(origin, upload, from, query.cursor, target).await,
         }
     }
@@ -79,9 +79,10 @@ impl Handler<'_> {
         from: ReadFrom,
         limit: u64,
         target: &Target,
+        credential: Option<&Credential>,
     ) -> Result<Read, Failure> {
         if let Origin::History(selection) = origin {
-            return self.read_history(**selection, limit, target).await;
+            return self.read_history(**selection, limit, target, credential).await;
         }
         if let Origin::Remote(reader, owner) = origin {
             let read = self.step(target, self.deadline, reader.current(from, limit, Some(*owner))).await?;
@@ -133,9 +134,9 @@ impl Handler<'_> {
         let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
         // A `Reader` counts itself.
         let _counted = matches!(origin, Origin::Local).then(|| self.streams.count_reader(target.id));
-        let mut read = self.first(&mut origin, from, READ, target).await?;
+        let mut read = self.first(&mut origin, from, READ, target, upload.credential.as_ref()).await?;
         if read.is_empty() && !read.eof {
-            let mut stop = self.shared.stop.subscribe();
+            let interrupted = self.shared.interruption(upload.reader.as_deref());
             let wait =
                 limit_wait(upload.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
             let begun = self.shared.env.clock.monotonic();
@@ -145,9 +146,7 @@ impl Handler<'_> {
                 more = self.shared.with_deadline(begun + wait + REQUEST_TIMEOUT, more) => {
                     more.unwrap_or_else(|late| Err(late.into()))
                 }
-                _ = stop.wait_for(|stop| *stop) => {
-                    Err(Problem::unavailable("the node is stopping", RETRY_AFTER).into())
-                }
+                cause = interrupted => Err(Problem::unavailable(cause, RETRY_AFTER).into()),
             };
             // Waiting for data does not count against the deadline of a rerouted request.
             upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
@@ -175,7 +174,7 @@ impl Handler<'_> {
     async fn sse(
         &self,
         mut origin: Origin,
-        credential: Option<&Credential>,
+        upload: &Upload,
         from: ReadFrom,
         client: Option<u64>,
         target: &Target,
@@ -189,7 +188,7 @@ impl Handler<'_> {
         // A relayed reader may have to wait for a failover. The response counts itself.
         let is_relayed = matches!(origin, Origin::Remote(..));
         let waiting = is_relayed.then(|| Gauge::new(&self.shared.counters, |c| &c.live_readers));
-        let read = self.first(&mut origin, from, EVENTS, target).await?;
+        let read = self.first(&mut origin, from, EVENTS, target, upload.credential.as_ref()).await?;
         drop(waiting);
         let cursor = self.cursor(client);
         if resumed.is_some() && read.is_empty() && read.eof {
@@ -203,7 +202,7 @@ impl Handler<'_> {
             Origin::Local | Origin::History(_) => Reader::new(self.shared, target),
             Origin::Remote(reader, _) => reader,
         };
-        let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, credential);
+        let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, upload);
         let mut response = Response::new(follower.into_body(has_history));
         if has_history {
             self.report_start(start, target, &mut response);

@@ -70,7 +70,7 @@ async fn send_alone(
     let kind = response.headers().get(header::CONTENT_TYPE);
     let events = crate::request::wants_events(head) && kind == Some(&response::EVENT_STREAM);
     let mut response = response.map(|body| match events {
-        true => forward_sse::events(body, shared.clone()),
+        true => forward_sse::events(body, shared.clone(), upload.reader.as_deref()),
         false => Body::Stream(body),
     });
     *response.version_mut() = http::Version::HTTP_11;

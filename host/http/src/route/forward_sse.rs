@@ -4,6 +4,7 @@
 //! A `data` event and the following `control` event form one unit. A very large event is sent in parts to
 //! bound memory. If it is cut short, the response is aborted.
 
+use crate::admission::AdmittedReader;
 use crate::body::Body;
 use crate::counters::Gauge;
 use crate::shared::Shared;
@@ -15,25 +16,25 @@ use http_body_util::{BodyExt, StreamBody};
 use std::sync::Arc;
 
 /// The events of another node.
-pub fn events(body: ForwardBody, shared: Arc<Shared>) -> Body {
+pub fn events(body: ForwardBody, shared: Arc<Shared>, reader: Option<&AdmittedReader>) -> Body {
     let waiting = Gauge::new(&shared.counters, |c| &c.live_readers);
-    let state = (body, Pieces::default(), shared, waiting);
-    let frames = futures_util::stream::unfold(state, |(mut body, mut pieces, shared, waiting)| async move {
+    let state = (body, Pieces::default(), Box::pin(shared.interruption(reader)), shared, waiting);
+    let frames = futures_util::stream::unfold(state, |mut state| async move {
+        let (body, pieces, interrupted, shared, _) = &mut state;
         loop {
-            let mut stop = shared.stop.subscribe();
             let frame = tokio::select! {
                 biased;
-                _ = stop.wait_for(|stop| *stop), if !pieces.parted => return None,
+                _ = interrupted.as_mut(), if !pieces.parted => return None,
                 frame = body.frame() => frame?,
             };
             match frame {
                 Ok(frame) => {
                     let whole = frame.into_data().map(|bytes| pieces.take(&bytes)).unwrap_or_default();
                     if !whole.is_empty() {
-                        return Some((Ok(Frame::data(whole)), (body, pieces, shared, waiting)));
+                        return Some((Ok(Frame::data(whole)), state));
                     }
                 }
-                Err(error) if pieces.parted => return Some((Err(error), (body, pieces, shared, waiting))),
+                Err(error) if pieces.parted => return Some((Err(error), state)),
                 Err(error) => {
                     tracing::debug!(%error, "forwarded event stream was interrupted");
                     count(&shared.counters.mended);

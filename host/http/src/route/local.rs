@@ -25,8 +25,8 @@ impl Router<'_> {
             );
         };
         match self.request.operation {
-            Operation::Create if known.is_none() => self.shared.admit_new_stream()?,
-            Operation::Tail => self.shared.admit_reader(self.input.connection)?,
+            Operation::Create if known.is_none() => self.shared.admit_new_stream(view, self.input.path)?,
+            Operation::Tail => self.admit_reader()?,
             _ => {}
         }
         count(&self.shared.counters.served);

@@ -124,6 +124,15 @@ impl Router<'_> {
         Ok((route, facts))
     }
 
+    /// Admits a live read once, however often it is routed.
+    fn admit_reader(&mut self) -> Result<(), Problem> {
+        if self.upload.reader.is_none() {
+            let reader = self.shared.admit_reader(self.input, self.upload.credential.as_ref())?;
+            self.upload.reader = Some(Box::new(reader));
+        }
+        Ok(())
+    }
+
     /// Whether an owner is unreachable and is likely to be replaced before the request's deadline.
     fn is_failing_over(&self, view: &View, owner: NodeId) -> bool {
         view.session_of(owner).is_some_and(|session| {

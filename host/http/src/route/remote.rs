@@ -65,7 +65,7 @@ impl Router<'_> {
         let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
             let is_live = operation == Operation::Tail;
             if is_live {
-                self.shared.admit_reader(self.input.connection)?;
+                self.admit_reader()?;
             }
             count(&counters.forwards);
             self.observation.handling = Handling::Forwarded;
@@ -116,7 +116,7 @@ impl Router<'_> {
         stream: Option<StreamId>,
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
-        let mut stop = self.shared.stop.subscribe();
+        let interrupted = self.shared.interruption(self.upload.reader.as_deref());
         let response = async {
             if let Some(response) = self.relay(view, owner).await {
                 return response;
@@ -130,7 +130,7 @@ impl Router<'_> {
             biased;
             response = response => response,
             // A long-poll may have long to wait.
-            _ = stop.wait_for(|stop| *stop) => Err(Problem::unavailable("the node is stopping", RETRY_AFTER)),
+            cause = interrupted => Err(Problem::unavailable(cause, RETRY_AFTER)),
         }
     }
 

@@ -6,6 +6,7 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Moved, Piece, Rejection, StreamRun};
 use crate::model::*;
+use crate::version::V17;
 use std::collections::BTreeMap;
 
 impl Apply<'_> {
@@ -112,13 +113,16 @@ impl Apply<'_> {
 
     /// Points runs and checkpoints at copies of their bytes in other objects.
     pub(super) fn relocate(&mut self, moved: &[Moved]) -> CommandResult {
+        let can_cut = self.state.version() >= V17;
         for it in moved {
             match &it.to {
+                Piece::Run(run) if can_cut && run.start == run.end => {}
                 Piece::Run(run) => self.check_run(run)?,
                 Piece::Checkpoint(checkpoint) => self.check_object(checkpoint.object)?,
             }
         }
-        let done = moved.iter().filter(|it| self.relocate_one(it)).count();
+        let sources = moved.chunk_by(|a, b| can_cut && (a.stream, a.from) == (b.stream, b.from));
+        let done = sources.filter(|parts| self.relocate_one(&parts[0]) || can_cut && self.cut(parts)).count();
         Ok(if done > 0 { Done::Applied(Answer::Done) } else { Done::Redundant(Answer::Done) })
     }
 
@@ -145,6 +149,41 @@ impl Apply<'_> {
         true
     }
 
+    /// Replaces a run with copies of its parts, provided that they have all that can still be read. One empty
+    /// part stands for none.
+    fn cut(&mut self, parts: &[Moved]) -> bool {
+        let Moved { stream: id, from: Piece::Run(from), .. } = parts[0] else { return false };
+        let Some(stream) = self.state.stream(id) else { return false };
+        let index = stream.runs.index_of(from.start);
+        let mut copies = Vec::new();
+        for part in parts {
+            match part.to {
+                Piece::Run(to) if to.start == to.end => {}
+                Piece::Run(to) if to.written == from.written => copies.push(to),
+                _ => return false,
+            }
+        }
+        let is_inside = |to: &Run| from.start <= to.start && to.end <= from.end;
+        let is_ordered = copies.windows(2).all(|pair| pair[0].end < pair[1].start);
+        let retained = self.state.retained_ranges(stream).into_iter();
+        let mut needed =
+            retained.map(|it| it.start.max(from.start)..it.end.min(from.end)).filter(|it| it.start < it.end);
+        // A trim since the copy was made only leaves more than is needed.
+        let is_complete = needed.all(|it| copies.iter().any(|to| to.start <= it.start && it.end <= to.end));
+        let is_smaller = copies.iter().map(Run::bytes).fold(0, u64::saturating_add) < from.bytes();
+        let is_valid = copies.iter().all(is_inside) && is_ordered && is_complete && is_smaller;
+        if stream.runs.get(index) != Some(&from) || !is_valid {
+            return false;
+        }
+        for (n, copy) in copies.iter().enumerate() {
+            self.state.replace_runs(id, index + n..index + n.max(1), *copy);
+        }
+        if copies.is_empty() {
+            self.release(id);
+        }
+        true
+    }
+
     /// Drops the records of objects that were deleted from the store.
     pub(super) fn forget(&mut self, objects: &[ObjectKey]) -> CommandResult {
         let mut forgotten = false;
@@ -155,5 +194,59 @@ impl Apply<'_> {
             true => Ok(Done::Applied(Answer::Done)),
             false => Ok(Done::Redundant(Answer::Done)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{Cluster, applied, create, redundant, run, session};
+    use crate::version::V16;
+    use crate::{Command, CreateStream, ForkOf, Outcome};
+
+    /// One run of 100 bytes, which is trimmed to 50. A fork needs the first 10.
+    fn trimmed_source(version: u32) -> (Cluster, StreamId) {
+        let (mut cluster, one) = (Cluster::at_version(version), session(1, 100));
+        let source = cluster.create_as(one, CreateStream { body: Some(run(one, 0, 0, 100)), ..create("/s") });
+        let fork = Some(ForkOf { source, epoch: StreamEpoch(0), at: Position(10) });
+        cluster.create_as(one, CreateStream { fork, ..create("/fork") });
+        applied(cluster.propose(one, Command::Trim { stream: source, start: Position(50) }));
+        (cluster, source)
+    }
+
+    fn cut(cluster: &mut Cluster, stream: StreamId, parts: &[(u64, u64)]) -> Outcome {
+        let one = session(1, 100);
+        let from = Piece::Run(run(one, 0, 0, 100));
+        let moved =
+            parts.iter().map(|&(start, end)| Moved { stream, from, to: Piece::Run(run(one, 1, start, end)) });
+        cluster.propose(one, Command::Relocate { moved: moved.collect() })
+    }
+
+    #[test]
+    fn a_run_is_cut_only_into_parts_that_keep_every_readable_byte() {
+        let (mut cluster, id) = trimmed_source(V17);
+        let invalid: [&[(u64, u64)]; 7] = [
+            &[(0, 0)],
+            &[(50, 100)],
+            &[(0, 9), (50, 100)],
+            &[(0, 10), (51, 100)],
+            &[(0, 10), (50, 99)],
+            &[(0, 10), (50, 101)],
+            &[(50, 100), (0, 10)],
+        ];
+        for parts in invalid {
+            redundant(cut(&mut cluster, id, parts));
+        }
+        applied(cut(&mut cluster, id, &[(0, 10), (40, 100)]));
+        let runs: Vec<_> = cluster.stream(id).runs.iter().map(|run| (run.start.0, run.end.0)).collect();
+        assert_eq!(runs, [(0, 10), (40, 100)]);
+        assert_eq!(Vec::from_iter(cluster.state.unlinked().map(|object| object.number)), [0]);
+        redundant(cut(&mut cluster, id, &[(0, 10), (40, 100)]));
+    }
+
+    #[test]
+    fn version_16_cuts_no_run() {
+        let (mut cluster, id) = trimmed_source(V16);
+        redundant(cut(&mut cluster, id, &[(0, 10), (50, 100)]));
     }
 }

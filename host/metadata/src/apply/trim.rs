@@ -6,6 +6,8 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::model::*;
+use crate::state::State;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Fork count from which cleanup is amortized. A power of two, so that skipped work runs at this count at the
@@ -63,19 +65,34 @@ impl Apply<'_> {
         if !self.state.stream(id).is_some_and(over) {
             return;
         }
-        let needed = self.needed_by_forks(id);
+        let needed = self.state.needed_by_forks(id);
         let is_needed = |run: &Run| {
             let next = needed.partition_point(|(_, to)| *to <= run.start);
             needed.get(next).is_some_and(|(from, _)| *from < run.end)
         };
         self.state.drop_runs(id, is_needed);
     }
+}
+
+impl State {
+    /// The ranges of a stream that it or a fork can still read, sorted and merged. Unless the stream is deleted,
+    /// the last one is unbounded. The ranges never grow.
+    pub fn retained_ranges(&self, stream: &Stream) -> Vec<Range<Position>> {
+        let mut ranges = self.needed_by_forks(stream.id);
+        if !stream.deleted {
+            let apart = ranges.partition_point(|(_, to)| *to < stream.start);
+            let from = ranges.get(apart).map_or(stream.start, |(from, _)| stream.start.min(*from));
+            ranges.truncate(apart);
+            ranges.push((from, Position(u64::MAX)));
+        }
+        ranges.into_iter().map(|(from, to)| from..to).collect()
+    }
 
     /// The ranges of a stream that its forks and their descendants can read, sorted and merged.
     fn needed_by_forks(&self, id: StreamId) -> Vec<(Position, Position)> {
         let (mut parts, mut sources) = (Vec::new(), vec![(id, Position(u64::MAX))]);
         while let Some((source, end)) = sources.pop() {
-            for stream in self.state.forks_of(source) {
+            for stream in self.forks_of(source) {
                 let Some(fork) = stream.fork else { continue };
                 let to = fork.at.min(end);
                 if stream.start < to {

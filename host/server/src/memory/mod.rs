@@ -15,6 +15,9 @@ use std::time::Duration;
 pub const DEFAULT_MAX_OPEN: usize = 100_000;
 /// By default, one stream may be open per this many bytes of the limit.
 const LIMIT_PER_OPEN_STREAM: u64 = 8 << 10;
+/// A name is in its stream, in the index and in each snapshot being written. A snapshot is allocated at once, so
+/// checking resident memory is not enough.
+const LIMIT_PER_NAME_BYTE: u64 = 16;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,6 +46,7 @@ pub fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
         uploads: budget.uploads() as usize,
         compression: budget.compression() as usize,
         connections: budget.connections(),
+        long_names: budget.limit().map(|limit| limit / LIMIT_PER_NAME_BYTE),
     }
 }
 

@@ -12,6 +12,7 @@ use futures_util::stream::{self, StreamExt};
 use headwater_metadata::{ObjectKey, Position, Run};
 use serde::de::Deserialize;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Enough for the index of an object with the maximum number of runs.
 const FULL_INDEX_BYTES: u64 = 256 << 10;
@@ -42,6 +43,15 @@ impl Times {
     /// Adds the times of the next run.
     pub fn extend(&mut self, next: &Times) {
         next.marks().for_each(|(position, second)| self.push(position, second));
+    }
+
+    /// The times of a part of the run.
+    pub fn slice(&self, part: Range<Position>) -> Times {
+        let mut times = Times::new(part.start);
+        let first = self.marks().take_while(|mark| mark.0 <= part.start).last();
+        let later = self.marks().filter(|mark| part.start < mark.0 && mark.0 < part.end);
+        first.into_iter().chain(later).for_each(|(at, second)| times.push(at.max(part.start), second));
+        times
     }
 
     /// The position before which every record is older than `second`, or `None` if all are.
@@ -160,6 +170,15 @@ mod tests {
             merged.extend(&times(7 + split as u64, &seconds[split..]));
             let expected = seconds.iter().position(|second| *second >= wanted);
             prop_assert_eq!(merged.first_from(wanted), expected.map(|at| Position(7 + at as u64)));
+        }
+    }
+
+    #[test]
+    fn a_slice_keeps_the_seconds_of_its_records() {
+        let seconds = [10, 10, 20, 20, 30];
+        for (from, to) in [(0, 5), (1, 3), (2, 4), (3, 5)] {
+            let slice = times(0, &seconds).slice(Position(from as u64)..Position(to as u64));
+            assert_eq!(slice, times(from as u64, &seconds[from..to]));
         }
     }
 

@@ -3,10 +3,15 @@
 //! Records that arrive while all upload slots are busy, or before the interval has passed, form the next group.
 //! If object N ends the session, everything from N on fails. Objects below N precede any seal and may still be
 //! acknowledged.
+//!
+//! Nothing can overtake a write in progress. So a huge record that has delayed small ones is followed by a pause
+//! in which only small records are written.
 
 use super::format::{self, extents};
-use super::writer::{Durable, Permit, QueuedRecord, Responder, Shared};
+use super::queue::QueuedRecord;
+use super::writer::{Durable, Permit, Responder, Shared};
 use super::{Extent, Record, WalError};
+use crate::budget::SMALL;
 use headwater_env::serial::WaitMode;
 use headwater_env::{BoxFuture, add, fail_point, raise};
 use headwater_metadata::WalSeq;
@@ -24,12 +29,21 @@ const SEQUENTIAL_GROUPS: u64 = 4;
 const BUSY_GROUP: usize = 16;
 /// How often a busy node lets other tasks add records before it starts the next group.
 const GATHER_ROUNDS: usize = 4;
+/// Only a larger record causes a pause, so that batching producers keep their throughput.
+const HUGE_RECORD: usize = 1 << 20;
+/// A write that takes at most this many times as long as the fastest one causes no pause.
+const TOLERATED_SLOWDOWN: u32 = 8;
+/// The length of a pause, as a multiple of the write that caused it. Most small records then meet no huge one.
+const PAUSE_FACTOR: u32 = 2;
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 type Write = BoxFuture<'static, Result<(), WalError>>;
 
 /// An upload in flight.
 struct Upload {
     seq: WalSeq,
+    /// Monotonic.
+    started: Duration,
     records: Arc<Vec<Record>>,
     extents: Arc<[Extent]>,
     responders: Vec<Responder>,
@@ -53,10 +67,16 @@ struct Flusher {
     single_groups: u64,
     /// Records in the newest group.
     newest_len: usize,
+    /// The shortest time that a group has taken.
+    fastest: Duration,
+    /// The monotonic time until which large records wait.
+    paused_until: Duration,
 }
 
 enum Step {
-    Upload,
+    Upload {
+        includes_large: bool,
+    },
     /// Wait for an upload, a wakeup or the timeout.
     Wait(Option<Duration>),
     Stop,
@@ -77,10 +97,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
         not_before: Duration::ZERO,
         single_groups: 0,
         newest_len: 0,
+        fastest: Duration::MAX,
+        paused_until: Duration::ZERO,
     };
     loop {
         match flusher.next_step() {
-            Step::Upload => flusher.start_upload(),
+            Step::Upload { includes_large } => flusher.start_upload(includes_large),
             Step::Wait(timeout) => flusher.wait(timeout).await,
             // Dropping the flusher aborts the remaining uploads.
             Step::Stop => return,
@@ -102,9 +124,9 @@ fn spawn(write: Write) -> Write {
 /// fewer and larger groups.
 async fn gather(shared: &Shared) {
     for _ in 0..GATHER_ROUNDS {
-        let before = shared.queue.lock().bytes;
+        let before = shared.queue.lock().records.bytes();
         tokio::task::yield_now().await;
-        if shared.queue.lock().bytes == before {
+        if shared.queue.lock().records.bytes() == before {
             return;
         }
     }
@@ -113,12 +135,15 @@ async fn gather(shared: &Shared) {
 impl Flusher {
     /// Decides what to do next, and tells submitters when to wake the flusher.
     fn next_step(&self) -> Step {
-        let delay = self.not_before.saturating_sub(self.shared.clock.monotonic());
+        let now = self.shared.clock.monotonic();
+        let delay = self.not_before.saturating_sub(now);
         let mut queue = self.shared.queue.lock();
         queue.wake_at = None;
         // The queue of a WAL that has ended is empty.
         let idle = queue.records.is_empty() && queue.proof_waiters.is_empty();
         let stopping = queue.closing || queue.ended.is_some();
+        let is_paused = now < self.paused_until && !stopping && queue.proof_waiters.is_empty();
+        let bytes = if is_paused { queue.records.fast.bytes } else { queue.records.bytes() };
         if queue.abandoned || stopping && idle && self.pending.is_empty() {
             Step::Stop
         } else if self.pending.len() >= self.max_in_flight {
@@ -126,8 +151,11 @@ impl Flusher {
         } else if idle {
             queue.wake_at = Some(0);
             Step::Wait(None)
-        } else if delay.is_zero() || stopping || queue.is_urgent || queue.bytes >= self.group_bytes {
-            Step::Upload
+        } else if is_paused && bytes == 0 {
+            queue.wake_at = Some(0);
+            Step::Wait(Some(self.paused_until - now))
+        } else if delay.is_zero() || stopping || queue.is_urgent || bytes >= self.group_bytes {
+            Step::Upload { includes_large: !is_paused }
         } else {
             queue.wake_at = Some(self.group_bytes);
             Step::Wait(Some(delay))
@@ -169,23 +197,15 @@ impl Flusher {
     }
 
     /// Dequeues the records and proofs of the next group.
-    fn take_group(&self) -> (Vec<QueuedRecord>, Vec<Responder>) {
+    fn take_group(&self, includes_large: bool) -> (Vec<QueuedRecord>, Vec<Responder>) {
         let mut queue = self.shared.queue.lock();
-        let (mut count, mut bytes) = (0, 0);
-        for size in queue.records.iter().map(|queued| queued.record.size()) {
-            if count > 0 && bytes + size > self.group_bytes {
-                break;
-            }
-            count += 1;
-            bytes += size;
-        }
-        queue.bytes -= bytes;
-        queue.is_urgent &= count < queue.records.len();
-        (queue.records.drain(..count).collect(), std::mem::take(&mut queue.proof_waiters))
+        let group = queue.records.take(self.group_bytes, includes_large);
+        queue.is_urgent &= !queue.records.is_empty();
+        (group, std::mem::take(&mut queue.proof_waiters))
     }
 
-    fn start_upload(&mut self) {
-        let (group, proof_waiters) = self.take_group();
+    fn start_upload(&mut self, includes_large: bool) {
+        let (group, proof_waiters) = self.take_group(includes_large);
         if group.is_empty() && proof_waiters.is_empty() {
             return; // A concurrent proof found a seal.
         }
@@ -194,7 +214,8 @@ impl Flusher {
         let seq = self.next;
         self.next = WalSeq(seq.0 + 1);
         self.shared.started.store(self.next.0, Ordering::Relaxed);
-        self.not_before = self.shared.clock.monotonic() + self.shared.settings.interval;
+        let started = self.shared.clock.monotonic();
+        self.not_before = started + self.shared.settings.interval;
         self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
         self.newest_len = records.len();
         let records = Arc::new(records);
@@ -207,6 +228,7 @@ impl Flusher {
         add(&counters.overlapping, u64::from(!self.pending.is_empty()));
         self.pending.push_back(Upload {
             seq,
+            started,
             records,
             extents,
             responders,
@@ -240,8 +262,9 @@ impl Flusher {
     /// Acknowledges the contiguous prefix of finished uploads.
     fn acknowledge(&mut self) {
         while let Some(upload) = self.pending.pop_front_if(|upload| upload.write.is_none()) {
-            let counters = &self.shared.counters;
             let bytes = upload.records.iter().map(|record| record.bytes.len() as u64).sum();
+            self.pause_after(&upload, bytes);
+            let counters = &self.shared.counters;
             add(&counters.objects, 1);
             add(&counters.records, upload.records.len() as u64);
             add(&counters.bytes, bytes);
@@ -256,6 +279,24 @@ impl Flusher {
                 // The receiver may have been dropped.
                 let _ = responder.send(Ok(upload.seq));
             }
+        }
+    }
+
+    /// Pauses large records if the group has a huge one that delayed a small record of another stream.
+    fn pause_after(&mut self, upload: &Upload, bytes: u64) {
+        let now = self.shared.clock.monotonic();
+        let took = now.saturating_sub(upload.started);
+        self.fastest = self.fastest.min(took);
+        if bytes <= HUGE_RECORD as u64 || took <= self.fastest * TOLERATED_SLOWDOWN {
+            return;
+        }
+        let Some(huge) = upload.records.iter().find(|record| record.bytes.len() > HUGE_RECORD) else {
+            return;
+        };
+        let is_delayed = |record: &Record| record.size() <= SMALL && record.stream != huge.stream;
+        let mut taken = self.pending.iter().chain([upload]).flat_map(|upload| upload.records.iter());
+        if taken.any(is_delayed) || self.shared.queue.lock().records.fast.records().any(is_delayed) {
+            self.paused_until = self.paused_until.max(now + (took * PAUSE_FACTOR).min(MAX_PAUSE));
         }
     }
 
@@ -287,8 +328,7 @@ pub(super) fn finish(shared: &Shared, error: WalError) {
     let (waiting, proof_waiters, error) = {
         let mut queue = shared.queue.lock();
         let error = queue.ended.get_or_insert(error).clone();
-        queue.bytes = 0;
-        (std::mem::take(&mut queue.records), std::mem::take(&mut queue.proof_waiters), error)
+        (queue.records.clear(), std::mem::take(&mut queue.proof_waiters), error)
     };
     reject(shared, waiting.into_iter().map(|waiting| waiting.responder).chain(proof_waiters), &error);
     shared.memory.close();

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_env::serial::WaitMode;
 use headwater_metadata::WalSeq;
+use std::io;
 
 /// Storage for WAL groups.
 pub(super) trait Log: Send + Sync + 'static {
@@ -17,6 +18,16 @@ pub(super) trait Log: Send + Sync + 'static {
 
     /// Deletes committed groups before `below`. Returns false if some remain.
     fn delete(&self, from: WalSeq, below: WalSeq) -> BoxFuture<'_, bool>;
+
+    /// Makes later groups share no file with earlier ones. Must not run concurrently with [`Log::delete`].
+    fn cut(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Deletes what has reappeared below a deleted trim point. Returns false if some may remain.
+    fn delete_strays(&self, _below: WalSeq) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
 
     /// Default number of groups in flight.
     fn in_flight(&self) -> usize;

@@ -5,17 +5,21 @@
 //! Objects are created only if absent, and a seal takes the first unused sequence number, so nothing at or
 //! after a seal is ever acknowledged.
 //!
-//! `writer` is the handle and `flusher` its task. `objects` and `folder` are the backends behind the trait in
+//! `writer` is the handle and `flusher` its task, and `queue` orders the records between them.
+//! `objects` and `folder` are the backends behind the trait in
 //! `log`. `format` encodes groups, and `seal` fences a WAL. `anchor` detects a store that went back in time.
+//! `erase` removes what trimming leaves behind.
 
 mod anchor;
 mod counters;
+pub(crate) mod erase;
 mod flusher;
 pub(crate) mod folder;
 pub(crate) mod format;
 mod log;
 mod objects;
 mod peek;
+mod queue;
 mod scan;
 pub mod seal;
 pub(crate) mod writer;
@@ -103,6 +107,8 @@ pub struct WalSettings {
     pub memory_bytes: usize,
     /// Minimum time from the start of one write to the next. A full group or a shutdown does not wait.
     pub interval: Duration,
+    /// Whether small records may overtake the large ones of other streams.
+    pub reorders: bool,
 }
 
 impl Default for WalSettings {
@@ -112,6 +118,7 @@ impl Default for WalSettings {
             object_bytes: 8 << 20,
             memory_bytes: 128 << 20,
             interval: Duration::ZERO,
+            reorders: true,
         }
     }
 }
@@ -141,5 +148,7 @@ pub enum WalError {
     Shutdown,
 }
 
+#[cfg(test)]
+mod fairness_test;
 #[cfg(test)]
 mod wal_test;

@@ -51,6 +51,17 @@ impl ObjectLog {
         // The anchor is deleted with the next trim.
         let kept = u64::from(self.store.keeps_anchors());
         let numbers: Vec<u64> = (from.0.saturating_sub(kept)..below.0.saturating_sub(kept)).collect();
+        self.delete_groups(&numbers).await
+    }
+
+    async fn delete_listed(&self, below: WalSeq) -> bool {
+        let Ok(listed) = self.store.list(layout::wal_of(self.session)).await else { return false };
+        let below = below.0.saturating_sub(self.store.keeps_anchors().into());
+        let numbers = listed.iter().filter_map(layout::parse_wal).map(|(_, seq)| seq.0);
+        self.delete_groups(&Vec::from_iter(numbers.filter(|seq| *seq < below))).await
+    }
+
+    async fn delete_groups(&self, numbers: &[u64]) -> bool {
         for chunk in numbers.chunks(500) {
             let paths = chunk.iter().map(|seq| layout::wal(self.session, WalSeq(*seq))).collect();
             if let Err(failure) = self.store.delete_many(paths).await {
@@ -74,6 +85,10 @@ impl Log for ObjectLog {
 
     fn delete(&self, from: WalSeq, below: WalSeq) -> BoxFuture<'_, bool> {
         Box::pin(self.delete_range(from, below))
+    }
+
+    fn delete_strays(&self, below: WalSeq) -> BoxFuture<'_, bool> {
+        Box::pin(self.delete_listed(below))
     }
 
     fn in_flight(&self) -> usize {

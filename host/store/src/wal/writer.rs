@@ -1,12 +1,15 @@
 //! The handle of a running WAL: memory limits, submission order and trimming.
 
 use super::counters::{WalCounterSnapshot, WalCounters};
+use super::erase::Cut;
 use super::flusher;
 use super::folder::FolderLog;
 use super::log::Log;
 use super::objects::ObjectLog;
+use super::queue::{Lanes, QueuedRecord};
 use super::{Extent, METADATA_STREAM, Record, Sink, WalError, WalSettings};
 use crate::Store;
+use crate::budget::Budget;
 use crate::header::Version;
 use crate::layout;
 use bytes::Bytes;
@@ -21,12 +24,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 
 /// A handle to a running WAL. Cheap to clone. Dropping the last handle stops the WAL without flushing.
 #[derive(Clone)]
 pub struct Wal {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     _stop_on_drop: Arc<StopOnDrop>,
 }
 
@@ -58,7 +61,7 @@ pub(super) struct Shared {
     pub queue: Mutex<Queue>,
     /// Signals a change to the queue.
     pub wake: Notify,
-    pub memory: Arc<Semaphore>,
+    pub memory: Budget,
     /// Every number below is durable.
     pub durable: AtomicU64,
     /// The write of every number below has begun.
@@ -67,16 +70,15 @@ pub(super) struct Shared {
     /// Durable objects that are not trimmed, oldest first.
     pub ledger: Mutex<VecDeque<Durable>>,
     /// Every number below is deleted.
-    deleted: tokio::sync::Mutex<u64>,
+    pub deleted: tokio::sync::Mutex<u64>,
+    pub cut: Mutex<Cut>,
 }
 
 /// Work waiting for the next group.
 #[derive(Default)]
 pub(super) struct Queue {
-    pub records: VecDeque<QueuedRecord>,
-    /// Total size of `records`.
-    pub bytes: usize,
-    /// The value of `bytes` at which the flusher can start a group. `None` if it needs no wakeup.
+    pub records: Lanes,
+    /// The size of `records` at which the flusher can start a group. `None` if it needs no wakeup.
     pub wake_at: Option<usize>,
     pub proof_waiters: Vec<Responder>,
     /// A queued record must not wait for the interval.
@@ -86,11 +88,14 @@ pub(super) struct Queue {
     pub ended: Option<WalError>,
 }
 
-/// A queued record.
-pub(super) struct QueuedRecord {
-    pub record: Record,
-    pub responder: Responder,
-    pub permit: Permit,
+impl Queue {
+    fn check_running(&self) -> Result<(), WalError> {
+        match &self.ended {
+            Some(end) => Err(end.clone()),
+            None if self.closing => Err(WalError::Shutdown),
+            None => Ok(()),
+        }
+    }
 }
 
 /// A durable object.
@@ -148,7 +153,7 @@ impl Wal {
             version: Mutex::new(Version::V1),
             session,
             nonce,
-            memory: Arc::new(Semaphore::new(settings.memory_bytes)),
+            memory: Budget::new(settings.memory_bytes),
             settings,
             sink,
             counters: WalCounters::default(),
@@ -159,6 +164,7 @@ impl Wal {
             ended: watch::Sender::new(None),
             ledger: Mutex::default(),
             deleted: tokio::sync::Mutex::default(),
+            cut: Mutex::default(),
         });
         spawn_critical("wal-flusher", flusher::run(shared.clone()));
         Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
@@ -181,7 +187,7 @@ impl Wal {
         let limit = self.shared.settings.memory_bytes;
         let wanted = u32::try_from(size).ok().filter(|_| size <= limit);
         let wanted = wanted.ok_or(WalError::TooLarge { size, limit })?;
-        match self.shared.memory.clone().acquire_many_owned(wanted).await {
+        match self.shared.memory.acquire(wanted, size).await {
             Ok(memory) => Ok(Permit { _memory: memory }),
             Err(_) => Err(self.shared.ended.borrow().clone().unwrap_or(WalError::Shutdown)),
         }
@@ -190,7 +196,7 @@ impl Wal {
     /// Like [`Wal::reserve`], but returns `None` instead of waiting or failing.
     #[doc(hidden)]
     pub fn try_reserve(&self, size: usize) -> Option<Permit> {
-        let memory = self.shared.memory.clone().try_acquire_many_owned(size.try_into().ok()?).ok()?;
+        let memory = self.shared.memory.try_acquire(size.try_into().ok()?, size)?;
         Some(Permit { _memory: memory })
     }
 
@@ -202,11 +208,11 @@ impl Wal {
             Some(end) => drop(send.send(Err(end.clone()))),
             None if queue.closing => drop(send.send(Err(WalError::Shutdown))),
             None => {
-                queue.bytes += record.size();
-                queue.records.push_back(QueuedRecord { record, responder: send, permit });
+                let queued = QueuedRecord { record, responder: send, permit };
+                queue.records.push(queued, self.shared.settings.reorders);
             }
         }
-        let bytes = queue.bytes;
+        let bytes = queue.records.bytes();
         if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some() {
             drop(queue);
             self.shared.wake.notify_one();
@@ -279,28 +285,27 @@ impl Wal {
     /// A file WAL checks its directory. An object WAL waits for the in-order acknowledgement of a new object
     /// (empty if no records are queued), which all waiting callers share.
     pub async fn prove(&self) -> Result<(), WalError> {
+        let Some(check) = self.shared.log.check() else { return self.write_group().await.map(drop) };
+        self.shared.queue.lock().check_running()?;
+        let checked = check.await;
+        if let Err(error @ WalError::Fenced { .. }) = &checked {
+            flusher::finish(&self.shared, error.clone());
+            self.shared.wake.notify_one();
+        }
+        add(&self.shared.counters.proofs, u64::from(checked.is_ok()));
+        checked
+    }
+
+    /// Waits until a group that starts after this call is durable, and returns its number. It may be empty.
+    pub(super) async fn write_group(&self) -> Result<WalSeq, WalError> {
         let (send, receive) = oneshot::channel();
-        let check = self.shared.log.check();
         {
             let mut queue = self.shared.queue.lock();
-            match &queue.ended {
-                Some(end) => return Err(end.clone()),
-                None if queue.closing => return Err(WalError::Shutdown),
-                None if check.is_some() => {}
-                None => queue.proof_waiters.push(send),
-            }
-        }
-        if let Some(check) = check {
-            let checked = check.await;
-            if let Err(error @ WalError::Fenced { .. }) = &checked {
-                flusher::finish(&self.shared, error.clone());
-                self.shared.wake.notify_one();
-            }
-            add(&self.shared.counters.proofs, u64::from(checked.is_ok()));
-            return checked;
+            queue.check_running()?;
+            queue.proof_waiters.push(send);
         }
         self.shared.wake.notify_one();
-        flatten_result(receive.await).map(|_| ())
+        flatten_result(receive.await)
     }
 
     /// Watches for the reason why the WAL stopped accepting records.

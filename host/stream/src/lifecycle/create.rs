@@ -6,6 +6,7 @@
 use crate::api::{Create, Created, Info, StreamError};
 use crate::lifecycle::expiry;
 use crate::lifecycle::fork::inherited;
+use crate::quota::QuotaExceeded;
 use crate::write::append::APPEND_LIMIT;
 use crate::{Inner, seconds};
 use headwater_env::{count, fail_point};
@@ -19,7 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Inner {
-    pub(crate) async fn create(self: &Arc<Self>, create: Create) -> Result<Created, StreamError> {
+    pub(crate) async fn create(
+        self: &Arc<Self>,
+        create: Create,
+    ) -> Result<Result<Created, QuotaExceeded>, StreamError> {
         if create.body.len() as u64 > APPEND_LIMIT {
             return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
         }
@@ -30,6 +34,9 @@ impl Inner {
             let id = match existing {
                 Some(id) => id,
                 None => {
+                    if let Err(exceeded) = self.precheck_create(&create.name, deadline).await {
+                        return Ok(Err(exceeded));
+                    }
                     let registered = match &create.fork {
                         Some(from) => self.register_fork(&create, from, deadline).await?,
                         None => self.register(&create, None, deadline).await?,
@@ -37,8 +44,12 @@ impl Inner {
                     match registered {
                         Registered::New(info) => {
                             count(&self.counters.creates);
-                            return Ok(Created::New(info));
+                            if !create.body.is_empty() {
+                                self.ledger.accounts(&create.name).count_create(create.body.len() as u64);
+                            }
+                            return Ok(Ok(Created::New(info)));
                         }
+                        Registered::OverQuota(exceeded) => return Ok(Err(exceeded)),
                         Registered::Taken(id) => id,
                         Registered::Rejected(why) => {
                             tracing::warn!(name = ?create.name, %why, "stream creation was rejected");
@@ -59,7 +70,7 @@ impl Inner {
                         }
                     }
                 }
-                other => return other.map(Created::Existing),
+                other => return other.map(|info| Ok(Created::Existing(info))),
             }
         }
     }
@@ -98,6 +109,7 @@ impl Inner {
                 Ok(Registered::Taken(id))
             }
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(Rejection::QuotaExceeded(exceeded)) => Ok(Registered::OverQuota(exceeded)),
             Outcome::Rejected(why) => Ok(Registered::Rejected(why)),
             outcome => {
                 tracing::warn!(name = ?create.name, ?outcome, "unexpected outcome of stream creation");
@@ -185,6 +197,8 @@ pub(crate) enum Registered {
     New(Info),
     /// This stream has the name.
     Taken(StreamId),
+    /// A quota has no room for it.
+    OverQuota(QuotaExceeded),
     /// Nothing was registered.
     Rejected(Rejection),
 }

@@ -1,6 +1,8 @@
 //! Background work that reclaims space in the store and the metadata.
 
 mod compact;
+mod deleted;
+pub mod erase;
 pub(crate) mod orphans;
 pub mod relocate;
 mod rewrite;

@@ -20,7 +20,11 @@ const INTERVAL: Duration = Duration::from_secs(20);
 
 /// Uploaded objects that may be orphaned.
 #[derive(Default)]
-pub(crate) struct OrphanCandidates(Mutex<BTreeSet<ObjectKey>>);
+pub(crate) struct OrphanCandidates {
+    objects: Mutex<BTreeSet<ObjectKey>>,
+    /// Held during a collection, which takes the objects out.
+    collecting: tokio::sync::Mutex<()>,
+}
 
 /// Guards objects that a command is about to reference. No new proposal may reference them once it is
 /// dropped.
@@ -31,7 +35,7 @@ pub(crate) struct PendingObjects<'a> {
 
 impl Drop for PendingObjects<'_> {
     fn drop(&mut self) {
-        self.orphans.0.lock().extend(self.objects.drain(..));
+        self.orphans.objects.lock().extend(self.objects.drain(..));
     }
 }
 
@@ -58,20 +62,23 @@ impl Inner {
         }
     }
 
-    async fn delete_orphans(&self) {
-        let mut candidates = std::mem::take(&mut *self.orphans.0.lock());
+    /// Returns false if some remain.
+    pub(super) async fn delete_orphans(&self) -> bool {
+        let _collecting = self.orphans.collecting.lock().await;
+        let mut candidates = std::mem::take(&mut *self.orphans.objects.lock());
         let forget_known = |candidates: &mut BTreeSet<ObjectKey>| {
             let view = self.log.view();
             candidates.retain(|object| !view.accounts_for(*object));
         };
         forget_known(&mut candidates);
         if candidates.is_empty() {
-            return;
+            return true;
         }
         // Abandoned commands may still be in flight. A session's commands apply in order, so this no-op
         // settles them all.
         if self.settle(Command::Forget { objects: Vec::new() }).await.is_err() {
-            return;
+            self.orphans.objects.lock().extend(candidates);
+            return false;
         }
         forget_known(&mut candidates);
         if note_reached(&*self.log, &self.stores.main).await {
@@ -79,6 +86,7 @@ impl Inner {
             add(&self.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }
-        self.orphans.0.lock().extend(candidates);
+        self.orphans.objects.lock().extend(&candidates);
+        candidates.is_empty()
     }
 }

@@ -2,17 +2,20 @@
 //!
 //! Streams share objects, so one long-lived stream would pin the trimmed or deleted bytes of the others.
 //! Relocation does not change contents, so any node may run it regardless of ownership; the leader does. It
-//! copies only a fraction of what it frees, so it terminates.
+//! copies only a fraction of what it frees, so it terminates. From cluster version 17, it leaves out the deleted
+//! parts of a run.
 
 use super::rewrite::{BatchCapacity, MAX_INPUTS};
 use crate::api::StreamError;
 use crate::{Inner, Streams};
 use headwater_env::add;
+use headwater_metadata::version::V17;
 use headwater_metadata::{
     Command, Moved, ObjectKey, Piece, Position, Run, StreamEpoch, StreamId, StreamRun, View,
 };
 use headwater_store::object::Writer;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 pub use crate::compat::Lost;
 
@@ -27,11 +30,11 @@ pub struct LostObjects(BTreeSet<ObjectKey>);
 
 /// A run or checkpoint that a stream still references.
 #[derive(Clone, Copy)]
-struct LivePiece {
+pub(super) struct LivePiece {
     stream: StreamId,
     epoch: StreamEpoch,
     end: Position,
-    piece: Piece,
+    pub piece: Piece,
 }
 
 impl Streams {
@@ -77,7 +80,7 @@ impl Inner {
     }
 
     /// Takes a batch from the end of `live`, and orders it by stream for compaction.
-    fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
+    pub(super) fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
         let view = self.log.view();
         let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         while !capacity.is_full()
@@ -94,7 +97,7 @@ impl Inner {
     }
 
     /// Copies `live` into one new object. Returns true if anything moved.
-    async fn relocate_batch(
+    pub(super) async fn relocate_batch(
         &self,
         live: &[LivePiece],
         lost: &mut BTreeSet<ObjectKey>,
@@ -104,7 +107,7 @@ impl Inner {
         let read = self.read_batch(pieces).await;
         // The command carries each run's original timestamp.
         let mut writer = Writer::new(0);
-        let mut copied = Vec::new();
+        let (view, mut copied) = (self.log.view(), Vec::new());
         for (it, read) in live.iter().zip(read) {
             let (bytes, times) = match read {
                 Ok(contents) => contents,
@@ -114,12 +117,17 @@ impl Inner {
                     continue;
                 }
             };
-            copied.push(it);
-            match &it.piece {
-                Piece::Run(run) => writer.add(it.stream, it.epoch, run.start, [bytes], None, false),
-                Piece::Checkpoint(_) => writer.add(it.stream, it.epoch, it.end, [], Some(bytes), false),
+            let Piece::Run(run) = &it.piece else {
+                writer.add(it.stream, it.epoch, it.end, [], Some(bytes), false);
+                copied.push(it);
+                continue;
+            };
+            for part in parts_to_copy(&view, it.stream, run) {
+                let [from, to] = [part.start, part.end].map(|at| (at.0 - run.start.0) as usize);
+                writer.add(it.stream, it.epoch, part.start, [bytes.slice(from..to)], None, false);
+                writer.set_times(times.slice(part));
+                copied.push(it);
             }
-            writer.set_times(times);
         }
         if copied.is_empty() {
             return Ok(false);
@@ -139,7 +147,7 @@ impl Inner {
 
 /// Returns live pieces of `objects`, grouped by object so that each is read once. The scan visits every
 /// stream, so it collects enough for several batches.
-fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
+pub(super) fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
     let mut live: Vec<_> = view
         .pieces_in(|object| objects.contains(&object))
         .take(MAX_INPUTS)
@@ -149,10 +157,24 @@ fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
     live
 }
 
+/// The parts of a run that can still be read, or one empty part.
+fn parts_to_copy(view: &View, id: StreamId, run: &Run) -> Vec<Range<Position>> {
+    let Some(stream) = view.stream(id).filter(|it| run.start < it.start && view.version() >= V17) else {
+        return Vec::from([run.start..run.end]);
+    };
+    let parts =
+        view.retained_ranges(stream).into_iter().map(|it| it.start.max(run.start)..it.end.min(run.end));
+    let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+    if parts.is_empty() { Vec::from([run.start..run.start]) } else { parts }
+}
+
 /// Describes a piece's new location, preserving its timestamp.
 fn moved(it: &LivePiece, current: &StreamRun) -> Option<Moved> {
     let to = match &it.piece {
-        Piece::Run(from) => Piece::Run(Run { written: from.written, ..current.run? }),
+        Piece::Run(from) => {
+            let empty = Run { end: from.start, ..*from };
+            Piece::Run(Run { written: from.written, ..current.run.unwrap_or(empty) })
+        }
         Piece::Checkpoint(_) => Piece::Checkpoint(current.checkpoint?),
     };
     Some(Moved { stream: it.stream, from: it.piece, to })

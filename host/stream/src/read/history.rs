@@ -11,6 +11,7 @@ use headwater_node_protocol::last_messages::{BackwardScan, Unit};
 use headwater_node_protocol::limits::MAX_TAIL;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use std::time::Duration;
 
 /// The first window has this many bytes for each message.
 const BYTES_PER_MESSAGE: u64 = 2 << 10;
@@ -19,6 +20,9 @@ const GROWTH: u64 = 8;
 const MAX_WINDOW: u64 = 1 << 20;
 /// The largest window while the node has no spare read memory.
 const SMALL_WINDOW: u64 = 64 << 10;
+
+/// Called with the size of each window before it is scanned. Refuses it with the time to wait.
+type Meter<'a> = &'a (dyn Fn(u64) -> Result<(), Duration> + Sync);
 
 /// A part of a stream. It begins at the latest start that any field gives.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -57,6 +61,35 @@ pub enum HistoryError {
         /// How many are within the limit.
         fitting: u64,
     },
+    /// The scan was refused, and can be repeated after this time.
+    #[error("the scan for `tail` exceeds a rate limit; retry later")]
+    RateLimited(Duration),
+}
+
+impl Selection {
+    /// Like [`Streams::read_history`], and reports the scan to `meter`.
+    pub fn read_metered<'a>(
+        self,
+        streams: &'a Streams,
+        stream: StreamId,
+        limit: u64,
+        meter: Meter<'a>,
+    ) -> BoxFuture<'a, Result<Read, HistoryError>> {
+        Box::pin(async move {
+            let mut retries = 0;
+            loop {
+                let info = streams.look(stream).await?;
+                match streams.read_selection(&info, self, limit, meter).await {
+                    Err(HistoryError::Stream(StreamError::Gone { start }))
+                        if start > info.start && retries < MAX_RETRIES =>
+                    {
+                        retries += 1;
+                    }
+                    result => return result,
+                }
+            }
+        })
+    }
 }
 
 impl Streams {
@@ -68,20 +101,7 @@ impl Streams {
         selection: Selection,
         limit: u64,
     ) -> BoxFuture<'_, Result<Read, HistoryError>> {
-        Box::pin(async move {
-            let mut retries = 0;
-            loop {
-                let info = self.look(stream).await?;
-                match self.read_selection(&info, selection, limit).await {
-                    Err(HistoryError::Stream(StreamError::Gone { start }))
-                        if start > info.start && retries < MAX_RETRIES =>
-                    {
-                        retries += 1;
-                    }
-                    result => return result,
-                }
-            }
-        })
+        selection.read_metered(self, stream, limit, &|_| Ok(()))
     }
 
     async fn read_selection(
@@ -89,6 +109,7 @@ impl Streams {
         info: &Info,
         selection: Selection,
         limit: u64,
+        meter: Meter<'_>,
     ) -> Result<Read, HistoryError> {
         // The end is fixed first, so that concurrent appends do not add to the count.
         let end = selection.before.unwrap_or(info.tail);
@@ -106,7 +127,7 @@ impl Streams {
             start = self.position_since(info.id, since_ms).await?.clamp(start, end);
         }
         if let Some(count) = selection.last {
-            start = self.start_of_last(info, count, start..end).await?;
+            start = self.start_of_last(info, count, start..end, meter).await?;
         }
         Ok(self.inner.read_before(info.id, ReadFrom::At(start), end, limit).await?)
     }
@@ -117,6 +138,7 @@ impl Streams {
         info: &Info,
         count: u64,
         range: Range<Position>,
+        meter: Meter<'_>,
     ) -> Result<Position, HistoryError> {
         let mut scan = BackwardScan::new(Unit::of(&info.content_type).ok_or(HistoryError::Opaque)?);
         // The last byte belongs to the last message, whether or not it is a separator.
@@ -129,6 +151,7 @@ impl Streams {
             if reservation.is_none() {
                 window = window.min(SMALL_WINDOW);
             }
+            meter(window).map_err(HistoryError::RateLimited)?;
             let pieces = self.pieces(info.id, Position(at - window)..Position(at)).await?;
             for piece in pieces.iter().rev() {
                 at -= piece.len() as u64;

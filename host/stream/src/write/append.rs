@@ -5,6 +5,7 @@
 
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
+use crate::quota::QuotaExceeded;
 use crate::usage::InUse;
 use crate::write::tail::may_be_early;
 use crate::{Inner, Now};
@@ -42,7 +43,7 @@ impl Inner {
         self: &Arc<Self>,
         id: StreamId,
         append: Append,
-    ) -> Result<Appended, StreamError> {
+    ) -> Result<Result<Appended, QuotaExceeded>, StreamError> {
         let deadline = self.deadline();
         let mut reorder_deadline = None;
         // Uncommon branches are boxed, because every request allocates and moves this future.
@@ -71,7 +72,7 @@ impl Inner {
             }
             let wall_ms = cluster_ms.unwrap_or_else(|| self.env.now_ms());
             let now = Now { wall_ms, monotonic: self.env.clock.monotonic() };
-            match stream.submit(&append, permit, memory, &self.wal, now, cluster_ms) {
+            match stream.submit(&append, (permit, memory), &self.wal, &self.ledger, now, cluster_ms) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
                     fail_point!("stream.append.submitted");
                     let ticket = self.env.timeout(deadline.saturating_sub(now.monotonic), ticket).await;
@@ -83,12 +84,18 @@ impl Inner {
                         tokio::task::yield_now().await;
                     }
                     let producer = append.producer.as_ref().map(|p| (p.epoch, p.seq));
-                    return Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer });
+                    return Ok(Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer }));
                 }
                 Ok(Submitted::Duplicate(appended)) => {
                     boxed(|| self.wait_durable(stream, appended.tail, appended.eof, deadline)).await?;
                     count(&self.counters.duplicates);
-                    return Ok(appended);
+                    return Ok(Ok(appended));
+                }
+                Ok(Submitted::OverQuota(exceeded)) => {
+                    // A successor may have stored this append, which would make it a duplicate.
+                    boxed(|| self.confirm_ownership(stream)).await?;
+                    count(&self.counters.refused);
+                    return Ok(Err(exceeded));
                 }
                 Ok(Submitted::NotServing) => {
                     let stream = stream.clone();
@@ -138,7 +145,7 @@ impl Inner {
 
     /// Reserves memory for a record, both in the WAL and until commit, if it is available now.
     fn try_reserve(&self, size: usize) -> Option<(Permit, OwnedSemaphorePermit)> {
-        let memory = self.memory.clone().try_acquire_many_owned(self.uncommitted_permits(size)).ok()?;
+        let memory = self.memory.try_acquire(self.uncommitted_permits(size), size)?;
         Some((self.wal.try_reserve(size)?, memory))
     }
 
@@ -159,8 +166,7 @@ impl Inner {
             self.signal.request();
         }
         let both = async {
-            let memory =
-                self.memory.clone().acquire_many_owned(amount).await.map_err(|_| StreamError::Fenced)?;
+            let memory = self.memory.acquire(amount, size).await.map_err(|_| StreamError::Fenced)?;
             let permit = self.wal.reserve(size).await.map_err(|error| self.wal_error(error))?;
             Ok((permit, memory))
         };

@@ -43,7 +43,9 @@ struct Part {
 
 impl Inner {
     /// Commits all dirty streams in as many rounds as needed. Returns false if there was nothing to do.
-    pub(super) async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
+    pub(crate) async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
+        let _lock = self.commit_lock.lock().await;
+        self.check_session()?;
         let trim = self.applied_trim();
         let mut dirty = VecDeque::from(self.registry.take_dirty());
         let result = loop {
@@ -102,6 +104,12 @@ impl Inner {
             && let Some(stream) = dirty.pop_front()
         {
             stream.clear_dirty();
+            // An erasure relies on no later round copying a deleted stream's bytes.
+            if view.stream(stream.id).is_none_or(|it| it.deleted) {
+                stream.end(Ended::Deleted);
+                self.registry.remove(&stream);
+                continue;
+            }
             let by_time = view.retention(stream.id).age.is_some();
             // A stream may overshoot the target, because a remainder would hold back the trim point.
             let Some(part) = stream.uncommitted(self.settings.run_bytes, 2 * limit - bytes, by_time) else {

@@ -60,19 +60,23 @@ impl UncommittedEnds {
 
     /// Lists the uncommitted ends in name order.
     pub fn list(&self) -> Vec<DurableEnd> {
+        self.streams().iter().filter_map(|stream| end(stream)).collect()
+    }
+
+    /// Lists the streams with uncommitted records in name order.
+    pub fn streams(&self) -> Vec<Arc<OpenStream>> {
         let mut streams = self.streams.lock();
-        let mut ahead = Vec::with_capacity(streams.len());
         streams.retain(|_, stream| {
             // Clear the flag first, so that a record that becomes durable after the check re-adds its stream.
             stream.listed.swap(false, Ordering::AcqRel);
-            let end = end(stream);
-            if end.is_some() {
+            let published = stream.published();
+            let is_ahead = published.durable > published.committed;
+            if is_ahead {
                 stream.listed.store(true, Ordering::Release);
             }
-            ahead.extend(end.clone());
-            end.is_some()
+            is_ahead
         });
-        ahead
+        streams.values().cloned().collect()
     }
 
     /// Lists the uncommitted ends that match `interest`. A stream matched by both name and pattern may appear

@@ -40,6 +40,29 @@ fn a_listing_is_paged_and_stays_in_its_scope() {
 }
 
 #[test]
+fn a_token_reads_only_the_usage_of_its_prefix() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        cluster.open_secured(&["/a/1", "/a/2/3", "/ab"]).await?;
+        let token = cluster.token("/a/", &["list"]).await?.text;
+        for (target, segment, next) in [
+            ("/__ds/usage?prefix=/a&limit=1", "/a/1", Some("/a/2/3")),
+            ("/a/__ds/usage?from=/a/2/3", "/a/2/", None),
+        ] {
+            let page = cluster.call(3, &token, "GET", target, "").await?.expect(200)?.json()?;
+            ensure!(page["total"]["streams"] == 2 && page["segments"][0]["prefix"] == segment, "{page}");
+            ensure!(page["next"].as_str() == next, "{page}");
+        }
+        for (query, status) in
+            [("", 403), ("prefix=/ab", 403), ("prefix=/a/..", 400), ("prefix=/a&after=x", 400)]
+        {
+            cluster.call(3, &token, "GET", &format!("/__ds/usage?{query}"), "").await?.expect(status)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_cluster_without_authentication_neither_lists_nor_forwards_credentials() {
     scenario(async |cluster| {
         cluster.start_three(5).await?;

@@ -12,6 +12,11 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
         ("headwater_subscriptions", "Subscriptions of the cluster.", view.subscription_count() as u64),
         ("headwater_transfers", "Pending stream transfers of the cluster.", view.transfer_count() as u64),
         (
+            "headwater_retained_bytes",
+            "Committed bytes that the cluster's streams retain.",
+            view.usage("").bytes,
+        ),
+        (
             "headwater_sessions_to_recover",
             "Ended sessions whose WAL has not been replayed yet.",
             view.unrecovered().count() as u64,

@@ -3,6 +3,7 @@
 mod cluster;
 mod node;
 mod policies;
+mod quotas;
 mod requests;
 mod scrape;
 mod storage;
@@ -26,6 +27,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     node::collect(&mut scrape, &state);
     cluster::collect(&mut scrape, &state);
     policies::collect(&mut scrape, &state);
+    quotas::collect(&mut scrape, &state).await;
     requests::collect(&mut scrape, &state);
     storage::collect(&mut scrape, &state);
     tls::collect(&mut scrape, &state.certificates);

@@ -29,6 +29,8 @@ struct State {
     next_spare: u64,
     /// A spare is being created. Concurrent attempts would share a temporary file.
     preparing: bool,
+    /// Segments that start before this group are deleted instead of recycled.
+    recycle_from: u64,
 }
 
 impl SegmentPool {
@@ -81,7 +83,7 @@ impl SegmentPool {
             limit = self.state.lock().spares.len().saturating_sub(1).clamp(1, limit);
         }
         while let Some((first, len)) = self.oldest_before(below) {
-            if len == SEGMENT && self.state.lock().spares.len() < limit {
+            if len == SEGMENT && self.is_recyclable(first, limit) {
                 self.recycle(&name(first))?;
             } else {
                 self.folder.remove(&name(first))?;
@@ -92,6 +94,27 @@ impl SegmentPool {
             self.folder.remove(&spare)?;
         }
         Ok(())
+    }
+
+    /// Replaces the spares, which hold old groups, with an empty one. Returns false if that is not ready yet.
+    pub(super) fn renew_spares(&self) -> io::Result<bool> {
+        // On a full disk, appends need the spares.
+        check_free_space(&*self.folder, SEGMENT)?;
+        while let Some(spare) = self.take_excess(0) {
+            self.folder.remove(&spare).inspect_err(|_| self.state.lock().spares.push(spare.clone()))?;
+        }
+        self.prepare();
+        Ok(!self.state.lock().spares.is_empty())
+    }
+
+    /// Keeps the segments that start before `seq` from becoming spares.
+    pub(super) fn recycle_from(&self, seq: u64) {
+        self.state.lock().recycle_from = seq;
+    }
+
+    fn is_recyclable(&self, first: u64, limit: usize) -> bool {
+        let state = self.state.lock();
+        first >= state.recycle_from && state.spares.len() < limit
     }
 
     fn oldest_before(&self, below: WalSeq) -> Option<(u64, u64)> {

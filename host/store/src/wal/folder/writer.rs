@@ -18,6 +18,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// A cut waits this often and long for a spare that is being created.
+const CUT_ATTEMPTS: u32 = 20;
+const CUT_DELAY: Duration = Duration::from_millis(100);
 
 /// A file WAL.
 pub(crate) struct FolderLog {
@@ -45,6 +50,8 @@ struct ActiveSegment {
     file: Box<dyn DiskFile>,
     len: u64,
     offset: u64,
+    /// The first group that must start another segment.
+    until: u64,
 }
 
 enum Failure {
@@ -99,6 +106,18 @@ impl FolderLog {
         }
     }
 
+    async fn cut_segment(&self) -> io::Result<()> {
+        let env = self.store.env();
+        for _ in 0..CUT_ATTEMPTS {
+            let shared = self.shared.clone();
+            if env.blocking(move || shared.cut()).await? {
+                return Ok(());
+            }
+            env.clock.sleep(CUT_DELAY).await;
+        }
+        Err(io::Error::other("no spare segment could be created"))
+    }
+
     async fn check_unsealed(&self) -> Result<(), WalError> {
         let shared = self.shared.clone();
         let at = WalSeq(self.shared.last.load(Ordering::Relaxed));
@@ -127,6 +146,10 @@ impl Log for FolderLog {
             let trimmed = self.store.env().spawn_blocking(move || shared.pool.trim(below)).await;
             matches!(trimmed, Ok(Ok(())))
         })
+    }
+
+    fn cut(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(self.cut_segment())
     }
 
     fn in_flight(&self) -> usize {
@@ -159,12 +182,13 @@ impl Shared {
         let size = aligned(parts.iter().map(|part| part.len() as u64).sum());
         let state = &mut *self.state.lock();
         self.last.store(seq.0, Ordering::Relaxed);
-        let fits = state.current.as_ref().is_some_and(|file| file.offset + size <= file.len);
+        let fits =
+            state.current.as_ref().is_some_and(|file| file.offset + size <= file.len && seq.0 < file.until);
         if !fits {
             let len = size.max(SEGMENT);
             let file = self.pool.start(seq, len).map_err(failure)?;
             file.bypass_cache();
-            state.current = Some(ActiveSegment { file, len, offset: 0 });
+            state.current = Some(ActiveSegment { file, len, offset: 0, until: u64::MAX });
         }
         if let Some(current) = &mut state.current {
             state.buffer.write(&*current.file, current.offset, parts).map_err(failure)?;
@@ -180,6 +204,22 @@ impl Shared {
             current.offset += size;
         }
         Ok(!fits)
+    }
+
+    /// Ends the active segment after the newest group. Returns false if no spare is ready, because appends would
+    /// then wait for one.
+    fn cut(&self) -> io::Result<bool> {
+        if !self.pool.renew_spares()? {
+            return Ok(false);
+        }
+        let state = &mut *self.state.lock();
+        // A retry of the newest group stays in its segment. Otherwise two segments could hold it.
+        let next = self.last.load(Ordering::Relaxed) + 1;
+        self.pool.recycle_from(next);
+        if let Some(current) = &mut state.current {
+            current.until = next;
+        }
+        Ok(true)
     }
 
     /// The fencing check that must precede every acknowledgement.

@@ -1,0 +1,105 @@
+//! Usage and quotas, by prefix.
+
+use super::defaults::canonical;
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::{LocalNode, Query};
+use crate::metadata::{latest_view, propose};
+use crate::openapi::{BadRequest, Conflict, NotFound};
+use headwater_metadata::{Command, Outcome, View, tenant};
+use headwater_node_api::tenants::{
+    Quota, QuotaList, QuotaQuery, QuotaRequest, UsageQuery, UsageReport, without_slash,
+};
+
+/// Get the streams, retained bytes and quotas of a prefix and of the segments below it
+#[utoipa::path(
+    get,
+    path = "/admin/usage",
+    operation_id = "usage",
+    params(UsageQuery),
+    responses((status = 200, body = UsageReport, description = "One page of segments."), BadRequest),
+)]
+pub async fn usage(
+    LocalNode(state): LocalNode,
+    Query(query): Query<UsageQuery>,
+) -> Result<Json<UsageReport>, Problem> {
+    let prefix = canonical(query.prefix.as_deref().unwrap_or("/"))?;
+    let view = latest_view(&state).await;
+    Ok(Json(state.env.blocking(move || UsageReport::new(&view, without_slash(&prefix), &query)).await))
+}
+
+/// List the quotas
+#[utoipa::path(
+    get,
+    path = "/admin/quotas",
+    operation_id = "quotas",
+    responses((status = 200, body = QuotaList, description = "The quotas as they were set.")),
+)]
+pub async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
+    describe_all(&*latest_view(&state).await)
+}
+
+/// Set a quota
+///
+/// A prefix that already exceeds it keeps its data. Requires cluster version 17.
+#[utoipa::path(
+    post,
+    path = "/admin/quotas",
+    operation_id = "setQuota",
+    request_body = QuotaRequest,
+    responses((status = 200, body = Quota, description = "The new quota."), Conflict),
+)]
+pub async fn set(
+    LocalNode(state): LocalNode,
+    Json(request): Json<QuotaRequest>,
+) -> Result<Json<Quota>, Problem> {
+    let QuotaRequest { prefix, each, streams, bytes, live_readers } = request;
+    let prefix = without_slash(&canonical(&prefix)?).to_owned();
+    let quota = tenant::Quota::new(streams, bytes, live_readers);
+    if quota == tenant::Quota::default() {
+        return Err(Problem::bad("a quota needs a limit: set `streams`, `bytes` or `live_readers`"));
+    }
+    propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: Some(quota) }).await?;
+    tracing::info!(%prefix, each, ?quota, "set a quota");
+    Ok(Json(describe((&prefix, each, quota))))
+}
+
+/// Remove a quota
+///
+/// Requires cluster version 17.
+#[utoipa::path(
+    delete,
+    path = "/admin/quotas",
+    operation_id = "removeQuota",
+    params(QuotaQuery),
+    responses(
+        (status = 200, body = QuotaList, description = "The remaining quotas."),
+        BadRequest, NotFound, Conflict,
+    ),
+)]
+pub async fn remove(
+    LocalNode(state): LocalNode,
+    Query(QuotaQuery { prefix, each }): Query<QuotaQuery>,
+) -> Result<Json<QuotaList>, Problem> {
+    let prefix = without_slash(&canonical(&prefix)?).to_owned();
+    let outcome = propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: None }).await?;
+    let view = state.metadata.view();
+    if matches!(outcome, Outcome::Redundant(_)) {
+        let remedy = match view.quotas().find(|(other, ..)| *other == prefix) {
+            Some((_, true, _)) => "to remove the one for each of its segments, add --each",
+            Some((_, false, _)) => "to remove the one for the whole prefix, omit --each",
+            None => "see `headwater quota list`",
+        };
+        return Err(Problem::absent(format!("prefix {prefix}/ has no such quota: {remedy}")));
+    }
+    tracing::info!(%prefix, each, "removed a quota");
+    Ok(describe_all(&view))
+}
+
+fn describe_all(view: &View) -> Json<QuotaList> {
+    Json(QuotaList { quotas: view.quotas().map(describe).collect() })
+}
+
+fn describe((prefix, each, quota): (&str, bool, tenant::Quota)) -> Quota {
+    Quota { prefix: format!("{prefix}/"), each, limits: quota.into() }
+}

@@ -1,0 +1,116 @@
+//! `headwater purge`.
+
+use crate::client::{AdminClient, AdminFlags, decode};
+use crate::output::format::{byte_size, plural, sanitize};
+use crate::output::{out, print_json};
+use anyhow::{bail, ensure};
+use clap::Args;
+use headwater_env::Env;
+use headwater_node_api::Exit;
+use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
+use http::StatusCode;
+use serde_json::Value;
+use std::time::Duration;
+
+const PATH: &str = "/admin/purge";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Changing figures are printed at most this often.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long one cause may hold the purge up. A failover or a restart takes less.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args, Clone, Debug)]
+pub struct PurgeArgs {
+    /// Show progress until the data is gone. Exits with 1 if the same cause holds the purge up for 30 seconds.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    admin: AdminFlags,
+}
+
+pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Result<Exit> {
+    let client = admin.client(env.clone())?;
+    let (status, body) = client.try_submit(PATH, &PurgeRequest::default()).await?;
+    ensure!(
+        status != StatusCode::NOT_FOUND,
+        "cannot purge: this node runs an older build; upgrade all nodes and run `headwater upgrade finalize`"
+    );
+    let body = if wait { wait_until_done(&client, &env, body?).await? } else { body? };
+    let purge: Purge = decode(&body)?;
+    match purge.step {
+        _ if admin.json() => print_json(&body),
+        PurgeStep::Done => out!("deleted data is erased from the stores: {}", work(&purge)),
+        _ => {
+            purge.blockers.iter().for_each(|blocker| note!("held up: {}", sanitize(blocker)));
+            out!("purge started; `headwater purge --wait` returns when the data is gone");
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyhow::Result<Value> {
+    let mut request = PurgeRequest::default();
+    request.index = Some(decode::<Purge>(&first)?.index);
+    let (mut response, mut progress) = (anyhow::Ok(first), Progress::default());
+    let (mut cause, mut since) = (String::new(), Duration::ZERO);
+    loop {
+        let now = env.clock.monotonic();
+        let blockers = match response {
+            Ok(body) => {
+                let purge: Purge = decode(&body)?;
+                if purge.step == PurgeStep::Done {
+                    return Ok(body);
+                }
+                progress.show(&purge, now);
+                sanitize(&purge.blockers.join("; "))
+            }
+            Err(error) => format!("{error:#}"),
+        };
+        // A new attempt has no blockers until it fails, so their absence does not reset the timer.
+        if !blockers.is_empty() && blockers != cause {
+            note!("held up: {blockers}");
+            (cause, since) = (blockers, now);
+        } else if !blockers.is_empty() && now.saturating_sub(since) >= BLOCKED_TIMEOUT {
+            bail!("the purge is not complete: {cause}. Run `headwater purge --wait` again afterwards");
+        }
+        env.clock.sleep(POLL_INTERVAL).await;
+        response = client.submit(PATH, &request).await;
+    }
+}
+
+/// The progress lines printed so far. Repeated attempts do not repeat them.
+#[derive(Default)]
+struct Progress {
+    lines: Vec<String>,
+    last: Option<(PurgeStep, Duration)>,
+}
+
+impl Progress {
+    fn show(&mut self, purge: &Purge, now: Duration) {
+        let line = match &purge.step {
+            PurgeStep::Objects if purge.unchecked_objects > 0 => {
+                format!("checking data objects: {} left", purge.unchecked_objects)
+            }
+            PurgeStep::Objects if purge.found_objects > 0 => format!(
+                "rewriting data objects: {} of {} done, {} copied",
+                purge.rewritten_objects,
+                purge.found_objects,
+                byte_size(purge.copied_bytes)
+            ),
+            PurgeStep::Wals => "deleting old write-ahead logs".to_owned(),
+            PurgeStep::Deleting => "deleting unused objects".to_owned(),
+            _ => return,
+        };
+        let is_recent =
+            |(step, at): &(PurgeStep, Duration)| *step == purge.step && now < *at + PROGRESS_INTERVAL;
+        if !self.last.as_ref().is_some_and(is_recent) && !self.lines.contains(&line) {
+            note!("{line}");
+            self.lines.push(line);
+            self.last = Some((purge.step.clone(), now));
+        }
+    }
+}
+
+fn work(purge: &Purge) -> String {
+    format!("rewrote {}, copied {}", plural(purge.rewritten_objects, "object"), byte_size(purge.copied_bytes))
+}

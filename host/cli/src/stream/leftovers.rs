@@ -1,0 +1,130 @@
+//! Names what `headwater delete --prefix` leaves behind, which only the admin API lists.
+
+use crate::client::{AdminArgs, AdminClient, AdminFlags, decode};
+use crate::credentials::CaArgs;
+use crate::output::format::{plural, sanitize};
+use crate::secrets;
+use anyhow::Result;
+use bytes::Bytes;
+use clap::Args;
+use headwater_env::Env;
+use headwater_node_api::defaults::DefaultsList;
+use headwater_node_api::subscriptions::Subscription;
+use headwater_node_api::tenants::QuotaList;
+use headwater_node_api::tokens::TokenList;
+use http::{Method, StatusCode};
+use serde::de::DeserializeOwned;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const DEFAULT_ADMIN_URL: &str = "http://127.0.0.1:4537";
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How many of each kind are named.
+const NAMED: usize = 20;
+
+/// The admin API to ask.
+#[derive(Args, Clone, Debug)]
+pub struct LeftoverArgs {
+    /// With --prefix, the admin API that lists the tokens, subscriptions, defaults and quotas left under it.
+    /// Defaults to `http://127.0.0.1:4537` if --url has its default.
+    #[arg(long, env = "HEADWATER_ADMIN_URL", value_name = "URL")]
+    admin: Option<String>,
+    /// File containing the bearer token for --admin.
+    #[arg(long, env = "HEADWATER_ADMIN_TOKEN_FILE", value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+}
+
+/// Never fails, because the streams are deleted by now.
+pub async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: LeftoverArgs) {
+    // The default admin API may belong to another cluster than a node that the user named.
+    let default = (node_url == super::args::DEFAULT_URL).then(|| DEFAULT_ADMIN_URL.to_owned());
+    let Some(url) = args.admin.or(default) else {
+        return note!(
+            "Any tokens, subscriptions, defaults and quotas remain. To list them, add --admin URL."
+        );
+    };
+    let shown_url = sanitize(&secrets::hide(&url));
+    let args = AdminArgs { url, token_file: args.admin_token_file, json: false };
+    let admin = AdminFlags { args, ca: ca.clone() };
+    match async { find(&admin.client(env.clone())?.timeout(TIMEOUT), prefix).await }.await {
+        Ok(lines) if lines.is_empty() => {}
+        Ok(lines) => note!("Left under {prefix} at {shown_url}:\n{}", lines.join("\n")),
+        Err(error) => note!("cannot list what is left under {prefix}: {}", sanitize(&format!("{error:#}"))),
+    }
+}
+
+async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
+    // Prefixes match whole segments, so `/a` belongs to `/a/`.
+    let is_under = |path: &String| path.starts_with(prefix) || prefix.strip_suffix('/') == Some(path);
+    let mut lines = Vec::new();
+    if let Some(TokenList { tokens }) = list(client, "/admin/tokens").await? {
+        let tokens = tokens.into_iter().filter(|it| it.prefixes.iter().any(is_under)).map(|token| {
+            let name = token.name.map(|name| format!(" ({name})")).unwrap_or_default();
+            format!("{}{name} for {}", token.id, token.prefixes.join(" "))
+        });
+        lines.extend(section("token", "`headwater token revoke ID`", tokens.collect()));
+    }
+    if let Some(subscriptions) = list::<Vec<Subscription>>(client, "/admin/subscriptions").await? {
+        let paths = subscriptions.into_iter().filter(|it| is_under(&it.root));
+        let paths = paths.map(|it| format!("{}__ds/subscriptions/{}", it.root, it.id));
+        lines.extend(section("subscription", "a DELETE request", paths.collect()));
+    }
+    if let Some(DefaultsList { defaults }) = list(client, "/admin/defaults").await? {
+        let prefixes = defaults.into_iter().map(|it| it.prefix).filter(is_under);
+        lines.extend(section("default", "`headwater defaults remove PREFIX`", prefixes.collect()));
+    }
+    if let Some(QuotaList { quotas }) = list(client, "/admin/quotas").await? {
+        let quotas = quotas.into_iter().filter(|it| is_under(&it.prefix));
+        let quotas = quotas.map(|it| if it.each { format!("{} --each", it.prefix) } else { it.prefix });
+        lines.extend(section("quota", "`headwater quota remove PREFIX`", quotas.collect()));
+    }
+    Ok(lines)
+}
+
+/// Returns `None` if the credential may not see the list, or the node is too old to have it.
+async fn list<T: DeserializeOwned>(client: &AdminClient, path: &str) -> Result<Option<T>> {
+    let response = client.request(Method::GET, path, Bytes::new()).await?;
+    match response.status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => Ok(None),
+        _ => decode(&response.into_result()?).map(Some),
+    }
+}
+
+fn section(noun: &str, remedy: &str, items: Vec<String>) -> Vec<String> {
+    if items.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = vec![format!("  {}, to remove with {remedy}:", plural(items.len() as u64, noun))];
+    lines.extend(items.iter().take(NAMED).map(|item| format!("    {}", sanitize(item))));
+    lines.extend((items.len() > NAMED).then(|| format!("    and {} more", items.len() - NAMED)));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock::MockServer;
+    use serde_json::json;
+
+    #[tokio::test(start_paused = true)]
+    async fn forbidden_and_missing_lists_are_skipped() {
+        let server = MockServer::start().await;
+        let client = server.admin_client();
+        let defaults = ["/", "/a", "/a/b/", "/ab/"].map(|prefix| json!({ "prefix": prefix }));
+        let serve = async {
+            server.respond("403 X", "").await;
+            server.respond("401 X", "").await;
+            server.respond_json(&json!({ "defaults": defaults })).await;
+            server.respond("404 X", "").await
+        };
+        let (lines, _) = tokio::join!(find(&client, "/a/"), serve);
+        let heading = "  2 defaults, to remove with `headwater defaults remove PREFIX`:";
+        assert_eq!(lines.unwrap(), [heading, "    /a", "    /a/b/"]);
+    }
+
+    #[test]
+    fn a_long_list_is_cut_and_names_stay_text() {
+        let lines = section("token", "x", vec!["a\n\u{1b}".to_owned(); NAMED + 3]);
+        assert_eq!(lines[NAMED..], ["    a\u{fffd}\u{fffd}", "    and 3 more"]);
+    }
+}

@@ -1,0 +1,89 @@
+//! `headwater usage`: the streams, retained bytes and quotas of each segment below a prefix.
+
+use crate::any_api::{AnyApiFlags, Api};
+use crate::client::decode;
+use crate::output::format::{byte_size, cell};
+use crate::output::{out, print_table};
+use crate::paths;
+use clap::Args;
+use headwater_client::{Usage, UsagePage};
+use headwater_env::Env;
+use headwater_node_api::Exit;
+use headwater_node_api::tenants::{MAX_LIMIT, UsageQuery};
+
+#[derive(Args)]
+pub struct UsageArgs {
+    /// Path prefix, such as /tenants/. Matches whole segments.
+    #[arg(default_value = "/", value_parser = crate::address::stream_path)]
+    prefix: String,
+    /// Show only the prefix as a whole.
+    #[arg(long)]
+    total: bool,
+    #[command(flatten)]
+    api: AnyApiFlags,
+}
+
+pub async fn run(UsageArgs { prefix, total, api }: UsageArgs, env: Env) -> anyhow::Result<Exit> {
+    let (prefix, as_json, api) = (paths::stream(&prefix), api.json(), api.connect(env)?);
+    // Without a limit, a page is as long as a table can usefully be.
+    let limit = if total { Some(0) } else { as_json.then_some(MAX_LIMIT) };
+    let mut page = fetch(&api, &prefix, None, limit).await?;
+    if !as_json {
+        print(&page, total);
+    } else if total {
+        out!("{}", serde_json::to_string(&page.total)?);
+    } else {
+        while !page.segments.is_empty() {
+            let lines: Result<Vec<_>, _> = page.segments.iter().map(serde_json::to_string).collect();
+            out!("{}", lines?.join("\n"));
+            let Some(next) = page.next.take() else { break };
+            page = fetch(&api, &prefix, Some(next), limit).await?;
+        }
+    }
+    note!("byte counts may be up to {} s old", page.max_age_seconds);
+    Ok(Exit::Done)
+}
+
+async fn fetch(
+    api: &Api,
+    prefix: &str,
+    from: Option<String>,
+    limit: Option<usize>,
+) -> anyhow::Result<UsagePage> {
+    match api {
+        Api::Admin(client) => {
+            let query = UsageQuery { prefix: Some(prefix.to_owned()), from, limit };
+            decode(&client.get(&format!("/admin/usage?{query}")).await?)
+        }
+        Api::Streams(client) => Ok(client.usage(prefix, from.as_deref()).await?),
+    }
+}
+
+fn print(page: &UsagePage, only_total: bool) {
+    let segments = if only_total { &[][..] } else { &page.segments };
+    let mut rows = Vec::from_iter(segments.iter().map(|usage| row(usage, "")));
+    rows.push(row(&page.total, if only_total { "" } else { " (total)" }));
+    print_table(
+        &["PREFIX", "STREAMS", "BYTES", "MAX STREAMS", "MAX BYTES", "MAX LIVE READERS", "FULL"],
+        &rows,
+    );
+    if page.next.is_some() && !only_total {
+        note!("showing the first {} segments; --json prints all", segments.len());
+    }
+}
+
+fn row(usage: &Usage, suffix: &str) -> Vec<String> {
+    let quota = usage.quota.unwrap_or_default();
+    let limits = [("streams", usage.streams, quota.streams), ("bytes", usage.bytes, quota.bytes)];
+    let full = limits.iter().filter(|(_, used, limit)| limit.is_some_and(|limit| *used >= limit));
+    let full = Vec::from_iter(full.map(|(name, ..)| *name)).join(",");
+    vec![
+        paths::display(&usage.prefix) + suffix,
+        usage.streams.to_string(),
+        byte_size(usage.bytes),
+        cell(quota.streams),
+        cell(quota.bytes.map(byte_size)),
+        cell(quota.live_readers),
+        cell(Some(full).filter(|full| !full.is_empty())),
+    ]
+}

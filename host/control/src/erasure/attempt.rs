@@ -1,0 +1,156 @@
+//! One attempt to erase everything that is deleted when it begins.
+//!
+//! A step that fails adds a blocker, and the later steps still run: one kept WAL must not keep all deleted data.
+
+use crate::{Controller, gc};
+use futures_util::future::join_all;
+use headwater_metadata::{Retired, Session, View};
+use headwater_node_api::purge::PurgeStep;
+use headwater_node_stream::Streams;
+use headwater_node_stream::erase::{ObjectSizes, Progress};
+use headwater_store::collect;
+use std::time::Duration;
+
+/// How long a failover may delay an attempt.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replaces the grace period of garbage collection on request. A slower read looks its bytes up again.
+const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1);
+const PINNED: &str = "a backup has suspended deletion; wait until it ends, or stop it and wait a minute";
+
+/// Returns the log index up to which deleted data is gone, or what holds that up.
+pub(super) async fn run(
+    controller: &Controller,
+    streams: &Streams,
+    sizes: &mut ObjectSizes,
+) -> Result<u64, Vec<String>> {
+    let (metadata, erasures) = (&controller.metadata, &controller.movement.erasures);
+    let enter = |step| erasures.update(|it| (it.step, it.blockers) = (step, Vec::new()));
+    if metadata.view().is_pinned() {
+        erasures.update(|it| (it.step, it.blockers) = (PurgeStep::Blocked, vec![PINNED.to_owned()]));
+        metadata.wait_for(|view| !view.is_pinned()).await;
+    }
+    enter(PurgeStep::Starting);
+    metadata.barrier().await.map_err(|error| vec![format!("cannot read the metadata: {error}")])?;
+    let (view, earlier) = (metadata.view(), erasures.state.lock().current.clone());
+    let index = view.index();
+    let report = |progress: Progress| {
+        erasures.update(|it| {
+            it.unchecked_objects = progress.unchecked;
+            it.found_objects = earlier.rewritten_objects + progress.found;
+            it.rewritten_objects = earlier.rewritten_objects + progress.rewritten;
+            it.copied_bytes = earlier.copied_bytes + progress.copied_bytes;
+        });
+    };
+    let mut eraser = streams.eraser(view, sizes, &report).await;
+
+    enter(PurgeStep::Objects);
+    let first = eraser.rewrite().await;
+    enter(PurgeStep::Wals);
+    let mut blockers = erase_live_sessions(controller).await;
+    blockers.extend(erase_ended_sessions(controller).await);
+    // Commands that were in flight may have added objects with deleted data. No later one can.
+    enter(PurgeStep::Objects);
+    metadata.barrier().await.map_err(|error| vec![format!("cannot read the metadata: {error}")])?;
+    let second = eraser.rewrite().await;
+    blockers.extend(second.and(first).err().map(|error| error.to_string()));
+    enter(PurgeStep::Deleting);
+    if !delete_unlinked(controller).await {
+        blockers.push("cannot delete unused objects; check the store with `headwater doctor`".to_owned());
+    }
+    match blockers.is_empty() {
+        true => Ok(index),
+        false if metadata.view().is_pinned() => Err(vec![PINNED.to_owned()]),
+        false => Err(blockers),
+    }
+}
+
+/// Has every registered session delete its own copies. One that ends meanwhile is left to the next step.
+async fn erase_live_sessions(controller: &Controller) -> Vec<String> {
+    let Controller { env, metadata, peers, .. } = controller;
+    let sessions: Vec<Session> = metadata.view().sessions().map(|live| live.session).collect();
+    let calls = sessions.into_iter().map(|session| async move {
+        let (node, has_ended) = (session.node, |view: &View| view.session_of(session.node) != Some(session));
+        let blocker = tokio::select! {
+            biased;
+            () = metadata.wait_for(has_ended) => return None,
+            result = peers.erase_session(node) => match result {
+                Ok(Ok(erased)) if erased == session => return None,
+                Ok(Ok(_)) => format!("node {node} has restarted"),
+                Ok(Err(cause)) => format!("node {node} cannot delete its old WAL: {cause}"),
+                Err(cause) => format!("node {node} is unreachable ({cause}); start it, or run `headwater evict {node}`"),
+            },
+        };
+        env.timeout(RECOVERY_TIMEOUT, metadata.wait_for(has_ended)).await.is_none().then_some(blocker)
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Deletes the WALs and orphans of the sessions that have ended.
+async fn erase_ended_sessions(controller: &Controller) -> Vec<String> {
+    let Controller { env, metadata, stores, .. } = controller;
+    env.timeout(RECOVERY_TIMEOUT, metadata.wait_for(|view| view.unrecovered().next().is_none())).await;
+    let view = metadata.view();
+    let mut blockers: Vec<String> = view.all_retired().filter_map(|ended| kept_wal(&view, ended)).collect();
+    let mut sessions: Vec<Session> =
+        view.all_retired().filter(|ended| ended.recovered).map(|ended| ended.session).collect();
+    for node in view.nodes() {
+        match collect::sessions(&stores.main, node.id).await {
+            Ok(listed) => sessions.extend(listed.into_iter().filter(|session| view.is_pruned(*session))),
+            Err(error) => blockers.push(error.to_string()),
+        }
+    }
+    for session in sessions {
+        // Only a call that finds no orphan succeeds.
+        let is_clean =
+            gc::delete_orphans(controller, session).await || gc::delete_orphans(controller, session).await;
+        if !is_clean && !view.retired(session).is_some_and(|ended| view.keeps_log(ended)) {
+            blockers.push(format!(
+                "cannot delete the WAL and unused objects of session {session}; check the stores with `headwater doctor`"
+            ));
+        }
+    }
+    blockers
+}
+
+/// Why the WAL of an ended session must stay.
+fn kept_wal(view: &View, ended: &Retired) -> Option<String> {
+    let session = ended.session;
+    if !ended.recovered {
+        return Some(format!(
+            "the WAL of session {session} is not recovered yet; `headwater doctor` says why"
+        ));
+    }
+    if ended.unexplained {
+        return Some(format!(
+            "the WAL of session {session} is kept permanently, because it has records that the metadata does not know"
+        ));
+    }
+    let mut lost = ended.lost.iter().filter_map(|id| view.stream(*id));
+    let name = &lost.find(|stream| stream.damaged && !stream.deleted)?.name;
+    Some(format!(
+        "the WAL of session {session} is kept for the damaged stream {name}; delete that, or run `headwater stream \
+         {name} --accept-loss`"
+    ))
+}
+
+/// Deletes the objects that are unlinked now. Returns false if some remain.
+async fn delete_unlinked(controller: &Controller) -> bool {
+    let Controller { env, metadata, movement, .. } = controller;
+    let mut objects: Vec<_> = metadata.view().unlinked().collect();
+    if objects.is_empty() {
+        return true;
+    }
+    let mut waited = Duration::ZERO;
+    while waited.is_zero() || waited < gc::GRACE_PERIOD && !movement.erasures.is_requested() {
+        env.clock.sleep(SHORT_GRACE_PERIOD).await;
+        waited += SHORT_GRACE_PERIOD;
+    }
+    let view = metadata.view();
+    objects.retain(|object| view.accounts_for(*object));
+    for batch in objects.chunks(gc::BATCH_SIZE) {
+        if gc::delete_unlinked(controller, batch).await.len() < batch.len() {
+            return false;
+        }
+    }
+    true
+}

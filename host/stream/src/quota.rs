@@ -1,0 +1,289 @@
+//! Enforces the quotas on bytes and live readers on this node. See `docs/design/quotas.md`.
+//!
+//! An append reads and increments a counter of each prefix that limits it. A background task keeps those counters
+//! in step with the metadata.
+
+pub use headwater_metadata::tenant::{QuotaExceeded, Resource};
+
+use crate::{Append, Appended, Create, Created, Inner, StreamError, Streams};
+use headwater_env::BoxFuture;
+use headwater_metadata::tenant::Quota;
+use headwater_metadata::{StreamId, View, canonical_name};
+use headwater_raft::Log;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::time::Duration;
+
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum time between the commits that a quota causes, because each adds a run to every written stream.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// This node's counters for one prefix with a quota.
+#[derive(Default)]
+struct Account {
+    prefix: Arc<str>,
+    /// `u64::MAX` without a limit, as is `max_readers`.
+    max_bytes: AtomicU64,
+    max_readers: AtomicU64,
+    /// The committed usage, and the log index that it is from.
+    committed: Mutex<(u64, u64)>,
+    /// Collects the uncommitted bytes during a refresh.
+    uncommitted: AtomicU64,
+    /// Adding `appended` gives the usage. Wraps around.
+    base: AtomicU64,
+    appended: AtomicU64,
+    /// The bodies of creates, which are committed at once.
+    created: AtomicU64,
+    read: AtomicU64,
+    readers: AtomicU64,
+}
+
+/// The counters of the quotas that cover one stream. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Accounts(Option<Arc<[Arc<Account>]>>);
+
+/// A live reader's place in its quotas. Dropping it frees the place.
+pub struct ReaderSlot(Accounts);
+
+/// What this node has counted for a prefix with a quota since its session began.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccountTotals {
+    /// The prefix, without a trailing slash.
+    pub prefix: Arc<str>,
+    /// Bytes in appends and creates.
+    pub appended_bytes: u64,
+    /// Bytes sent to readers.
+    pub read_bytes: u64,
+    /// Current live readers.
+    pub live_readers: u64,
+}
+
+/// All accounts of a session.
+pub(crate) struct Ledger {
+    log: Arc<dyn Log>,
+    accounts: Mutex<BTreeMap<Arc<str>, Arc<Account>>>,
+    /// Counts the changes of quotas.
+    generation: AtomicU64,
+}
+
+/// The accounts of an open stream, and the generation of the ledger that they are from.
+#[derive(Default)]
+pub(crate) struct CachedAccounts(u64, Accounts);
+
+impl Account {
+    fn set_limits(&self, quota: Quota) {
+        self.max_bytes.store(quota.bytes.unwrap_or(u64::MAX), Relaxed);
+        self.max_readers.store(quota.live_readers.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Recomputes the usage, and returns the room that the committed bytes leave.
+    fn refresh(&self, view: &View, uncommitted: u64) -> u64 {
+        let mut committed = self.committed.lock();
+        if committed.1 != view.index() {
+            *committed = (view.usage(&self.prefix).bytes, view.index());
+        }
+        let usage = committed.0.saturating_add(uncommitted);
+        self.base.store(usage.wrapping_sub(self.appended.load(Relaxed)), Release);
+        self.max_bytes.load(Relaxed).saturating_sub(committed.0)
+    }
+}
+
+impl Accounts {
+    fn iter(&self) -> impl Iterator<Item = &Account> {
+        self.0.iter().flat_map(|accounts| accounts.iter()).map(|account| &**account)
+    }
+
+    /// Whether no quota covers the stream.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Counts a live reader, unless a quota has no room for it.
+    pub fn admit_reader(&self) -> Result<ReaderSlot, QuotaExceeded> {
+        let mut result = Ok(());
+        for account in self.iter() {
+            let (limit, others) = (account.max_readers.load(Relaxed), account.readers.fetch_add(1, Relaxed));
+            result = result.and_then(|()| Resource::LiveReaders.check(&account.prefix, Some(limit), others));
+        }
+        let slot = ReaderSlot(self.clone());
+        result.map(|()| slot)
+    }
+
+    /// Counts bytes that were sent to a reader.
+    pub fn count_read(&self, bytes: u64) {
+        self.iter().for_each(|account| _ = account.read.fetch_add(bytes, Relaxed));
+    }
+
+    pub(crate) fn count_create(&self, bytes: u64) {
+        self.iter().for_each(|account| _ = account.created.fetch_add(bytes, Relaxed));
+    }
+
+    /// Counts an append, unless a quota has been reached.
+    pub(crate) fn admit_bytes(&self, bytes: u64) -> Result<(), QuotaExceeded> {
+        for account in self.iter() {
+            let usage = account.base.load(Acquire).wrapping_add(account.appended.load(Relaxed));
+            Resource::Bytes.check(&account.prefix, Some(account.max_bytes.load(Relaxed)), usage)?;
+        }
+        self.iter().for_each(|account| _ = account.appended.fetch_add(bytes, Relaxed));
+        Ok(())
+    }
+}
+
+impl Drop for ReaderSlot {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|account| _ = account.readers.fetch_sub(1, Relaxed));
+    }
+}
+
+impl CachedAccounts {
+    pub(crate) fn get(&mut self, ledger: &Ledger, name: &str) -> &Accounts {
+        let generation = ledger.generation.load(Acquire);
+        if self.0 != generation {
+            *self = CachedAccounts(generation, ledger.accounts(name));
+        }
+        &self.1
+    }
+}
+
+impl Ledger {
+    pub(crate) fn new(log: Arc<dyn Log>) -> Ledger {
+        Ledger { log, accounts: Mutex::default(), generation: AtomicU64::new(1) }
+    }
+
+    pub(crate) fn accounts(&self, name: &str) -> Accounts {
+        let view = self.log.view();
+        if view.quotas().next().is_none() {
+            return Accounts::default();
+        }
+        let find = |(prefix, quota): (&str, Quota)| {
+            let mut accounts = self.accounts.lock();
+            let account = accounts.get(prefix).cloned().unwrap_or_else(|| {
+                let account = Arc::new(Account { prefix: prefix.into(), ..Account::default() });
+                accounts.insert(account.prefix.clone(), account.clone());
+                account
+            });
+            account.set_limits(quota);
+            // The background task skips accounts that nobody uses. They have no uncommitted bytes.
+            if Arc::strong_count(&account) == 2 {
+                account.refresh(&view, 0);
+            }
+            account
+        };
+        let found: Vec<_> = view.quotas_for(&canonical_name(name)).map(find).collect();
+        Accounts((!found.is_empty()).then(|| found.into()))
+    }
+
+    /// Drops the accounts of prefixes that have lost their quota or all their streams.
+    fn prune(&self, view: &View) {
+        self.accounts.lock().retain(|prefix, account| {
+            view.quota(prefix).is_some() && (Arc::strong_count(account) > 1 || view.usage(prefix).streams > 0)
+        });
+    }
+
+    fn in_use(&self) -> Vec<Arc<Account>> {
+        self.accounts.lock().values().filter(|account| Arc::strong_count(account) > 1).cloned().collect()
+    }
+}
+
+impl Inner {
+    pub(crate) async fn quota_loop(self: Arc<Self>) {
+        /// Refreshes between two prunings.
+        const PRUNE_EVERY: u64 = 120;
+        let (mut ended, mut quotas) = (self.ended.subscribe(), self.log.view().quotas_version());
+        let mut next_commit = Duration::ZERO;
+        for round in 1u64.. {
+            if self.env.timeout(REFRESH_INTERVAL, ended.wait_for(|ended| *ended)).await.is_some() {
+                return;
+            }
+            let view = self.log.view();
+            let have_changed = std::mem::replace(&mut quotas, view.quotas_version()) != quotas;
+            if have_changed || round % PRUNE_EVERY == 0 {
+                self.ledger.prune(&view);
+            }
+            if have_changed {
+                self.ledger.generation.fetch_add(1, Release);
+            }
+            let now = self.env.clock.monotonic();
+            if view.quotas().next().is_some() && self.refresh_accounts() && now >= next_commit {
+                next_commit = now + COMMIT_INTERVAL;
+                self.signal.request();
+            }
+        }
+    }
+
+    /// Returns whether this node should commit, because the other nodes need to know its bytes.
+    fn refresh_accounts(&self) -> bool {
+        // In this order, so that the view has the bytes of every stream that the list lacks.
+        let (streams, view) = (self.registry.ahead.streams(), self.log.view());
+        for stream in streams {
+            let (accounts, end) = stream.accounts(&self.ledger);
+            let bytes = view.stream(stream.id).map_or(0, |it| end.0.saturating_sub(it.end.0));
+            accounts.iter().for_each(|account| _ = account.uncommitted.fetch_add(bytes, Relaxed));
+        }
+        let (nodes, mut is_near) = (view.sessions().count() as u64, false);
+        for account in self.ledger.in_use() {
+            let uncommitted = account.uncommitted.swap(0, Relaxed);
+            let room = account.refresh(&view, uncommitted);
+            // The nodes that stay below this share hold less than half of the room together.
+            is_near |= uncommitted > 0 && uncommitted.saturating_mul(2 * nodes) >= room;
+        }
+        is_near
+    }
+
+    /// Spares the store and the log a create that the state machine would reject.
+    pub(crate) async fn precheck_create(&self, name: &str, deadline: Duration) -> Result<(), QuotaExceeded> {
+        if self.log.view().admit_stream(name).is_ok() {
+            return Ok(());
+        }
+        let barrier = self.env.timeout(self.remaining(deadline), self.log.barrier()).await;
+        let view = self.log.view();
+        match barrier {
+            Some(Ok(_)) if view.stream_by_name(name).is_none() => view.admit_stream(name),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Streams {
+    /// Like [`Streams::create`], but tells an exceeded quota from other errors.
+    pub fn try_create(
+        &self,
+        create: Create,
+    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
+        Box::pin(self.inner.create(create))
+    }
+
+    /// Like [`Streams::append`], but tells an exceeded quota from other errors.
+    pub fn try_append(
+        &self,
+        stream: StreamId,
+        append: Append,
+    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
+        self.inner.append(stream, append)
+    }
+
+    /// The counters of the quotas that cover a name.
+    pub fn accounts(&self, name: &str) -> Accounts {
+        self.inner.ledger.accounts(name)
+    }
+
+    /// The counters of every prefix with a quota that this node has served, by prefix.
+    pub fn account_totals(&self) -> Vec<AccountTotals> {
+        let totals = |account: &Arc<Account>| AccountTotals {
+            prefix: account.prefix.clone(),
+            appended_bytes: account.appended.load(Relaxed) + account.created.load(Relaxed),
+            read_bytes: account.read.load(Relaxed),
+            live_readers: account.readers.load(Relaxed),
+        };
+        self.inner.ledger.accounts.lock().values().map(totals).collect()
+    }
+}
+
+/// [`StreamError`] cannot gain a variant.
+pub(crate) fn as_unavailable(_: QuotaExceeded) -> StreamError {
+    StreamError::unavailable("quota exceeded: see `headwater usage`")
+}
