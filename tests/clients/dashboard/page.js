@@ -99,7 +99,7 @@ export async function admin(path, body) {
   ).json()
 }
 
-export const create = (name, type = "text/plain") => eventually(() => send(clientUrl + name, "PUT", type))
+export const create = (name, type = "text/plain", body) => eventually(() => send(clientUrl + name, "PUT", type, body))
 export const append = (name, body, type = "text/plain") => eventually(() => send(clientUrl + name, "POST", type, body))
 
 /** Creates streams and appends to each, which places them in this order. */

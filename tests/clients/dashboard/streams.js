@@ -1,4 +1,4 @@
-// Searches, tails, explains and transfers streams whose names and data try to be markup.
+// Searches, tails, explains, transfers and measures streams whose names and data try to be markup.
 import assert from "node:assert/strict"
 import {
   admin,
@@ -12,6 +12,7 @@ import {
   fitsPhone,
   inBrowser,
   numbered,
+  open,
   ownedBy,
   sees,
   step,
@@ -82,6 +83,30 @@ await inBrowser(async (page) => {
     await page.goto(`${adminUrl}/#/streams?name=${name}`)
     await eventually(async () => assert.deepEqual(await tail.locator(".line").allTextContents(), expected))
   }
+
+  step("usage against quotas")
+  const segments = page.getByRole("table", { name: "Usage by segment" })
+  const ranks = (expected) =>
+    eventually(async () => assert.deepEqual(await segments.getByRole("link").allTextContents(), expected))
+  await admin("quotas", { prefix: "/t/", each: true, streams: 2, bytes: 10_240 })
+  for (const [name, size] of Object.entries({ "/t/a/1": 1, "/t/b/1": 9216, "/t/c/1": 1, "/t/c/2": 1 })) {
+    await create(name, "text/plain", "x".repeat(size))
+  }
+  await open(page, "Usage")
+  await segments.getByRole("link", { name: "/t/", exact: true }).click()
+  await ranks(["/t/c/", "/t/b/", "/t/a/"])
+  await sees(segments, "2 of 2 Full")
+  await fitsPhone(page)
+  await segments.getByRole("link", { name: "/t/b/" }).click()
+  await sees(card(page, "Total"), "9 KiB of 10 KiB Near")
+  await segments.getByRole("link", { name: "/t/b/1" }).click()
+  await sees(card(page, "Stream"), "9 KiB")
+  await page.goto(`${adminUrl}/#/usage?prefix=/many`)
+  await ranks(many.slice(0, 50))
+  await button(page, "Show more").click()
+  await ranks(many)
+  await page.getByRole("link", { name: "All streams /" }).click()
+  await sees(segments, "/odd/")
 
   step("a stream that does not exist")
   await page.goto(`${adminUrl}/#/streams?name=/absent`)

@@ -7,6 +7,7 @@ import "./styles/shell.css"
 import "./styles/overview.css"
 import "./styles/placement.css"
 import "./styles/streams.css"
+import "./styles/usage.css"
 import "./styles/policies.css"
 
 render(<App />, document.body.appendChild(document.createElement("div")))

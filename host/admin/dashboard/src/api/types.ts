@@ -119,8 +119,7 @@ export interface Stream {
   ownership: string
   owner: number | null
   last_owner: number | null
-  start: number
-  end: number
+  bytes: number
   retention: { age: string | null; bytes: number | null }
   eof: boolean
   damaged: boolean
@@ -131,6 +130,20 @@ export interface Stream {
 export interface StreamPage {
   streams: Stream[]
   next: string | null
+}
+
+export interface PrefixUsage {
+  prefix: string
+  streams: number
+  bytes: number
+  quota: { streams: number | null; bytes: number | null; live_readers: number | null } | null
+}
+
+export interface UsageReport {
+  total: PrefixUsage
+  segments: PrefixUsage[]
+  next: string | null
+  max_age_seconds: number
 }
 
 export interface Decision {

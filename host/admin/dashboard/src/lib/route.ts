@@ -1,12 +1,13 @@
 import { query } from "../api/client"
 import { Store } from "./store"
 
-export type View = "overview" | "traffic" | "streams" | "policies"
+export const VIEWS = ["overview", "traffic", "usage", "streams", "policies"] as const
+export type View = (typeof VIEWS)[number]
 
 function parse(): { view: View; parameters: URLSearchParams } {
   const [, path, search] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? []
   return {
-    view: path === "traffic" || path === "streams" || path === "policies" ? path : "overview",
+    view: VIEWS.find((view) => view === path) ?? "overview",
     parameters: new URLSearchParams(search),
   }
 }

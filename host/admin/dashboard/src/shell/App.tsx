@@ -11,12 +11,13 @@ import { Streams } from "../streams/Streams"
 import { Top } from "../traffic/Top"
 import { DialogHost } from "../ui/dialog"
 import { Toast } from "../ui/toast"
+import { Usage } from "../usage/Usage"
 import { Header } from "./Header"
 import { SessionContext } from "./session"
 import { SignIn } from "./SignIn"
 import { StaleBanner } from "./StaleBanner"
 
-const VIEWS = { overview: Overview, traffic: Top, streams: Streams, policies: Policies }
+const VIEWS = { overview: Overview, traffic: Top, usage: Usage, streams: Streams, policies: Policies }
 
 export function App() {
   const [reason, bearer] = [useStore(rejection), useStore(token)]

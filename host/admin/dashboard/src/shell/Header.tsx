@@ -1,12 +1,10 @@
 import { setToken, token } from "../api/client"
 import { capitalize, plural } from "../lib/format"
-import { link, type View } from "../lib/route"
+import { link, VIEWS, type View } from "../lib/route"
 import { Icon } from "../ui/Icon"
 import { Badge, type Tone } from "../ui/status"
 import { useSession } from "./session"
 import { ThemeToggle } from "./ThemeToggle"
-
-const VIEWS: View[] = ["overview", "traffic", "streams", "policies"]
 
 export function Header({ view, isReader }: { view: View; isReader: boolean }) {
   const cluster = useSession().cluster.data

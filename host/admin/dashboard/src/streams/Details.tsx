@@ -73,8 +73,8 @@ function Facts({ stream }: { stream: Stream }) {
       <Fact name="Content type">
         <Text>{stream.content_type}</Text>
       </Fact>
-      <Fact name="Committed">
-        <span title="Excludes recent appends, which are durable in the WAL">{bytes(stream.end - stream.start)}</span>
+      <Fact name="Size">
+        <span title="Excludes the latest appends, and data that a fork inherits">{bytes(stream.bytes)}</span>
       </Fact>
       <Fact name="Retention">{limits.join(", ") || "Unlimited"}</Fact>
     </dl>

@@ -2,6 +2,7 @@ import { useEffect, useState } from "preact/hooks"
 import { query } from "../api/client"
 import { SLOW, usePoll } from "../api/poll"
 import type { StreamPage } from "../api/types"
+import { bytes } from "../lib/format"
 import { link } from "../lib/route"
 import { Card, Pending, Staleness } from "../ui/Card"
 import { Empty } from "../ui/status"
@@ -43,7 +44,7 @@ export function List({ prefix, selected }: { prefix: string; selected: string | 
       ) : page.data.streams.length === 0 ? (
         <Empty>{prefix ? "No stream has this prefix." : "There are no streams yet."}</Empty>
       ) : (
-        <Table label="Streams" columns={["Name", ["Node", "number"], "State"]}>
+        <Table label="Streams" columns={["Name", ["Size", "number"], ["Node", "number"], "State"]}>
           {page.data.streams.map((stream) => (
             <tr key={stream.id} class={stream.name === selected ? "current" : undefined}>
               <th scope="row" class="mono">
@@ -51,6 +52,7 @@ export function List({ prefix, selected }: { prefix: string; selected: string | 
                   <Text>{stream.name}</Text>
                 </a>
               </th>
+              <td class="number">{bytes(stream.bytes)}</td>
               <td class="number">{stream.owner ?? "–"}</td>
               <td>
                 <StreamState stream={stream} />
