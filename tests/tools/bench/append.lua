@@ -1,4 +1,5 @@
--- wrk script: appends 1 KiB to /s0, /s1 and so on in turn. The arguments are the number of streams and the first.
+-- wrk script: appends 1 KiB to /s0, /s1 and so on in turn. The arguments are the number of streams, the first,
+-- and another pattern for their names.
 local requests, turn = {}, 0
 
 function init(args)
@@ -6,7 +7,7 @@ function init(args)
   wrk.headers["Content-Type"] = "application/octet-stream"
   wrk.body = ("0123456789abcdef"):rep(64)
   for number = 1, tonumber(args[1]) do
-    requests[number] = wrk.format("POST", "/s" .. number - 1)
+    requests[number] = wrk.format("POST", (args[3] or "/s%d"):format(number - 1))
   end
 end
 

@@ -42,22 +42,24 @@ async def wrk(
     seconds: int,
     headers: dict[str, str] | None = None,
     start: int = 0,
+    pattern: str = "/s%d",
 ) -> Row:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s"]
     options += [f"-H{name}: {value}" for name, value in (headers or {}).items()]
     script = "-s", HERE / "append.lua"
-    row = await measure("wrk", *options, *script, url, "--", streams, start)
+    row = await measure("wrk", *options, *script, url, "--", streams, start, pattern)
     if errors := row.pop("errors"):
         raise RuntimeError(f"{errors} appends to {url} failed")
     return row
 
 
-async def create(url: str, count: int) -> None:
-    """Creates /s0, /s1 and so on."""
+async def create(url: str, count: int, pattern: str = "/s%d") -> None:
+    """Creates /s0, /s1 and so on. The pattern may have further ranges in the syntax of curl."""
     options = ["-sSf", "--no-progress-meter", "--noproxy", "*", "-L", "--fail-early"]
     parallel = ["--parallel", "--parallel-immediate", "--parallel-max", "200"]
     request = ["-XPUT", "-Hcontent-type:application/octet-stream"]
-    await output("curl", *options, *parallel, *request, f"{url}/s[0-{count - 1}]")
+    paths = pattern.replace("%d", f"[0-{count - 1}]")
+    await output("curl", *options, *parallel, *request, url + paths)
 
 
 async def fill(url: str, mebibytes: int, connections: int = 4) -> None:

@@ -16,6 +16,7 @@ import history
 import monitoring
 import s3
 import security
+import tenants
 import traffic
 import wal_store
 from settings import RESULTS, TARGET, Row, Settings, show
@@ -37,6 +38,11 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "history-cpu": history.cpu,
     "history-bytes": history.stored_bytes,
     "traffic": traffic.costs,
+    "quota-appends": tenants.appends,
+    "quota-creates": tenants.creates,
+    "usage": tenants.usage,
+    "neighbour": tenants.neighbour,
+    "long-names": tenants.long_names,
     "s3-interval": s3.interval,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
@@ -73,7 +79,12 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="another build to compare with")
     parser.add_argument("--rounds", type=int, help="repetitions, or kills")
     parser.add_argument("--seconds", type=int, help="duration of each load")
-    parser.add_argument("--streams", type=int, help="for `streams`, `appends`, `traffic` and `failover-backlog`")
+    parser.add_argument(
+        "--streams",
+        type=int,
+        help="for `streams`, `appends`, `traffic`, `usage`, `long-names` and `failover-backlog`",
+    )
+    parser.add_argument("--tenants", type=int, help="for `quota-appends`, `quota-creates` and `usage`")
     parser.add_argument(
         "--only",
         type=int,
@@ -95,6 +106,7 @@ def main() -> None:
         args.streams,
         args.only,
         args.quick,
+        args.tenants,
     )
     RESULTS.mkdir(parents=True, exist_ok=True)
     for name in args.names:

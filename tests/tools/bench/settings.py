@@ -25,6 +25,7 @@ class Settings:
     streams: int | None
     only: Sequence[int] = ()
     quick: bool = False
+    tenants: int | None = None
 
     def selects(self, size: int) -> bool:
         """Whether to measure the row with this number of connections, readers or MiB."""
