@@ -318,7 +318,7 @@ async fn read_whole(
         }
         if length > claimed {
             let begins = claimed <= INITIAL_RESERVATION;
-            let more = if begins { SECOND_RESERVATION } else { claimed };
+            let more = if begins { SECOND_RESERVATION - claimed } else { claimed };
             let more = more.max(length - claimed).min(most.max(length) - claimed);
             claimed += more;
             if begins {
