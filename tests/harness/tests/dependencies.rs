@@ -27,7 +27,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("peer", "policy protocol raft stream transport"),
     ("subscriptions", "outbound peer protocol raft stream transport"),
     ("control", "api peer policy raft store stream"),
-    ("http", "auth peer policy protocol raft stream subscriptions traces transport"),
+    ("http", "api auth peer policy protocol raft store stream subscriptions traces transport"),
     ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls transport"),
     (
         "server",
