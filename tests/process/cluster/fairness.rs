@@ -1,33 +1,9 @@
-//! One tenant's names and quotas affect only that tenant.
+//! What a quota does to the client library and to subscriptions.
 
 use anyhow::{Context, ensure};
-use futures_util::future::try_join_all;
 use headwater_client::ErrorKind;
 use headwater_harness::{Client, eventually, run};
 use serde_json::json;
-
-#[test]
-fn long_names_have_a_share_of_the_memory_limit() {
-    /// A sixteenth of the limit, over the bytes of a name beyond 256.
-    const FITTING: usize = (8 << 20) / (4_000 - 256) + 1;
-    const AT_ONCE: usize = 32;
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(1).arg("--memory-limit", "128MiB").start().await?;
-        let (node, client) = (cluster.node(1), Client::new());
-        let url = |number: usize| node.url(&format!("/{number:03999}"));
-        for first in (0..FITTING).step_by(AT_ONCE) {
-            try_join_all((first..FITTING.min(first + AT_ONCE)).map(|number| client.create(url(number))))
-                .await?;
-        }
-        let refused = client.put(url(FITTING)).send().await?.expect(503)?;
-        ensure!(refused.text().contains("use a shorter name"), "{}", refused.describe());
-
-        client.create(node.url(&format!("/{}", "x".repeat(255)))).await?;
-        client.append_once(url(1), "x").await?;
-        client.delete(url(0)).send().await?.expect(204)?;
-        client.create(url(FITTING)).await.map(drop)
-    });
-}
 
 #[test]
 fn a_quota_stops_a_producer_and_only_delays_wake_events() {

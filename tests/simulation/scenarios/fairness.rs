@@ -120,7 +120,7 @@ fn a_token_that_holds_all_live_readers_yields_its_excess() {
     scenario(async |cluster| {
         start_with_tokens(cluster, None).await?;
         // The reads are served, relayed and forwarded.
-        for (node, target) in [(OWNER, SSE), (ENTRY, SSE), (ENTRY, "/s?tail=1&live=sse")] {
+        for (node, target) in [(OWNER, SSE), (ENTRY, SSE), (ENTRY, "/s?offset=-1&tail=1&live=sse")] {
             let (first, second) =
                 (Tenant::new(cluster, "/", None).await?, Tenant::new(cluster, "/", None).await?);
             let mut held = first.read_greedily(cluster, node, target, 503).await?;
@@ -149,14 +149,20 @@ fn a_displaced_long_poll_frees_its_connection_and_keeps_its_offset() {
         for _ in 0..6 {
             polls.push(first.connect(cluster, OWNER, LONG_POLL).await?);
         }
-        let taken = second.read_greedily(cluster, OWNER, SSE, 503).await?;
-        assert_eq!(taken.len(), 3);
-        for poll in &mut polls[..3] {
+        assert_eq!(live_readers(cluster, OWNER), 6);
+        let mut taken = Vec::new();
+        // A displaced connection counts until its client has closed it too.
+        for mut poll in polls.drain(..3) {
+            let mut reader = second.connect(cluster, OWNER, SSE).await?;
+            assert_eq!(reader.head().await?.status, 200);
+            taken.push(reader);
+            ensure!(!poll.silent_for(Duration::from_millis(10)).await?, "the oldest poll still waits");
             let head = poll.head().await?;
             ensure!(head.status == 204 && head.header("stream-next-offset").is_some(), "{head:?}");
             ensure!(poll.closes().await, "the connection stayed open");
         }
-        ensure!(polls[3].silent_for(Duration::from_secs(1)).await?);
+        ensure!(second.read_greedily(cluster, OWNER, SSE, 503).await?.is_empty());
+        ensure!(polls[0].silent_for(Duration::from_secs(1)).await?);
         first.fill("/writers-have-room", "x".to_owned()).await
     });
 }
@@ -203,7 +209,7 @@ fn a_quota_counts_each_reader_and_byte_on_the_node_of_its_client() {
             assert_eq!(json!(fields), json!(["quota-exceeded", "/t/", "bytes", 6, 6]));
         }
 
-        let target = "/t/s?tail=1&live=sse";
+        let target = "/t/s?offset=-1&tail=1&live=sse";
         let forwarded = tenant.read_greedily(cluster, ENTRY, target, 429).await?;
         let served = tenant.read_greedily(cluster, OWNER, target, 429).await?;
         assert_eq!((forwarded.len(), served.len()), (2, 2));
@@ -343,7 +349,7 @@ fn reordered_records_survive_trims_and_a_crash() {
             start_small(cluster, &STREAMS).await?;
             let client = &cluster.client();
             // Each large record exceeds a group. One stream has none, so its records always overtake.
-            let writers = STREAMS.iter().flat_map(|stream| [(stream, 1, 40), (stream, LARGE, 4)]).take(7);
+            let writers = STREAMS.iter().flat_map(|stream| [(stream, 1, 40), (stream, LARGE, 8)]).take(7);
             let write = |(stream, length, count): (&'static &str, usize, usize)| async move {
                 for _ in 0..count {
                     client
@@ -361,10 +367,33 @@ fn reordered_records_survive_trims_and_a_crash() {
             cluster.power_cut(1);
             cluster.restart(1).await?;
             for (stream, text) in STREAMS.into_iter().zip(before) {
-                assert_eq!(text.len(), "first,".len() + 40 + if stream == "/3" { 0 } else { 4 * LARGE });
+                assert_eq!(text.len(), "first,".len() + 40 + if stream == "/3" { 0 } else { 8 * LARGE });
                 ensure!(cluster.read_text(1, stream).await? == text, "{stream} has changed");
             }
             Ok(())
         });
     }
+}
+
+#[test]
+fn long_names_have_a_share_of_the_memory_limit() {
+    /// A sixteenth of the limit, over the bytes of a name beyond 256.
+    const FITTING: usize = (8 << 20) / (4_000 - 256) + 1;
+    const AT_ONCE: usize = 64;
+    scenario_on(Wal::Files, async |cluster| {
+        start_small(cluster, &[]).await?;
+        let client = cluster.client();
+        let long = |number: usize| url(1, &format!("/{number:03999}"));
+        for first in (0..FITTING).step_by(AT_ONCE) {
+            try_join_all((first..FITTING.min(first + AT_ONCE)).map(|number| client.create(long(number))))
+                .await?;
+        }
+        let refused = client.put(long(FITTING)).send().await?.expect(503)?;
+        ensure!(refused.text().contains("use a shorter name"), "{}", refused.describe());
+
+        client.create(url(1, &format!("/{}", "x".repeat(255)))).await?;
+        client.append_once(long(1), "x").await?;
+        client.delete(long(0)).send().await?.expect(204)?;
+        client.create(long(FITTING)).await.map(drop)
+    });
 }
