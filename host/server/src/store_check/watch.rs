@@ -13,9 +13,12 @@ use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 const WAL_INTERVAL: Duration = Duration::from_secs(1);
+/// A store that takes longer may be failing over.
+const PROMPT_RESPONSE: Duration = Duration::from_millis(100);
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Resolves once a store is confirmed to have lost what was durable in it.
@@ -28,14 +31,12 @@ pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
 }
 
 /// The database server that holds the WAL, if the metadata has another.
-async fn new_server(parts: &Components, session: Session) -> Option<WalServer> {
+async fn new_server(parts: &Components, session: Session) -> Result<Option<WalServer>, StoreError> {
     if !parts.stores.wal().is_database() || parts.metadata.view().version() < V17 {
-        return None;
+        return Ok(None);
     }
-    let server = parts.stores.wal().wal_server().await;
-    let server =
-        server.inspect_err(|why| tracing::debug!(%why, "failed to identify the server that holds the WAL"));
-    server.ok()?.filter(|server| parts.metadata.view().wal_server(session).as_ref() != Some(server))
+    let server = parts.stores.wal().wal_server().await?;
+    Ok(server.filter(|server| parts.metadata.view().wal_server(session).as_ref() != Some(server)))
 }
 
 /// Records a server once it has everything of the WAL that is not committed, so that a successor notices a change.
@@ -62,31 +63,8 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     if !has_objects || !store.keeps_anchors() {
         return pending().await;
     }
-    // A round that fails leaves its position for the next, so the last one before an outage is among them.
-    let mut unchecked = BTreeSet::new();
     let mut newest = WalSeq(0);
-    'rounds: loop {
-        unchecked.insert(std::mem::replace(&mut newest, streams.wal().durable()));
-        let server = new_server(parts, session).await;
-        // Recording a server writes a group, and the next commit would trim a lost one before it unnoticed.
-        if server.is_some() {
-            unchecked.extend([newest, streams.wal().durable()]);
-        }
-        while let Some(end) = unchecked.first().copied() {
-            match has_lost(parts, streams, end).await {
-                Ok(true) => break 'rounds,
-                Ok(false) => unchecked.remove(&end),
-                Err(why) => {
-                    tracing::debug!(%why, "failed to look for a durable WAL group");
-                    break;
-                }
-            };
-        }
-        if let Some(server) = server.filter(|_| unchecked.is_empty())
-            && let Err(why) = record_server(parts, streams, server).await
-        {
-            tracing::debug!(%why, "failed to record the server that holds the WAL");
-        }
+    while !check_round(parts, streams, std::mem::replace(&mut newest, streams.wal().durable())).await {
         parts.env.clock.sleep(WAL_INTERVAL).await;
     }
     let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
@@ -98,16 +76,56 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     StoreError::Failed { what: format!("keep the WAL in --wal-store {}", location.url), reason }
 }
 
+/// Returns true if the WAL, which was durable up to `end` a round ago, has lost groups.
+async fn check_round(parts: &Components, streams: &Streams, end: WalSeq) -> bool {
+    let (store, session) = (parts.stores.wal(), streams.session());
+    let trim = || parts.metadata.view().progress(session).map_or(WalSeq(0), |progress| progress.trim);
+    let (end, newest) = (end.max(trim()), streams.wal().durable());
+    let mut is_intact = pin!(async {
+        matches!(new_server(parts, session).await, Ok(None))
+            && (end == WalSeq(0) || matches!(store.has_group_before(session, end).await, Ok(true)))
+    });
+    let early = parts.env.timeout(PROMPT_RESPONSE, is_intact.as_mut()).await;
+    if early == Some(true) {
+        return false;
+    }
+    // After an outage, a commit may come before the check. Its trim would make a lost group look deleted.
+    let _suspended = streams.wal().suspend_deletion().await;
+    let kept = trim();
+    if early.is_none() && is_intact.await {
+        return false;
+    }
+    let ends = BTreeSet::from([end, newest, streams.wal().durable()].map(|end| end.max(kept)));
+    loop {
+        match check_all(parts, streams, &ends).await {
+            Ok(is_lost) => return is_lost,
+            Err(why) => tracing::debug!(%why, "failed to look for a durable WAL group"),
+        }
+        parts.env.clock.sleep(WAL_INTERVAL).await;
+    }
+}
+
+/// Returns true if the WAL ends before one of `ends`. Otherwise records a new server. Deletion must be suspended.
+async fn check_all(parts: &Components, streams: &Streams, ends: &BTreeSet<WalSeq>) -> anyhow::Result<bool> {
+    let server = new_server(parts, streams.session()).await?;
+    for &end in ends {
+        if has_lost(parts, streams, end).await? {
+            return Ok(true);
+        }
+    }
+    if let Some(server) = server
+        && let Err(why) = record_server(parts, streams, server).await
+    {
+        tracing::debug!(%why, "failed to record the server that holds the WAL");
+    }
+    Ok(false)
+}
+
 /// Whether the session's WAL, which was durable up to `end`, is confirmed to end earlier.
 async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow::Result<bool> {
     let (store, session) = (parts.stores.wal(), streams.session());
-    let trim = || parts.metadata.view().progress(session).map(|progress| progress.trim);
-    let end = trim().map_or(end, |trim| trim.max(end));
-    if end == WalSeq(0) || store.has_group_before(session, end).await? {
-        return Ok(false);
-    }
-    let _suspended = streams.wal().suspend_deletion().await;
-    if trim().is_none_or(|trim| trim > end) {
+    let is_registered = || parts.metadata.view().progress(session).is_some();
+    if end == WalSeq(0) || store.has_group_before(session, end).await? || !is_registered() {
         return Ok(false);
     }
     // Before the confirmation, because other nodes may find the loss sooner and take the quorum with them.
@@ -119,7 +137,7 @@ async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow:
     };
     // A successor deletes the WAL of an evicted session.
     parts.metadata.barrier().await?;
-    Ok(is_lost && trim().is_some())
+    Ok(is_lost && is_registered())
 }
 
 async fn archive_loss(parts: &Components) -> StoreError {
