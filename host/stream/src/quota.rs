@@ -8,7 +8,7 @@ pub use headwater_metadata::tenant::{QuotaExceeded, Resource};
 use crate::{Append, Appended, Create, Created, Inner, StreamError, Streams};
 use headwater_env::BoxFuture;
 use headwater_metadata::tenant::Quota;
-use headwater_metadata::{StreamId, View, canonical_name};
+use headwater_metadata::{Digest, StreamId, View, canonical_name};
 use headwater_raft::Log;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -66,7 +66,9 @@ pub struct AccountTotals {
 pub(crate) struct Ledger {
     log: Arc<dyn Log>,
     accounts: Mutex<BTreeMap<Arc<str>, Arc<Account>>>,
-    /// Counts the changes of quotas.
+    /// The version of the quotas when they were last looked at.
+    version: Mutex<Digest>,
+    /// Counts the changes of `version`, which can return to an earlier value.
     generation: AtomicU64,
 }
 
@@ -151,11 +153,21 @@ impl CachedAccounts {
 
 impl Ledger {
     pub(crate) fn new(log: Arc<dyn Log>) -> Ledger {
-        Ledger { log, accounts: Mutex::default(), generation: AtomicU64::new(1) }
+        let version = Mutex::new(log.view().quotas_version());
+        Ledger { log, accounts: Mutex::default(), version, generation: AtomicU64::new(1) }
+    }
+
+    /// Starts a new generation if the quotas have changed, and returns the current one.
+    fn observe(&self, view: &View) -> u64 {
+        let mut version = self.version.lock();
+        let has_changed = std::mem::replace(&mut *version, view.quotas_version()) != *version;
+        self.generation.fetch_add(has_changed.into(), Release) + u64::from(has_changed)
     }
 
     pub(crate) fn accounts(&self, name: &str) -> Accounts {
         let view = self.log.view();
+        // A quota may come and go between two refreshes.
+        self.observe(&view);
         if view.quotas().next().is_none() {
             return Accounts::default();
         }
@@ -193,19 +205,16 @@ impl Inner {
     pub(crate) async fn quota_loop(self: Arc<Self>) {
         /// Refreshes between two prunings.
         const PRUNE_EVERY: u64 = 120;
-        let (mut ended, mut quotas) = (self.ended.subscribe(), self.log.view().quotas_version());
+        let (mut ended, mut generation) = (self.ended.subscribe(), 0);
         let mut next_commit = Duration::ZERO;
         for round in 1u64.. {
             if self.env.timeout(REFRESH_INTERVAL, ended.wait_for(|ended| *ended)).await.is_some() {
                 return;
             }
             let view = self.log.view();
-            let have_changed = std::mem::replace(&mut quotas, view.quotas_version()) != quotas;
+            let have_changed = std::mem::replace(&mut generation, self.ledger.observe(&view)) != generation;
             if have_changed || round % PRUNE_EVERY == 0 {
                 self.ledger.prune(&view);
-            }
-            if have_changed {
-                self.ledger.generation.fetch_add(1, Release);
             }
             let now = self.env.clock.monotonic();
             if view.quotas().next().is_some() && self.refresh_accounts() && now >= next_commit {

@@ -158,3 +158,26 @@ fn writers_on_all_nodes_overshoot_by_less_than_five_seconds() {
         Ok(())
     });
 }
+
+/// The node's background task looks at the quotas only twice a second.
+#[test]
+fn a_quota_that_is_removed_at_once_refuses_nothing_afterwards() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        for stream in ["/t/a", "/t/b"] {
+            let quota = json!({ "prefix": stream, "bytes": 100 });
+            cluster.api(1).post("/admin/quotas", &quota).await?.expect(200)?;
+            cluster.open_stream(stream).await?;
+            append(cluster, 1, stream, 100).await?.expect(204)?;
+            append(cluster, 1, stream, 4).await?.expect(403)?;
+            cluster
+                .api(1)
+                .request("DELETE", &format!("/admin/quotas?prefix={stream}"), |it| it)
+                .await?
+                .expect(200)?;
+            sleep_ms(1_000).await;
+            append(cluster, 1, stream, 4).await?.expect(204)?;
+        }
+        Ok(())
+    });
+}
