@@ -1,6 +1,6 @@
 //! `/admin/usage` and `/admin/quotas`. The client listener serves the same usage report.
 
-use crate::query::unknown_parameter;
+use crate::query::{distinct_parameters, unknown_parameter};
 use headwater_metadata::{State, tenant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -16,6 +16,7 @@ pub const MAX_LIMIT: usize = 10_000;
 
 /// The limits of a prefix. Null is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Limits {
     /// Streams.
     #[schema(required)]
@@ -30,6 +31,7 @@ pub struct Limits {
 
 /// What the streams of a prefix hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct PrefixUsage {
     /// The canonical prefix with a trailing slash, or the name of a stream that has none below it.
     pub prefix: String,
@@ -44,6 +46,7 @@ pub struct PrefixUsage {
 
 /// The usage of a prefix, and one page of the segments below it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct UsageReport {
     /// The prefix as a whole.
     pub total: PrefixUsage,
@@ -59,6 +62,7 @@ pub struct UsageReport {
 /// Query of `GET /admin/usage`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct UsageQuery {
     /// A path prefix. It matches whole segments. Defaults to `/`.
     pub prefix: Option<String>,
@@ -71,6 +75,7 @@ pub struct UsageQuery {
 /// Replaces a quota. It needs at least one limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct QuotaRequest {
     /// A path prefix. It matches whole segments.
     pub prefix: String,
@@ -90,6 +95,7 @@ pub struct QuotaRequest {
 
 /// A quota as it was set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Quota {
     /// The canonical prefix, with a trailing slash.
     pub prefix: String,
@@ -102,6 +108,7 @@ pub struct Quota {
 
 /// All quotas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct QuotaList {
     /// Ordered by prefix.
     pub quotas: Vec<Quota>,
@@ -110,6 +117,7 @@ pub struct QuotaList {
 /// Query of `DELETE /admin/quotas`.
 #[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct QuotaQuery {
     /// The prefix, as listed.
     pub prefix: String,
@@ -126,6 +134,36 @@ pub fn without_slash(prefix: &str) -> &str {
 impl From<tenant::Quota> for Limits {
     fn from(quota: tenant::Quota) -> Limits {
         Limits { streams: quota.streams, bytes: quota.bytes, live_readers: quota.live_readers }
+    }
+}
+
+impl UsageQuery {
+    /// Selects a page of the segments below `prefix`.
+    pub fn new(prefix: &str, from: Option<String>, limit: Option<usize>) -> UsageQuery {
+        UsageQuery { prefix: Some(prefix.to_owned()), from, limit }
+    }
+}
+
+impl QuotaQuery {
+    /// Selects the quota of `prefix`, or the one for each of its segments.
+    pub fn new(prefix: String, each: bool) -> QuotaQuery {
+        QuotaQuery { prefix, each }
+    }
+}
+
+impl Quota {
+    /// Describes a quota of the metadata.
+    pub fn new(prefix: &str, each: bool, quota: tenant::Quota) -> Quota {
+        Quota { prefix: format!("{prefix}/"), each, limits: quota.into() }
+    }
+}
+
+impl QuotaList {
+    /// Lists the quotas of `state`.
+    pub fn new(state: &State) -> QuotaList {
+        QuotaList {
+            quotas: state.quotas().map(|(prefix, each, quota)| Quota::new(prefix, each, quota)).collect(),
+        }
     }
 }
 
@@ -154,18 +192,14 @@ impl FromStr for UsageQuery {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut query = UsageQuery::default();
-        for (key, value) in form_urlencoded::parse(text.as_bytes()) {
-            let is_repeated = match &*key {
-                "prefix" => query.prefix.replace(value.into()).is_some(),
-                "from" => query.from.replace(value.into()).is_some(),
+        for (key, value) in distinct_parameters(text)? {
+            match &*key {
+                "prefix" => query.prefix = Some(value.into()),
+                "from" => query.from = Some(value.into()),
                 "limit" => {
-                    let limit = value.parse().map_err(|_| "`limit` must be a non-negative integer")?;
-                    query.limit.replace(limit).is_some()
+                    query.limit = Some(value.parse().map_err(|_| "`limit` must be a non-negative integer")?)
                 }
                 _ => return Err(unknown_parameter(&key)),
-            };
-            if is_repeated {
-                return Err(format!("query parameter `{key}` is given more than once"));
             }
         }
         Ok(query)
@@ -186,10 +220,9 @@ impl FromStr for QuotaQuery {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut prefix, mut each) = (None, false);
-        for (key, value) in form_urlencoded::parse(text.as_bytes()) {
+        for (key, value) in distinct_parameters(text)? {
             match &*key {
-                "prefix" if prefix.is_none() => prefix = Some(value.into_owned()),
-                "prefix" => return Err("query parameter `prefix` is given more than once".to_owned()),
+                "prefix" => prefix = Some(value.into_owned()),
                 "each" => each = value.parse().map_err(|_| "`each` must be true or false")?,
                 _ => return Err(unknown_parameter(&key)),
             }

@@ -72,6 +72,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     }
     // Not the absolute path, which may be too long for a socket.
     let control = Control::listen(&env, &dir).await;
+    let flags = if serve.is_empty() { "" } else { " and the same flags after `--`" };
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         biased;
@@ -86,7 +87,8 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     cluster.stop().await;
     note!(
         "stopped. {dir} contains the streams (store/), Raft logs (node-N/) and cluster secret. Resume with \
-         `headwater dev --dir {dir} --nodes {nodes} --port {port}{tls}{demo}`, or delete the directory to start over",
+         `headwater dev --dir {dir} --nodes {nodes} --port {port}{tls}{demo}`{flags}, or delete the directory to \
+         start over",
         tls = if tls { " --tls" } else { "" },
         demo = if demo { " --demo" } else { "" },
         dir = cluster.dir.display(),

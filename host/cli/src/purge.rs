@@ -41,7 +41,7 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
         _ if admin.json() => print_json(&body),
         PurgeStep::Done => out!("deleted data is erased from the stores: {}", work(&purge)),
         _ => {
-            purge.blockers.iter().for_each(|blocker| note!("held up: {}", sanitize(blocker)));
+            purge.blockers.iter().for_each(|blocker| note!("blocked: {}", sanitize(blocker)));
             out!("purge started; `headwater purge --wait` returns when the data is gone");
         }
     }
@@ -68,7 +68,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
         };
         // A new attempt has no blockers until it fails, so their absence does not reset the timer.
         if !blockers.is_empty() && blockers != cause {
-            note!("held up: {blockers}");
+            note!("blocked: {blockers}");
             (cause, since) = (blockers, now);
         } else if !blockers.is_empty() && now.saturating_sub(since) >= BLOCKED_TIMEOUT {
             bail!("the purge is not complete: {cause}. Run `headwater purge --wait` again afterwards");

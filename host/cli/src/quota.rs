@@ -60,8 +60,10 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
     let client = admin.client(env)?;
     let (body, shown) = match command {
         QuotaCommand::Set(SetArgs { target: Target { prefix, each }, streams, bytes, live_readers }) => {
-            let body =
-                client.submit(PATH, &QuotaRequest { prefix, each, streams, bytes, live_readers }).await?;
+            let mut request = QuotaRequest::default();
+            (request.prefix, request.each) = (prefix, each);
+            (request.streams, request.bytes, request.live_readers) = (streams, bytes, live_readers);
+            let body = client.submit(PATH, &request).await?;
             let shown = vec![decode::<Quota>(&body)?];
             (body, shown)
         }
@@ -74,8 +76,13 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
             (body, shown)
         }
         QuotaCommand::Remove(Target { prefix, each }) => {
-            let body = client.delete(&format!("{PATH}?{}", QuotaQuery { prefix, each })).await?;
-            note!("removed the quota");
+            let query = QuotaQuery::new(prefix, each);
+            let body = client.delete(&format!("{PATH}?{query}")).await?;
+            note!(
+                "removed the quota of {}{}",
+                if each { "each segment of " } else { "" },
+                cell(&query.prefix)
+            );
             (body, Vec::new())
         }
     };
@@ -88,7 +95,7 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
     Ok(Exit::Done)
 }
 
-fn row(Quota { prefix, each, limits }: &Quota) -> Vec<String> {
+fn row(Quota { prefix, each, limits, .. }: &Quota) -> Vec<String> {
     let scope = if *each { "each segment" } else { "whole prefix" };
     vec![
         cell(prefix),

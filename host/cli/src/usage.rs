@@ -52,7 +52,7 @@ async fn fetch(
 ) -> anyhow::Result<UsagePage> {
     match api {
         Api::Admin(client) => {
-            let query = UsageQuery { prefix: Some(prefix.to_owned()), from, limit };
+            let query = UsageQuery::new(prefix, from, limit);
             decode(&client.get(&format!("/admin/usage?{query}")).await?)
         }
         Api::Streams(client) => Ok(client.usage(prefix, from.as_deref()).await?),

@@ -45,7 +45,7 @@ pub async fn run(
         let condition = state.stores.main.condition();
         purge
             .blockers
-            .extend(condition.full.or(condition.failing).map(|it| format!("the store fails: {it}")));
+            .extend(condition.full.or(condition.failing).map(|it| format!("the store is failing: {it}")));
         if state.streams.load().is_none() {
             purge.blockers.push(format!("node {} is not registered; ask another node", state.node));
         }

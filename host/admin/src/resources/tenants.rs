@@ -6,7 +6,7 @@ use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
-use headwater_metadata::{Command, Outcome, View, tenant};
+use headwater_metadata::{Command, Outcome, tenant};
 use headwater_node_api::tenants::{
     Quota, QuotaList, QuotaQuery, QuotaRequest, UsageQuery, UsageReport, without_slash,
 };
@@ -36,7 +36,7 @@ pub async fn usage(
     responses((status = 200, body = QuotaList, description = "The quotas as they were set.")),
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
-    describe_all(&*latest_view(&state).await)
+    Json(QuotaList::new(&*latest_view(&state).await))
 }
 
 /// Set a quota
@@ -53,7 +53,7 @@ pub async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<Quota>, Problem> {
-    let QuotaRequest { prefix, each, streams, bytes, live_readers } = request;
+    let QuotaRequest { prefix, each, streams, bytes, live_readers, .. } = request;
     let prefix = without_slash(&canonical(&prefix)?).to_owned();
     let quota = tenant::Quota::new(streams, bytes, live_readers);
     if quota == tenant::Quota::default() {
@@ -61,7 +61,7 @@ pub async fn set(
     }
     propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: Some(quota) }).await?;
     tracing::info!(%prefix, each, ?quota, "set a quota");
-    Ok(Json(describe((&prefix, each, quota))))
+    Ok(Json(Quota::new(&prefix, each, quota)))
 }
 
 /// Remove a quota
@@ -79,7 +79,7 @@ pub async fn set(
 )]
 pub async fn remove(
     LocalNode(state): LocalNode,
-    Query(QuotaQuery { prefix, each }): Query<QuotaQuery>,
+    Query(QuotaQuery { prefix, each, .. }): Query<QuotaQuery>,
 ) -> Result<Json<QuotaList>, Problem> {
     let prefix = without_slash(&canonical(&prefix)?).to_owned();
     let outcome = propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: None }).await?;
@@ -93,13 +93,5 @@ pub async fn remove(
         return Err(Problem::absent(format!("prefix {prefix}/ has no such quota: {remedy}")));
     }
     tracing::info!(%prefix, each, "removed a quota");
-    Ok(describe_all(&view))
-}
-
-fn describe_all(view: &View) -> Json<QuotaList> {
-    Json(QuotaList { quotas: view.quotas().map(describe).collect() })
-}
-
-fn describe((prefix, each, quota): (&str, bool, tenant::Quota)) -> Quota {
-    Quota { prefix: format!("{prefix}/"), each, limits: quota.into() }
+    Ok(Json(QuotaList::new(&view)))
 }

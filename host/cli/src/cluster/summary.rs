@@ -88,7 +88,7 @@ fn size(stream: &Stream) -> String {
         Some(Some(tail)) => byte_size(committed + tail.saturating_sub(stream.end)),
         Some(None) => format!("at least {} (the owner did not respond)", byte_size(committed)),
         None if stream.ownership == Ownership::Opened => {
-            format!("{}, without the latest appends", byte_size(committed))
+            format!("{} (appends of the last 15 s may not be counted)", byte_size(committed))
         }
         None => byte_size(committed),
     }

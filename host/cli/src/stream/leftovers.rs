@@ -73,7 +73,7 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
         let prefixes = defaults.into_iter().map(|it| it.prefix).filter(is_under);
         lines.extend(section("default", "`headwater defaults remove PREFIX`", prefixes.collect()));
     }
-    if let Some(QuotaList { quotas }) = list(client, "/admin/quotas").await? {
+    if let Some(QuotaList { quotas, .. }) = list(client, "/admin/quotas").await? {
         let quotas = quotas.into_iter().filter(|it| is_under(&it.prefix));
         let quotas = quotas.map(|it| if it.each { format!("{} --each", it.prefix) } else { it.prefix });
         lines.extend(section("quota", "`headwater quota remove PREFIX`", quotas.collect()));
