@@ -179,24 +179,38 @@ pub(crate) fn fingerprint(engine: &Engine, limits: Limits) -> Digest {
     Digest(sha.0.finalize().into())
 }
 
-/// Checksum of this executable. Host frames share the guest's stack, so the guest's maximum call depth
+/// Identifies this executable. Host frames share the guest's stack, so the guest's maximum call depth
 /// depends on how the host was compiled. `None` if the executable cannot be read.
 #[allow(clippy::disallowed_methods, reason = "the program itself is no data of a node")]
 fn build() -> Option<u32> {
     static BUILD: OnceLock<Option<u32>> = OnceLock::new();
-    *BUILD.get_or_init(|| {
-        let mut program = File::open(code::program().ok()?).ok()?;
-        let mut sum = 0;
-        let mut part = vec![0; 1 << 20];
-        loop {
-            match program.read(&mut part).ok()? {
-                0 => return Some(sum),
-                // `crc_fast` is inlined into its caller, which makes it slow in a debug build.
-                read => sum = crc32c::crc32c_append(sum, &part[..read]),
-            }
-        }
-    })
+    *BUILD.get_or_init(|| checksum(File::open(code::program().ok()?).ok()?).ok())
 }
+
+/// The checksum of an executable's build id, which the linker has derived from the rest, or else of all of it.
+fn checksum(mut program: impl Read) -> io::Result<u32> {
+    let mut part = Vec::new();
+    program.by_ref().take(ELF_HEADERS).read_to_end(&mut part)?;
+    let mut notes = part.windows(BUILD_ID_NOTE.len() + BUILD_ID_BYTES);
+    if let Some(id) = notes.find_map(|note| note.strip_prefix(BUILD_ID_NOTE)) {
+        return Ok(crc32c::crc32c(id));
+    }
+    let mut sum = crc32c::crc32c(&part);
+    part.resize(1 << 20, 0);
+    loop {
+        match program.read(&mut part)? {
+            0 => return Ok(sum),
+            // `crc_fast` is inlined into its caller, which makes it slow in a debug build.
+            read => sum = crc32c::crc32c_append(sum, &part[..read]),
+        }
+    }
+}
+
+/// Linkers put the notes of an ELF file in its first page.
+const ELF_HEADERS: u64 = 4096;
+/// The header of a little-endian `NT_GNU_BUILD_ID` note of [`BUILD_ID_BYTES`].
+const BUILD_ID_NOTE: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
+const BUILD_ID_BYTES: usize = 20;
 
 /// Whether the system can map an instance's initial memory from an image.
 fn has_memory_images() -> bool {
@@ -307,6 +321,17 @@ pub(crate) fn cause_of(error: &wasmtime::Error) -> Cause {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_build_is_identified_by_its_id_or_else_by_every_byte() {
+        let of = |note: &[u8], id: u8, last: u8| {
+            checksum(&[b"\x7fELF", note, &[id; BUILD_ID_BYTES], &[0; 8192], &[last]].concat()[..]).unwrap()
+        };
+        assert_eq!(of(BUILD_ID_NOTE, 1, 1), of(BUILD_ID_NOTE, 1, 2));
+        assert_ne!(of(BUILD_ID_NOTE, 1, 1), of(BUILD_ID_NOTE, 2, 1));
+        assert_ne!(of(b"", 1, 1), of(b"", 1, 2));
+        assert_ne!(of(b"", 1, 1), of(b"", 2, 1));
+    }
 
     /// Cases: ATT-12.
     #[test]
