@@ -318,7 +318,13 @@ async fn read_whole(
         }
         if length > claimed {
             let begins = claimed <= INITIAL_RESERVATION;
-            let more = if begins { SECOND_RESERVATION - claimed } else { claimed };
+            let (rest, share) = (declared.saturating_sub(claimed), shared.settings.memory.uploads);
+            let more = match begins {
+                true => SECOND_RESERVATION - claimed,
+                // A buffer that grows is copied, so use spare memory for the whole body.
+                false if shared.uploads.available_permits() >= rest + share / 2 => rest.max(claimed),
+                false => claimed,
+            };
             let more = more.max(length - claimed).min(most.max(length) - claimed);
             claimed += more;
             if begins {
@@ -387,7 +393,7 @@ impl RateCheck {
 
 /// Memory reserved before the body arrives.
 const INITIAL_RESERVATION: usize = 4 << 10;
-/// The second reservation. Each later one doubles the total.
+/// The second reservation. Each later one at least doubles the total.
 const SECOND_RESERVATION: usize = 64 << 10;
 /// How long a request waits for upload memory before it gets 503.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@
 //! kill a process is to drop its runtime, and to pause it is to stop polling it. Time advances only when
 //! every runtime is idle.
 
-use super::system_clock;
+use super::{allocations, system_clock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::faults::Scope;
 use std::cell::{Cell, RefCell};
@@ -129,7 +129,7 @@ impl ProcessRuntime {
             }
             self.idle.notified().await;
         };
-        self.fail_points.enter(|| self.runtime.block_on(step));
+        allocations::count(|| self.fail_points.enter(|| self.runtime.block_on(step)));
     }
 }
 

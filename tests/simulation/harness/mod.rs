@@ -1,5 +1,6 @@
 //! A simulated cluster: starts, pauses, kills and restarts complete nodes.
 
+pub mod allocations;
 mod client;
 mod drift;
 mod executor;

@@ -1,0 +1,40 @@
+//! What an append allocates, from the socket to the acknowledgement. See `docs/design/requests.md`.
+
+use super::helpers::BINARY;
+use super::scenario_on;
+use crate::harness::allocations::{self, Allocations};
+use crate::harness::{CLIENT_PORT, Cluster, Wal};
+use anyhow::{Result, ensure};
+
+const MIB: usize = 1 << 20;
+
+/// The cost of the cheapest of several appends, which excludes background work. Each has a WAL group of its own.
+async fn cheapest_append(cluster: &Cluster, length: usize) -> Result<Allocations> {
+    let headers = format!("host: a\r\ncontent-type: {BINARY}\r\ncontent-length: {length}");
+    let request = format!("POST /s HTTP/1.1\r\n{headers}\r\n\r\n{}", "x".repeat(length));
+    let (mut socket, mut costs) = (cluster.socket(1, CLIENT_PORT).await?, Vec::new());
+    for _ in 0..8 {
+        let (response, cost) = allocations::measure(async {
+            socket.send(&request).await?;
+            socket.head().await
+        })
+        .await;
+        ensure!(response?.status == 204);
+        costs.push(cost);
+    }
+    Ok(costs.into_iter().min_by_key(|cost| (cost.calls, cost.bytes)).unwrap())
+}
+
+#[test]
+fn an_append_stays_within_its_allocation_budget() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.bootstrap(1).await;
+        cluster.open_stream("/s").await?;
+        let small = cheapest_append(cluster, 1024).await?;
+        ensure!((1..=40).contains(&small.calls), "{small:?}");
+        // This includes the buffers of hyper and of the simulated disk. A body buffer that doubles adds 0.9 MiB.
+        let large = cheapest_append(cluster, MIB).await?;
+        ensure!((MIB..9 * MIB / 2).contains(&large.bytes), "{large:?}");
+        Ok(())
+    });
+}
