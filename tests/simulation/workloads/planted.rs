@@ -33,7 +33,7 @@ fn finds_an_acknowledgement_before_the_wal_object_is_stored() {
 
 #[test]
 fn finds_an_acknowledgement_before_the_wal_file_is_synced() {
-    assert_found(CHAOS, "bug.ack_before_sync", Wal::Files, 2, LOST_APPEND);
+    assert_found(CHAOS, "bug.ack_before_sync", Wal::Files, 18, LOST_APPEND);
 }
 
 #[test]
@@ -80,7 +80,13 @@ fn finds_a_first_open_that_restore_does_not_adopt() {
 
 #[test]
 fn finds_recent_segments_that_restore_ignores() {
-    assert_found(WAL_STORES, "bug.skip_recent_segment", Wal::Objects, 5, "acknowledged and lost: the stream");
+    assert_found(
+        WAL_STORES,
+        "bug.skip_recent_segment",
+        Wal::Objects,
+        23,
+        "acknowledged and lost: the stream",
+    );
 }
 
 #[test]

@@ -396,17 +396,18 @@ fn random_sequences_cover_every_command() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut applied: BTreeMap<String, u64> = BTreeMap::new();
+    let mut rare = Vec::from_iter(nodes_sessions::one_of_each(StreamId(1)).iter().map(kind_of));
+    rare.retain(|kind| kind != "CompleteTransfer");
     for _ in 0..200 {
         let steps = steps().new_tree(&mut runner).expect("a plain strategy").current();
         let (_, writer) = run_steps(&steps, false);
         writer.applied.into_iter().for_each(|(kind, n)| *applied.entry(kind).or_default() += n);
+        rare.retain(|kind| applied.get(kind).is_none_or(|n| *n < 3));
+        if rare.is_empty() {
+            return;
+        }
     }
-    println!("{applied:?}");
-    let never = ["CompleteTransfer"];
-    let kinds = nodes_sessions::one_of_each(StreamId(1));
-    for kind in kinds.iter().map(kind_of).filter(|kind| !never.contains(&kind.as_str())) {
-        assert!(applied.get(&kind).is_some_and(|n| *n >= 3), "{kind}: {applied:?}");
-    }
+    panic!("{rare:?} are applied fewer than three times: {applied:?}");
 }
 
 /// A policy whose result changes with every call.
