@@ -1,11 +1,11 @@
--- wrk script: appends 1 KiB to /s0, /s1 and so on in turn. The arguments are the number of streams, the first,
--- and another pattern for their names.
+-- wrk script: appends to /s0, /s1 and so on in turn. The arguments are the number of streams, the first,
+-- another pattern for their names, and the KiB per append.
 local requests, turn = {}, 0
 
 function init(args)
   turn = tonumber(args[2] or 0)
   wrk.headers["Content-Type"] = "application/octet-stream"
-  wrk.body = ("0123456789abcdef"):rep(64)
+  wrk.body = ("0123456789abcdef"):rep(64 * tonumber(args[4] or 1))
   for number = 1, tonumber(args[1]) do
     requests[number] = wrk.format("POST", (args[3] or "/s%d"):format(number - 1))
   end

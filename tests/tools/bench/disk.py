@@ -30,23 +30,46 @@ async def compare(
 APPEND_LOADS = (1, 64), (16, 64), (64, 64), (256, 64), (256, 10_000)
 
 
-async def appends(settings: Settings) -> AsyncIterator[Row]:
+async def append_load(
+    settings: Settings, connections: int, streams: int, kibibytes: int, server: Server
+) -> Row:
     warm_up, seconds = (1, 2) if settings.quick else (2, 3)
+    run = partial(load.wrk, server.url, connections, streams, kibibytes=kibibytes)
+    await load.create(server.url, streams)
+    await run(warm_up)
+    before = server.cpu_seconds()
+    row = await run(settings.seconds or seconds)
+    row["cpu_us"] = (server.cpu_seconds() - before) * 1e6 / row.pop("requests")
+    return row
 
-    async def workload(connections: int, streams: int, server: Server) -> Row:
-        await load.create(server.url, streams)
-        await load.wrk(server.url, connections, streams, warm_up)
-        before = server.cpu_seconds()
-        duration = settings.seconds or seconds
-        row = await load.wrk(server.url, connections, streams, duration)
-        row["cpu_us"] = (server.cpu_seconds() - before) * 1e6 / row.pop("requests")
-        return row
 
+async def appends(settings: Settings) -> AsyncIterator[Row]:
     for connections, streams in APPEND_LOADS:
         if not settings.selects(connections) or settings.streams not in (None, streams):
             continue
-        row = await compare(settings, "rate", partial(workload, connections, streams))
+        workload = partial(append_load, settings, connections, streams, 1)
+        row = await compare(settings, "rate", workload)
         yield {"connections": connections, "streams": streams, **row}
+
+
+async def large_appends(settings: Settings) -> AsyncIterator[Row]:
+    """1 MiB appends from 8 connections."""
+    yield await compare(settings, "rate", partial(append_load, settings, 8, 64, 1024))
+
+
+async def paced_streams(settings: Settings) -> AsyncIterator[Row]:
+    """Streams with one reader and ten small messages per second each."""
+
+    async def workload(server: Server) -> Row:
+        async with load.driven("paced.mjs", server.url, settings.streams or 500, 10) as write:
+            await write(1)
+            before = server.cpu_seconds()
+            row = await write(settings.seconds or 5)
+            cpu = server.cpu_seconds() - before
+        row["cpu_us"] = cpu * 1e6 / row.pop("messages")
+        return row
+
+    yield await compare(settings, "cpu_us", workload)
 
 
 async def catch_up(settings: Settings) -> AsyncIterator[Row]:

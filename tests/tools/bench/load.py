@@ -5,7 +5,7 @@ import json
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 import aiohttp
 from settings import HERE, MIB, Row
@@ -43,11 +43,12 @@ async def wrk(
     headers: dict[str, str] | None = None,
     start: int = 0,
     pattern: str = "/s%d",
+    kibibytes: int = 1,
 ) -> Row:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=30s"]
     options += [f"-H{name}: {value}" for name, value in (headers or {}).items()]
     script = "-s", HERE / "append.lua"
-    row = await measure("wrk", *options, *script, url, "--", streams, start, pattern)
+    row = await measure("wrk", *options, *script, url, "--", streams, start, pattern, kibibytes)
     if errors := row.pop("errors"):
         raise RuntimeError(f"{errors} appends to {url} failed")
     return row
@@ -91,31 +92,38 @@ async def verify(http: aiohttp.ClientSession, url: str, acknowledged: Iterable[i
         raise RuntimeError(f"{url} lost {len(lost)} acknowledged records")
 
 
-@asynccontextmanager
-async def sse_readers(
+Driver = Callable[[int], Awaitable[Row]]
+
+
+def sse_readers(
     url: str, readers: int, read_url: str | None = None
-) -> AsyncIterator[Callable[[int], Awaitable[Row]]]:
+) -> AbstractAsyncContextManager[Driver]:
     """Connects readers. Yields a function that appends and returns the delivery delay."""
+    return driven("delivery.mjs", url, read_url or url, readers)
+
+
+@asynccontextmanager
+async def driven(script: str, *arguments: object) -> AsyncIterator[Driver]:
+    """Runs a script that prints a row once it is ready, and one for each number it is sent."""
     pipe = asyncio.subprocess.PIPE
-    arguments = str(HERE / "delivery.mjs"), url, read_url or url, str(readers)
     process = await asyncio.create_subprocess_exec(
-        "node", *arguments, stdin=pipe, stdout=pipe
+        "node", HERE / script, *map(str, arguments), stdin=pipe, stdout=pipe
     )
     stdin, stdout = process.stdin, process.stdout
     assert stdin and stdout
 
     async def report() -> Row:
         if not (line := await asyncio.wait_for(stdout.readline(), 120)):
-            raise RuntimeError(f"the readers of {read_url or url} failed")
+            raise RuntimeError(f"{script} failed with arguments {arguments}")
         return dict(json.loads(line))
 
-    async def deliver(appends: int) -> Row:
-        stdin.write(f"{appends}\n".encode())
+    async def drive(number: int) -> Row:
+        stdin.write(f"{number}\n".encode())
         return await report()
 
     try:
         await report()
-        yield deliver
+        yield drive
     finally:
         if process.returncode is None:
             process.kill()

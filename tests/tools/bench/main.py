@@ -23,6 +23,8 @@ from settings import RESULTS, TARGET, Row, Settings, show
 
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "appends": disk.appends,
+    "large-appends": disk.large_appends,
+    "paced-streams": disk.paced_streams,
     "catch-up": disk.catch_up,
     "delivery": disk.delivery,
     "forwarded-appends": forwarding.appends,
@@ -82,7 +84,7 @@ def main() -> None:
     parser.add_argument(
         "--streams",
         type=int,
-        help="for `streams`, `appends`, `traffic`, `usage`, `long-names` and `failover-backlog`",
+        help="the number of streams, where a benchmark has many",
     )
     parser.add_argument("--tenants", type=int, help="for `quota-appends`, `quota-creates` and `usage`")
     parser.add_argument(
