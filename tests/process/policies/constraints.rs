@@ -3,7 +3,8 @@
 use anyhow::{Result, ensure};
 use headwater_harness::streams::placed_stream;
 use headwater_harness::{Cluster, eventually, run};
-use std::io::Write;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 const RULES: &str = "[[place]]\nprefix = \"/gpu/\"\nrequire = { kind = \"gpu\" }\n";
@@ -21,14 +22,20 @@ async fn start(gpu_nodes: &[&str]) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// `HEADWATER_TEST_NEXT_BINARY`, or this build with a trailing byte. The fingerprint covers the executable.
+/// `HEADWATER_TEST_NEXT_BINARY`, or this build with another fingerprint, which covers the executable's build id
+/// or else all of it.
 fn next_build(cluster: &Cluster) -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("HEADWATER_TEST_NEXT_BINARY") {
         return Ok(binary.into());
     }
     let path = cluster.dir().join("headwater-next");
     std::fs::copy(env!("CARGO_BIN_EXE_headwater"), &path)?;
-    std::fs::OpenOptions::new().append(true).open(&path)?.write_all(b"\n")?;
+    let (file, mut page) = (File::options().read(true).write(true).open(&path)?, [0; 4096]);
+    file.read_exact_at(&mut page, 0)?;
+    if let Some(note) = page.windows(8).position(|it| it == b"\x03\0\0\0GNU\0") {
+        file.write_all_at(&[!page[note + 8]], note as u64 + 8)?;
+    }
+    file.write_all_at(b"\n", file.metadata()?.len())?;
     Ok(path)
 }
 
