@@ -2,22 +2,11 @@
 // Arguments: URL for appends, URL for reads, readers. Prints a line once the readers are connected.
 // Each line of input is a number of appends, and is answered with their delays.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { request } from "node:http";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
+import { MARKER, send } from "./send.mjs";
 
 const [url, readUrl, readers] = process.argv.slice(2);
-// A single byte that occurs nowhere else in an event, so chunk boundaries do not matter.
-const MARKER = "!";
-
-async function send(method, target, body) {
-  const options = { method, headers: { "content-type": "text/plain" } };
-  const [response] = await once(request(target, options).end(body), "response");
-  assert.ok(response.statusCode < 300, `${method} failed with ${response.statusCode}`);
-  return response.resume();
-}
-
 const latencies = [];
 let sentAt, delivered;
 await send("PUT", url);

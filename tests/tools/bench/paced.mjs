@@ -2,23 +2,11 @@
 // Arguments: base URL, streams, messages per second and stream. Prints a line once the readers are connected.
 // Each line of input is a number of seconds to write for, and is answered with the result.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { Agent, request } from "node:http";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
+import { MARKER, send } from "./send.mjs";
 
 const [base, count, rate] = process.argv.slice(2);
-// A single byte that occurs nowhere else in an event, so chunk boundaries do not matter.
-const MARKER = "!";
-const agent = new Agent({ keepAlive: true, maxFreeSockets: Number(count) });
-
-async function send(method, url, body) {
-  const options = { method, agent, headers: { "content-type": "text/plain" } };
-  const [response] = await once(request(url, options).end(body), "response");
-  assert.ok(response.statusCode < 300, `${method} failed with ${response.statusCode}`);
-  return response.resume();
-}
-
 const delays = [];
 const streams = Array.from({ length: count }, (_, number) => ({ url: `${base}/s${number}`, sentAt: [] }));
 for (const { url, sentAt } of streams) {
