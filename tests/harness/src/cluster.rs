@@ -3,7 +3,7 @@
 use crate::http::Client;
 use crate::node::{self, Node, Settings, held};
 use crate::proxy::{PeerProxy, Sources};
-use crate::s3::{Moto, StoreProxy};
+use crate::s3::StoreProxy;
 use crate::tls::{self, Authority};
 use crate::{eventually, ports, run};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub enum Store {
     /// A directory, `file://`.
     File,
-    /// moto from PyPI, behind a proxy that can inject faults, `s3://`.
+    /// MinIO behind a proxy that can inject faults, `s3://`.
     S3,
 }
 
@@ -115,17 +115,13 @@ impl Builder {
         let dir = new_directory(&self.binary)?;
         let secret = dir.join("secret");
         node::write(&secret, "a secret of this test, long enough to be one\n")?;
-        let (store_url, moto, store_proxy) = match self.store {
+        let (store_url, store_proxy) = match self.store {
             Store::File => {
                 let path = dir.join("store");
                 fs::create_dir_all(&path)?;
-                (format!("file://{}", path.display()), None, None)
+                (format!("file://{}", path.display()), None)
             }
-            Store::S3 => {
-                let moto = Moto::start(&dir).await?;
-                let proxy = StoreProxy::start(moto.address()).await?;
-                ("s3://headwater/test".to_owned(), Some(moto), Some(proxy))
-            }
+            Store::S3 => (crate::minio::STORE_URL.to_owned(), Some(StoreProxy::start(&dir).await?)),
         };
         let authority = self.tls.then(|| Authority::new("test cluster")).transpose()?;
         let client = match &authority {
@@ -152,7 +148,6 @@ impl Builder {
             with_peer_proxies: self.peer_proxies,
             change: self.change,
             store_proxy,
-            _moto: moto,
         };
         for id in 1..=self.nodes {
             cluster.add(id).await?;
@@ -175,7 +170,6 @@ pub struct Cluster {
     with_peer_proxies: bool,
     change: Vec<Change>,
     store_proxy: Option<StoreProxy>,
-    _moto: Option<Moto>,
 }
 
 impl Cluster {

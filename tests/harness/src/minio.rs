@@ -4,6 +4,7 @@ use crate::watchdog::Watchdog;
 use crate::{eventually, files_below, ports, tools};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -94,6 +95,20 @@ impl Minio {
             ("AWS_REGION", REGION),
         ];
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+    }
+
+    /// The server's URL.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// Lets unsigned requests do anything in the bucket.
+    pub(crate) async fn allow_anonymous_access(&self) -> Result<()> {
+        let resources = ["arn:aws:s3:::headwater", "arn:aws:s3:::headwater/*"];
+        let statement =
+            json!({ "Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": resources });
+        let policy = json!({ "Version": "2012-10-17", "Statement": [statement] });
+        self.call("PUT", "?policy=", &policy.to_string()).await
     }
 
     /// Enables versioning on the bucket.

@@ -1,7 +1,7 @@
 //! Tests of the proxies, because other tests rely on their faults taking effect.
 
 use super::*;
-use crate::s3::{Effect, Moto, Rule, StoreProxy};
+use crate::s3::{Effect, Rule, StoreProxy};
 use crate::{Client, REQUEST_TIMEOUT};
 
 async fn echo() -> u16 {
@@ -61,8 +61,7 @@ fn store_faults_apply_before_or_after_the_request() {
     crate::run(async {
         let dir = std::env::temp_dir().join(format!("headwater-proxy-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
-        let moto = Moto::start(&dir).await?;
-        let proxy = StoreProxy::start(moto.address()).await?;
+        let proxy = StoreProxy::start(&dir).await?;
         let base = format!("{}/headwater", proxy.environment(7)["AWS_ENDPOINT"]);
         let client = Client::new();
         let put = |name: &str, body: &'static str| {
@@ -93,6 +92,7 @@ fn store_faults_apply_before_or_after_the_request() {
             proxy.plant(vec![Rule::of_node(Effect::FailWithoutApplying(503), node)]);
             get("a").send().await?.expect(status)?;
         }
+        drop(proxy);
         std::fs::remove_dir_all(&dir)?;
         Ok(())
     });

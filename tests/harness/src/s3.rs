@@ -1,9 +1,8 @@
-//! S3 with fault injection: moto's server from PyPI, behind a proxy that can lose responses, return errors
-//! before or after a request takes effect, delay requests or block them.
+//! S3 with fault injection: a proxy in front of MinIO that can lose responses, return errors before or after a
+//! request takes effect, delay requests or block them.
 
-use crate::watchdog::Watchdog;
-use crate::{ports, tools, wait_until};
-use anyhow::{Context, Result};
+use crate::minio::Minio;
+use anyhow::Result;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
@@ -12,10 +11,8 @@ use hyper::service::service_fn;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -23,49 +20,6 @@ use tokio::task::JoinHandle;
 
 /// A node's access key is this prefix and its id, which tells the proxy who sent a request.
 const ACCESS_KEY_PREFIX: &str = "node-";
-const BUCKET: &str = "headwater";
-
-/// A running moto server.
-pub struct Moto {
-    child: Child,
-    _watchdog: Watchdog,
-    port: u16,
-}
-
-impl Moto {
-    /// Starts a server with its log in this directory.
-    pub async fn start(dir: &Path) -> Result<Moto> {
-        let port = ports::reserve();
-        let log = File::create(dir.join("moto.log"))?;
-        let child = Command::new(tools::python()?)
-            .args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::from(log.try_clone()?))
-            .stderr(Stdio::from(log))
-            .spawn()
-            .context("cannot start moto")?;
-        let moto = Moto { _watchdog: Watchdog::start(&child)?, child, port };
-        let client = crate::Client::new();
-        wait_until("moto", Duration::from_secs(60), || async {
-            let bucket = format!("http://127.0.0.1:{port}/{BUCKET}");
-            client.put(bucket).limit(Duration::from_secs(5)).send().await?.expect(200)
-        })
-        .await?;
-        Ok(moto)
-    }
-
-    /// The server's address.
-    pub fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port).into()
-    }
-}
-
-impl Drop for Moto {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 /// What happens to a request that a [`Rule`] selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,21 +111,23 @@ pub struct StoreProxy {
     inner: Arc<Mutex<Inner>>,
     changed: Arc<tokio::sync::Notify>,
     task: JoinHandle<()>,
+    _server: Minio,
 }
 
 impl StoreProxy {
-    /// Listens on a free port and relays to the store.
-    pub async fn start(target: SocketAddr) -> Result<StoreProxy> {
+    /// Starts MinIO in `directory`, and relays to it from a free port.
+    pub async fn start(directory: &Path) -> Result<StoreProxy> {
+        let server = Minio::start(directory).await?;
+        server.allow_anonymous_access().await?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let inner = Arc::new(Mutex::new(Inner::default()));
         let changed = Arc::new(tokio::sync::Notify::new());
         let exchange = Exchange {
-            target,
+            endpoint: server.endpoint().into(),
             inner: inner.clone(),
             changed: changed.clone(),
             upstream: hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build_http(),
-            one_put_at_a_time: Arc::new(tokio::sync::Mutex::new(())),
         };
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -188,7 +144,7 @@ impl StoreProxy {
                 });
             }
         });
-        Ok(StoreProxy { address, inner, changed, task })
+        Ok(StoreProxy { address, inner, changed, task, _server: server })
     }
 
     /// The variables that point a node at this proxy.
@@ -242,11 +198,10 @@ impl Drop for StoreProxy {
 
 #[derive(Clone)]
 struct Exchange {
-    target: SocketAddr,
+    endpoint: Arc<str>,
     inner: Arc<Mutex<Inner>>,
     changed: Arc<tokio::sync::Notify>,
     upstream: Upstream,
-    one_put_at_a_time: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Closes the connection without a response.
@@ -292,15 +247,12 @@ impl Exchange {
         &self,
         method: Method,
         path: &str,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response<Full<Bytes>>> {
-        // moto checks a condition and stores in two steps, whereas S3 does both atomically.
-        let _turn = match method == Method::PUT {
-            true => Some(self.one_put_at_a_time.lock().await),
-            false => None,
-        };
-        let uri: Uri = format!("http://{}{path}", self.target).parse()?;
+        // The server does not know the nodes' access keys.
+        headers.remove("authorization");
+        let uri: Uri = format!("{}{path}", self.endpoint).parse()?;
         let mut request = Request::builder().method(method).uri(uri).body(Full::new(body))?;
         *request.headers_mut() = headers;
         let (parts, body) = self.upstream.request(request).await?.into_parts();
