@@ -2,7 +2,7 @@
 
 use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Client, Cluster, eventually, run, scale};
+use headwater_harness::{Client, Cluster, eventually, is_long, run, scale};
 use std::collections::BTreeMap;
 
 /// Creates streams and appends to each, sixteen at a time and through all nodes in turn. Returns once every
@@ -45,16 +45,17 @@ fn counts(owners: &BTreeMap<String, u64>) -> [i64; 3] {
 }
 
 #[test]
-fn a_thousand_streams_follow_the_weights() {
+fn streams_follow_the_weights() {
     run(async {
         let cluster = headwater_harness::cluster!().slots(&[4, 1, 1]).slow_eviction().start().await?;
-        fill(&cluster, "/weights/first", 1_000).await?;
+        let sixth: u16 = if is_long() { 167 } else { 30 };
+        fill(&cluster, "/weights/first", (6 * sixth).into()).await?;
         let first = owners(&cluster, "/weights/first").await?;
-        let got = counts(&first);
-        ensure!(first.len() == 1_000, "{} streams are listed", first.len());
-        for (got, expected) in got.into_iter().zip([667, 167, 167]) {
-            ensure!((got - expected).abs() <= 1, "4:1:1 became {:?}", counts(&first));
-        }
+        ensure!(
+            counts(&first) == [4 * sixth, sixth, sixth].map(i64::from),
+            "4:1:1 became {:?}",
+            counts(&first)
+        );
         // A new weight moves no placed stream, and it survives a restart of the node.
         cluster.node(1).command(&["slots", "2", "4"]).await?;
         ensure!(owners(&cluster, "/weights/first").await? == first, "a new weight moved placed streams");
@@ -63,10 +64,14 @@ fn a_thousand_streams_follow_the_weights() {
         ensure!(cluster.node(2).settings().slots == Some(1), "the node did not restart with --slots 1");
         let node = cluster.node(2).admin().node(2).await?;
         ensure!(node["slots"] == 4, "the restart reset the weight: {node}");
-        // 4:4:1 of 1,300 is 578, 578 and 144. Nodes 1 and 3 already have too many, so node 2 gets the rest.
-        fill(&cluster, "/weights/second", 300).await?;
+        // Nodes 1 and 3 already have more than their share of 4:4:1, so node 2 gets the next ones.
+        fill(&cluster, "/weights/second", (2 * sixth).into()).await?;
         let second = owners(&cluster, "/weights/second").await?;
-        ensure!(counts(&second) == [0, 300, 0], "the next ones went to {:?}", counts(&second));
+        ensure!(
+            counts(&second) == [0, 2 * i64::from(sixth), 0],
+            "the next ones went to {:?}",
+            counts(&second)
+        );
         ensure!(
             owners(&cluster, "/weights/first").await? == first,
             "the second batch moved streams of the first"

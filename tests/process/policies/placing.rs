@@ -4,7 +4,7 @@ use super::hostile_policy::{activate, fallbacks};
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
 use headwater_harness::node::Ended;
-use headwater_harness::{Client, Cluster, Response, eventually, placed_stream, prebuilt, run};
+use headwater_harness::{Client, Cluster, Response, eventually, is_long, placed_stream, prebuilt, run};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -114,7 +114,7 @@ fn equal_nodes_fill_evenly() {
                 let base = cluster.node(1 + lane % nodes).base();
                 tasks.spawn(async move {
                     let client = Client::new();
-                    for number in (lane..100).step_by(16) {
+                    for number in (lane..if is_long() { 100 } else { 32 }).step_by(16) {
                         let url = format!("{base}{prefix}/{number}");
                         client.create(&url).await?;
                         client.append(&url, "once").await?;
@@ -134,14 +134,14 @@ fn equal_nodes_fill_evenly() {
         }
         // Many tenants with one stream each, under a policy that gives each tenant its own set of nodes.
         activate(&cluster, "tenant-shuffle", prebuilt("tenant-shuffle")?.to_vec()).await?;
-        const TENANTS: u64 = 200;
+        let tenants: u64 = if is_long() { 200 } else { 80 };
         let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
         let mut tasks = tokio::task::JoinSet::new();
         for lane in 0..16 {
             let base = cluster.node(1 + lane % 5).base();
             tasks.spawn(async move {
                 let client = Client::new();
-                for tenant in (lane..TENANTS).step_by(16) {
+                for tenant in (lane..tenants).step_by(16) {
                     let url = format!("{base}/tenant-{tenant}/only");
                     client.create(&url).await?;
                     client.append(&url, "once").await?;
@@ -156,8 +156,8 @@ fn equal_nodes_fill_evenly() {
         for stream in cluster.node(1).admin().streams("/tenant-").await? {
             *owners.entry(stream["owner"].as_u64().context("no owner")?).or_default() += 1;
         }
-        ensure!(owners.values().sum::<u64>() == TENANTS && owners.len() == 5, "{owners:?}");
-        ensure!(owners.values().all(|streams| *streams <= 2 * TENANTS / 5), "{owners:?}");
+        ensure!(owners.values().sum::<u64>() == tenants && owners.len() == 5, "{owners:?}");
+        ensure!(owners.values().all(|streams| *streams <= 2 * tenants / 5), "{owners:?}");
         cluster.settled().await.map(|_| ())
     });
 }

@@ -137,6 +137,8 @@ const PATHS: &[&str] = &["a", "%61", "a/a", "a/%61", "./a", "../a", "ü", "%c3%b
 const PATTERNS: &[&str] = &["**", "*", "%61/*", "*/%61", "ü", "%", "../*", "a/.."];
 
 proptest! {
+    #![proptest_config(properties::config())]
+
     /// `Cluster` compares the indexes with a full scan and with a restored snapshot after each step.
     #[test]
     fn workers_can_address_every_followed_stream(

@@ -311,16 +311,18 @@ fn run_steps(steps: &[Step], enforced: bool) -> (Cluster, Writer) {
     (cluster, writer)
 }
 
-fn is_long() -> bool {
-    std::env::var_os("HEADWATER_TEST_LONG").is_some()
+/// For tests whose cases replay a log.
+pub(super) fn config() -> ProptestConfig {
+    let is_long = std::env::var_os("HEADWATER_TEST_LONG").is_some();
+    ProptestConfig {
+        cases: if is_long { 256 } else { 64 },
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: if is_long() { 256 } else { 64 },
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(config())]
 
     #[test]
     fn random_logs_keep_invariants_and_replay_identically(
