@@ -129,7 +129,11 @@ fn is_paused(name: &str) -> bool {
 }
 
 fn hit(points: &mut Points, name: &str) -> Option<Action> {
-    *points.hits.entry(name.to_owned()).or_default() += 1;
+    // Without an allocation, so that tests count those of the shipped binary.
+    match points.hits.get_mut(name) {
+        Some(hits) => *hits += 1,
+        None => _ = points.hits.insert(name.to_owned(), 1),
+    }
     let armed = points.armed.get_mut(name)?;
     let action = armed.action.clone();
     if action == Action::Pause {

@@ -5,13 +5,13 @@ use super::scenario_on;
 use crate::harness::allocations::{self, Allocations};
 use crate::harness::{CLIENT_PORT, Cluster, Wal};
 use anyhow::{Result, ensure};
+use headwater_harness::raw::request;
 
 const MIB: usize = 1 << 20;
 
 /// The cost of the cheapest of several appends, which excludes background work. Each has a WAL group of its own.
 async fn cheapest_append(cluster: &Cluster, length: usize) -> Result<Allocations> {
-    let headers = format!("host: a\r\ncontent-type: {BINARY}\r\ncontent-length: {length}");
-    let request = format!("POST /s HTTP/1.1\r\n{headers}\r\n\r\n{}", "x".repeat(length));
+    let request = request("POST", "/s", &[("content-type", BINARY)], &vec![b'x'; length]);
     let (mut socket, mut costs) = (cluster.socket(1, CLIENT_PORT).await?, Vec::new());
     for _ in 0..8 {
         let (response, cost) = allocations::measure(async {
@@ -31,7 +31,7 @@ fn an_append_stays_within_its_allocation_budget() {
         cluster.bootstrap(1).await;
         cluster.open_stream("/s").await?;
         let small = cheapest_append(cluster, 1024).await?;
-        ensure!((1..=40).contains(&small.calls), "{small:?}");
+        ensure!((1..=33).contains(&small.calls), "{small:?}");
         // This includes the buffers of hyper and of the simulated disk. A body buffer that doubles adds 0.9 MiB.
         let large = cheapest_append(cluster, MIB).await?;
         ensure!((MIB..9 * MIB / 2).contains(&large.bytes), "{large:?}");

@@ -89,7 +89,9 @@ pub(crate) fn encode_as(
     before: Option<&[Extent]>,
     records: &[Record],
 ) -> Vec<Bytes> {
-    let mut parts = vec![Bytes::new()];
+    let mut parts = Vec::with_capacity(2);
+    // The place of the header, which has a digest of the rest.
+    parts.push(Bytes::new());
     let copied = |record: &Record| {
         let payload = if record.bytes.len() < ZERO_COPY_THRESHOLD { record.bytes.len() } else { 0 };
         RECORD + record.meta.len() + payload
