@@ -160,8 +160,11 @@ impl Ledger {
     /// Starts a new generation if the quotas have changed, and returns the current one.
     fn observe(&self, view: &View) -> u64 {
         let mut version = self.version.lock();
-        let has_changed = std::mem::replace(&mut *version, view.quotas_version()) != *version;
-        self.generation.fetch_add(has_changed.into(), Release) + u64::from(has_changed)
+        // Every append reads the generation, so write it only to change it.
+        if std::mem::replace(&mut *version, view.quotas_version()) != *version {
+            self.generation.fetch_add(1, Release);
+        }
+        self.generation.load(Relaxed)
     }
 
     pub(crate) fn accounts(&self, name: &str) -> Accounts {

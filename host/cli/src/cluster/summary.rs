@@ -7,6 +7,7 @@ use crate::paths;
 use headwater_node_api::nodes::Node;
 use headwater_node_api::retention::Retention;
 use headwater_node_api::streams::{Ownership, Stream};
+use headwater_node_api::tenants::MAX_AGE_SECONDS;
 use headwater_node_api::values::duration;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -88,7 +89,7 @@ fn size(stream: &Stream) -> String {
         Some(Some(tail)) => byte_size(committed + tail.saturating_sub(stream.end)),
         Some(None) => format!("at least {} (the owner did not respond)", byte_size(committed)),
         None if stream.ownership == Ownership::Opened => {
-            format!("{} (appends of the last 15 s may not be counted)", byte_size(committed))
+            format!("{} (appends of the last {MAX_AGE_SECONDS} s may not be counted)", byte_size(committed))
         }
         None => byte_size(committed),
     }

@@ -63,9 +63,10 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     if !has_objects || !store.keeps_anchors() {
         return pending().await;
     }
-    let mut newest = WalSeq(0);
-    while !check_round(parts, streams, std::mem::replace(&mut newest, streams.wal().durable())).await {
+    let (mut former, mut newest) = (WalSeq(0), streams.wal().durable());
+    while !check_round(parts, streams, former, newest).await {
         parts.env.clock.sleep(WAL_INTERVAL).await;
+        (former, newest) = (newest, streams.wal().durable());
     }
     let evidence = format!("it has lost acknowledged groups of the WAL of session {session}");
     let Some((location, _)) = parts.stores.separate() else { return super::outdated(&evidence) };
@@ -76,11 +77,11 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     StoreError::Failed { what: format!("keep the WAL in --wal-store {}", location.url), reason }
 }
 
-/// Returns true if the WAL, which was durable up to `end` a round ago, has lost groups.
-async fn check_round(parts: &Components, streams: &Streams, end: WalSeq) -> bool {
+/// Returns true if the WAL has lost groups. It was durable up to `former` a round ago, and is up to `newest` now.
+async fn check_round(parts: &Components, streams: &Streams, former: WalSeq, newest: WalSeq) -> bool {
     let (store, session) = (parts.stores.wal(), streams.session());
     let trim = || parts.metadata.view().progress(session).map_or(WalSeq(0), |progress| progress.trim);
-    let (end, newest) = (end.max(trim()), streams.wal().durable());
+    let end = former.max(trim());
     let mut is_intact = pin!(async {
         matches!(new_server(parts, session).await, Ok(None))
             && (end == WalSeq(0) || matches!(store.has_group_before(session, end).await, Ok(true)))
