@@ -121,7 +121,7 @@ impl Builder {
                 fs::create_dir_all(&path)?;
                 (format!("file://{}", path.display()), None)
             }
-            Store::S3 => (crate::minio::STORE_URL.to_owned(), Some(StoreProxy::start(&dir).await?)),
+            Store::S3 => (crate::minio::STORE_URL.to_owned(), Some(StoreProxy::with_server(&dir).await?)),
         };
         let authority = self.tls.then(|| Authority::new("test cluster")).transpose()?;
         let client = match &authority {

@@ -98,7 +98,7 @@ impl Minio {
     }
 
     /// The server's URL.
-    pub(crate) fn endpoint(&self) -> &str {
+    pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
 

@@ -61,7 +61,7 @@ fn store_faults_apply_before_or_after_the_request() {
     crate::run(async {
         let dir = std::env::temp_dir().join(format!("headwater-proxy-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
-        let proxy = StoreProxy::start(&dir).await?;
+        let proxy = StoreProxy::with_server(&dir).await?;
         let base = format!("{}/headwater", proxy.environment(7)["AWS_ENDPOINT"]);
         let client = Client::new();
         let put = |name: &str, body: &'static str| {

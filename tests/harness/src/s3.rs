@@ -111,20 +111,27 @@ pub struct StoreProxy {
     inner: Arc<Mutex<Inner>>,
     changed: Arc<tokio::sync::Notify>,
     task: JoinHandle<()>,
-    _server: Minio,
+    server: Option<Minio>,
 }
 
 impl StoreProxy {
-    /// Starts MinIO in `directory`, and relays to it from a free port.
-    pub async fn start(directory: &Path) -> Result<StoreProxy> {
+    /// Starts a MinIO of its own in `directory`, which accepts the keys of [`StoreProxy::environment`].
+    pub async fn with_server(directory: &Path) -> Result<StoreProxy> {
         let server = Minio::start(directory).await?;
         server.allow_anonymous_access().await?;
+        let mut proxy = StoreProxy::start(server.endpoint()).await?;
+        proxy.server = Some(server);
+        Ok(proxy)
+    }
+
+    /// Listens on a free port and relays to the store at this URL.
+    pub async fn start(endpoint: &str) -> Result<StoreProxy> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let inner = Arc::new(Mutex::new(Inner::default()));
         let changed = Arc::new(tokio::sync::Notify::new());
         let exchange = Exchange {
-            endpoint: server.endpoint().into(),
+            endpoint: endpoint.into(),
             inner: inner.clone(),
             changed: changed.clone(),
             upstream: hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build_http(),
@@ -144,7 +151,7 @@ impl StoreProxy {
                 });
             }
         });
-        Ok(StoreProxy { address, inner, changed, task, _server: server })
+        Ok(StoreProxy { address, inner, changed, task, server: None })
     }
 
     /// The variables that point a node at this proxy.
@@ -251,7 +258,10 @@ impl Exchange {
         body: Bytes,
     ) -> Result<Response<Full<Bytes>>> {
         // The server does not know the nodes' access keys.
-        headers.remove("authorization");
+        let authorization = headers.get("authorization").and_then(|value| value.to_str().ok());
+        if authorization.is_some_and(|value| value.contains(ACCESS_KEY_PREFIX)) {
+            headers.remove("authorization");
+        }
         let uri: Uri = format!("{}{path}", self.endpoint).parse()?;
         let mut request = Request::builder().method(method).uri(uri).body(Full::new(body))?;
         *request.headers_mut() = headers;

@@ -49,8 +49,7 @@ fn a_cluster_fails_over_and_warns_about_versioning_and_profiles() {
 fn a_node_starts_behind_a_gateway_without_bulk_delete() {
     run(async {
         let (minio, cluster) = prepare(headwater_harness::cluster!().nodes(1)).await?;
-        let gateway =
-            StoreProxy::start(minio.environment()[ENDPOINT].replace("http://", "").parse()?).await?;
+        let gateway = StoreProxy::start(minio.endpoint()).await?;
         gateway.plant(vec![Rule::new(Effect::FailWithoutApplying(501), |method, _| method == "POST")]);
         let endpoint = gateway.environment(1).remove("AWS_ENDPOINT").context("no endpoint")?;
         cluster.node(1).configure(|settings| settings.env.extend([(ENDPOINT.to_owned(), endpoint)]));

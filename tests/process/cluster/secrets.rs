@@ -117,8 +117,7 @@ fn responses_to_clients_do_not_quote_the_store() {
         let cluster = cluster!().nodes(1).slow_eviction().prepare().await?;
         let (minio, node, client) = (Minio::start(cluster.dir()).await?, cluster.node(1), cluster.client());
         let mut variables = minio.environment();
-        let address = variables["AWS_ENDPOINT_URL_S3"].replace("http://", "").parse()?;
-        let proxy = StoreProxy::start(address).await?;
+        let proxy = StoreProxy::start(&variables["AWS_ENDPOINT_URL_S3"]).await?;
         let endpoint = proxy.environment(1)["AWS_ENDPOINT"].clone();
         variables.insert("AWS_ENDPOINT_URL_S3".to_owned(), endpoint.clone());
         node.configure(|settings| {
