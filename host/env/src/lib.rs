@@ -126,6 +126,15 @@ impl Env {
         timeout::Timeout::new(&*self.clock, limit, future)
     }
 
+    /// Runs `future` until a monotonic `deadline`. Returns `None` on timeout.
+    pub fn timeout_at<F: Future>(
+        &self,
+        deadline: Duration,
+        future: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        timeout::Timeout::at(&*self.clock, deadline, future)
+    }
+
     /// Runs `future` with one timer for all its calls of [`Env::timeout`].
     #[doc(hidden)]
     pub fn with_shared_timer<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {

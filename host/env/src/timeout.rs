@@ -29,6 +29,10 @@ impl<'a, F> Timeout<'a, F> {
     pub(crate) fn new(clock: &'a dyn Clock, limit: Duration, future: F) -> Self {
         Timeout { future, clock, expiry: Expiry::Unstarted { limit } }
     }
+
+    pub(crate) fn at(clock: &'a dyn Clock, deadline: Duration, future: F) -> Self {
+        Timeout { future, clock, expiry: Expiry::Shared { deadline } }
+    }
 }
 
 impl<F: Future> Future for Timeout<'_, F> {
@@ -223,6 +227,18 @@ mod tests {
         };
         let all = async { tokio::join!(expire(&env, 9), expire(&env, 5), late_but_short) };
         assert_eq!(env.with_shared_timer(all).await, (9, 5, (1, 3)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deadline_expires_with_or_without_a_shared_timer() {
+        let (env, _) = env();
+        let expire_at = async |seconds: u32| {
+            assert_eq!(env.timeout_at(seconds * SECOND, pending::<()>()).await, None);
+            env.clock.monotonic().as_secs()
+        };
+        assert_eq!((expire_at(3).await, expire_at(1).await), (3, 3));
+        let shared = async { (expire_at(2).await, expire_at(5).await, expire_at(4).await) };
+        assert_eq!(env.with_shared_timer(shared).await, (3, 5, 5));
     }
 
     #[tokio::test(start_paused = true)]

@@ -95,8 +95,8 @@ impl Shared {
         // Boxed so that the step is not stored in both this future and its caller.
         let step = Box::pin(step);
         async move {
-            let left = deadline.saturating_sub(self.env.clock.monotonic());
-            let done = self.env.timeout(left + DEADLINE_GRACE, step).await;
+            let deadline = deadline.max(self.env.clock.monotonic()) + DEADLINE_GRACE;
+            let done = self.env.timeout_at(deadline, step).await;
             done.ok_or_else(|| {
                 count(&self.counters.late);
                 let text = "request deadline exceeded; it may still take effect";

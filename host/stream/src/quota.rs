@@ -251,7 +251,7 @@ impl Inner {
         if self.log.view().admit_stream(name).is_ok() {
             return Ok(());
         }
-        let barrier = self.env.timeout(self.remaining(deadline), self.log.barrier()).await;
+        let barrier = self.env.timeout_at(deadline, self.log.barrier()).await;
         let view = self.log.view();
         match barrier {
             Some(Ok(_)) if view.stream_by_name(name).is_none() => view.admit_stream(name),

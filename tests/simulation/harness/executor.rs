@@ -5,7 +5,7 @@
 //! kill a process is to drop its runtime, and to pause it is to stop polling it. Time advances only when
 //! every runtime is idle.
 
-use super::{allocations, system_clock};
+use super::{cost, system_clock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::faults::Scope;
 use std::cell::{Cell, RefCell};
@@ -129,7 +129,7 @@ impl ProcessRuntime {
             }
             self.idle.notified().await;
         };
-        allocations::count(|| self.fail_points.enter(|| self.runtime.block_on(step)));
+        cost::count(|| self.fail_points.enter(|| self.runtime.block_on(step)));
     }
 }
 

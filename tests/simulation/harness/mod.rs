@@ -1,7 +1,7 @@
 //! A simulated cluster: starts, pauses, kills and restarts complete nodes.
 
-pub mod allocations;
 mod client;
+pub mod cost;
 mod drift;
 mod executor;
 mod node_fault;
@@ -236,6 +236,7 @@ impl Cluster {
         self.machines.insert(machine.to_owned());
         let mut env = self.world.env(machine);
         env.net = Arc::new(PortForward(env.net));
+        env.clock = Arc::new(cost::CountingClock(env.clock));
         if let Some(per_mille) = self.clock_rates.get(&node) {
             env.clock = Arc::new(DriftingClock::new(env.clock, *per_mille));
         }

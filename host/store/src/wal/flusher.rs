@@ -46,11 +46,17 @@ struct Upload {
     started: Duration,
     records: Arc<Vec<Record>>,
     extents: Arc<[Extent]>,
-    responders: Vec<Responder>,
+    /// Who waits for each record, and its memory.
+    waiters: Vec<(Responder, Permit)>,
     proof_waiters: Vec<Responder>,
-    _memory: Vec<Permit>,
     /// `None` once it has finished.
     write: Option<Write>,
+}
+
+impl Upload {
+    fn into_responders(self) -> impl Iterator<Item = Responder> {
+        self.waiters.into_iter().map(|(responder, _)| responder).chain(self.proof_waiters)
+    }
 }
 
 struct Flusher {
@@ -76,6 +82,8 @@ struct Flusher {
 enum Step {
     Upload {
         includes_large: bool,
+        /// Monotonic.
+        now: Duration,
     },
     /// Wait for an upload, a wakeup or the timeout.
     Wait(Option<Duration>),
@@ -102,7 +110,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     };
     loop {
         match flusher.next_step() {
-            Step::Upload { includes_large } => flusher.start_upload(includes_large),
+            Step::Upload { includes_large, now } => flusher.start_upload(includes_large, now),
             Step::Wait(timeout) => flusher.wait(timeout).await,
             // Dropping the flusher aborts the remaining uploads.
             Step::Stop => return,
@@ -135,27 +143,30 @@ async fn gather(shared: &Shared) {
 impl Flusher {
     /// Decides what to do next, and tells submitters when to wake the flusher.
     fn next_step(&self) -> Step {
-        let now = self.shared.clock.monotonic();
-        let delay = self.not_before.saturating_sub(now);
         let mut queue = self.shared.queue.lock();
         queue.wake_at = None;
         // The queue of a WAL that has ended is empty.
         let idle = queue.records.is_empty() && queue.proof_waiters.is_empty();
         let stopping = queue.closing || queue.ended.is_some();
+        if queue.abandoned || stopping && idle && self.pending.is_empty() {
+            return Step::Stop;
+        }
+        if self.pending.len() >= self.max_in_flight {
+            return Step::Wait(None);
+        }
+        if idle {
+            queue.wake_at = Some(0);
+            return Step::Wait(None);
+        }
+        let now = self.shared.clock.monotonic();
+        let delay = self.not_before.saturating_sub(now);
         let is_paused = now < self.paused_until && !stopping && queue.proof_waiters.is_empty();
         let bytes = if is_paused { queue.records.fast.bytes } else { queue.records.bytes() };
-        if queue.abandoned || stopping && idle && self.pending.is_empty() {
-            Step::Stop
-        } else if self.pending.len() >= self.max_in_flight {
-            Step::Wait(None)
-        } else if idle {
-            queue.wake_at = Some(0);
-            Step::Wait(None)
-        } else if is_paused && bytes == 0 {
+        if is_paused && bytes == 0 {
             queue.wake_at = Some(0);
             Step::Wait(Some(self.paused_until - now))
         } else if delay.is_zero() || stopping || queue.is_urgent || bytes >= self.group_bytes {
-            Step::Upload { includes_large: !is_paused }
+            Step::Upload { includes_large: !is_paused, now }
         } else {
             queue.wake_at = Some(self.group_bytes);
             Step::Wait(Some(delay))
@@ -204,17 +215,16 @@ impl Flusher {
         (group, std::mem::take(&mut queue.proof_waiters))
     }
 
-    fn start_upload(&mut self, includes_large: bool) {
+    fn start_upload(&mut self, includes_large: bool, started: Duration) {
         let (group, proof_waiters) = self.take_group(includes_large);
         if group.is_empty() && proof_waiters.is_empty() {
             return; // A concurrent proof found a seal.
         }
-        let (records, responders, memory): (Vec<_>, Vec<_>, Vec<_>) =
-            group.into_iter().map(|queued| (queued.record, queued.responder, queued.permit)).collect();
+        let (records, waiters): (Vec<_>, Vec<_>) =
+            group.into_iter().map(|queued| (queued.record, (queued.responder, queued.permit))).collect();
         let seq = self.next;
         self.next = WalSeq(seq.0 + 1);
         self.shared.started.store(self.next.0, Ordering::Relaxed);
-        let started = self.shared.clock.monotonic();
         self.not_before = started + self.shared.settings.interval;
         self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
         self.newest_len = records.len();
@@ -226,16 +236,7 @@ impl Flusher {
         let write = Some(if self.shared.log.overlaps() { spawn(write) } else { write });
         let counters = &self.shared.counters;
         add(&counters.overlapping, u64::from(!self.pending.is_empty()));
-        self.pending.push_back(Upload {
-            seq,
-            started,
-            records,
-            extents,
-            responders,
-            proof_waiters,
-            _memory: memory,
-            write,
-        });
+        self.pending.push_back(Upload { seq, started, records, extents, waiters, proof_waiters, write });
         raise(&counters.in_flight_max, self.pending.len() as u64);
     }
 
@@ -272,12 +273,12 @@ impl Flusher {
             add(&counters.proofs, upload.proof_waiters.len() as u64);
             raise(&counters.largest_group, upload.records.len() as u64);
             self.shared.sink.durable(upload.seq, &upload.records);
-            let durable = Durable { seq: upload.seq, bytes, extents: upload.extents };
-            self.shared.ledger.lock().push_back(durable);
-            self.shared.durable.store(upload.seq.0 + 1, Ordering::Release);
-            for responder in upload.responders.into_iter().chain(upload.proof_waiters) {
+            let seq = upload.seq;
+            self.shared.ledger.lock().push_back(Durable { seq, bytes, extents: upload.extents.clone() });
+            self.shared.durable.store(seq.0 + 1, Ordering::Release);
+            for responder in upload.into_responders() {
                 // The receiver may have been dropped.
-                let _ = responder.send(Ok(upload.seq));
+                let _ = responder.send(Ok(seq));
             }
         }
     }
@@ -303,7 +304,7 @@ impl Flusher {
     /// Ends the session and fails every upload at or after `from`.
     fn end(&mut self, from: WalSeq, error: WalError) {
         while let Some(upload) = self.pending.pop_back_if(|upload| upload.seq >= from) {
-            reject(&self.shared, upload.responders.into_iter().chain(upload.proof_waiters), &error);
+            reject(&self.shared, upload.into_responders(), &error);
         }
         finish(&self.shared, error);
     }
@@ -317,7 +318,7 @@ impl Drop for Flusher {
         };
         let error = if closed { WalError::Shutdown } else { WalError::Failed("flusher task exited".into()) };
         for upload in self.pending.drain(..) {
-            reject(&self.shared, upload.responders.into_iter().chain(upload.proof_waiters), &error);
+            reject(&self.shared, upload.into_responders(), &error);
         }
         finish(&self.shared, error);
     }

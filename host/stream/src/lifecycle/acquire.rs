@@ -103,7 +103,7 @@ impl Inner {
     ) -> Result<(), StreamError> {
         let mut watch = stream.watch();
         let settled = watch.wait_for(|p| !matches!(p.phase, Phase::Flushing | Phase::Releasing));
-        match self.env.timeout(self.remaining(deadline), settled).await {
+        match self.env.timeout_at(deadline, settled).await {
             Some(_) => Ok(()),
             None => Err(StreamError::unavailable("the stream is being released")),
         }
@@ -146,7 +146,7 @@ impl Inner {
                 }
             }
         };
-        match self.env.timeout(self.remaining(deadline), opening.wait_for(Option::is_some)).await {
+        match self.env.timeout_at(deadline, opening.wait_for(Option::is_some)).await {
             Some(Ok(result)) => result.clone().unwrap_or(Ok(())),
             Some(Err(_)) => Err(StreamError::unavailable("the stream could not be opened")),
             None => Err(StreamError::unavailable("timed out opening the stream")),
@@ -223,7 +223,7 @@ impl Inner {
         deadline: Duration,
         reason: &'static str,
     ) -> Result<(), StreamError> {
-        match self.env.timeout(self.remaining(deadline), views.changed()).await {
+        match self.env.timeout_at(deadline, views.changed()).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(StreamError::unavailable("the node is stopping")),
             None => Err(StreamError::unavailable(reason)),

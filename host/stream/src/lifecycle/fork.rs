@@ -186,7 +186,7 @@ impl Inner {
                 return Err(AttemptError::Retry);
             }
             self.signal.request();
-            if self.env.timeout(self.remaining(deadline), watch.changed()).await.is_none() {
+            if self.env.timeout_at(deadline, watch.changed()).await.is_none() {
                 return Err(StreamError::unavailable("timed out committing the stream's recent data").into());
             }
         }

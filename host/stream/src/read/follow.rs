@@ -56,7 +56,7 @@ impl Inner {
             let ready = watch.wait_for(|p| {
                 p.durable != from || p.eof || !matches!(p.phase, Phase::Serving | Phase::Flushing)
             });
-            drop(self.env.timeout(self.remaining(end), ready).await);
+            drop(self.env.timeout_at(end, ready).await);
             drop(waiting);
             // The long-poll wait does not count against the request deadline.
             let deadline = self.deadline();
@@ -107,7 +107,7 @@ impl Inner {
         }
         let mut views = self.log.views();
         let damaged = || self.log.view().stream(id).is_some_and(|stream| stream.damaged && !stream.deleted);
-        drop(self.env.timeout(self.remaining(end), views.wait_for(|_| !damaged())).await);
+        drop(self.env.timeout_at(end, views.wait_for(|_| !damaged())).await);
         Ok(None)
     }
 }

@@ -75,7 +75,7 @@ impl Inner {
             match stream.submit(&append, (permit, memory), &self.wal, &self.ledger, now, cluster_ms) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
                     fail_point!("stream.append.submitted");
-                    let ticket = self.env.timeout(deadline.saturating_sub(now.monotonic), ticket).await;
+                    let ticket = self.env.timeout_at(deadline, ticket).await;
                     self.ticket_result(ticket)?;
                     count(&self.counters.appends);
                     add(&self.counters.append_bytes, end.0 - start.0);
@@ -170,7 +170,7 @@ impl Inner {
             let permit = self.wal.reserve(size).await.map_err(|error| self.wal_error(error))?;
             Ok((permit, memory))
         };
-        match self.env.timeout(self.remaining(deadline), both).await {
+        match self.env.timeout_at(deadline, both).await {
             Some(result) => result,
             None => {
                 count(&self.counters.backpressure);
@@ -216,7 +216,7 @@ impl Inner {
         let reached = |p: &Published| p.durable >= tail && (p.eof || !eof);
         let mut watch = stream.watch();
         let seen = watch.wait_for(|p| reached(p) || matches!(p.phase, Phase::Ended(_)));
-        match self.env.timeout(self.remaining(deadline), seen).await {
+        match self.env.timeout_at(deadline, seen).await {
             Some(Ok(p)) if reached(&p) => Ok(()),
             Some(Ok(p)) if p.phase == Phase::Ended(Ended::Deleted) => Err(self.deleted(stream.id)),
             Some(_) => Err(StreamError::Fenced),
