@@ -283,12 +283,18 @@ fn a_rejected_body_counts_unless_the_rate_rejected_it() {
 }
 
 async fn start_small(cluster: &mut Cluster, streams: &[&str]) -> Result<()> {
-    cluster.flags = vec!["--memory-limit", "128MiB"];
+    cluster.flags.extend(["--memory-limit", "128MiB"]);
     cluster.bootstrap(1).await;
     for stream in streams {
         cluster.open_stream(stream).await?;
     }
     Ok(())
+}
+
+async fn start_large_and_small(cluster: &mut Cluster) -> Result<()> {
+    // The interval of an object WAL would look like a wait for memory.
+    cluster.flags = vec!["--wal-interval=0s"];
+    start_small(cluster, &["/large", "/small"]).await
 }
 
 /// Sends the first `sent` bytes of an append of `length` to `/large`.
@@ -311,7 +317,7 @@ async fn expect_prompt_appends(cluster: &Cluster) -> Result<()> {
 #[test]
 fn small_appends_pass_bodies_that_fill_the_upload_share() {
     scenario(async |cluster| {
-        start_small(cluster, &["/large", "/small"]).await?;
+        start_large_and_small(cluster).await?;
         let mut stalled = Vec::new();
         for (length, sent) in [(5 * MIB, 5 * MIB - 1); 2].into_iter().chain([(MIB, 10_000); 20]) {
             stalled.push(upload(cluster, length, sent).await?);
@@ -326,7 +332,7 @@ fn small_appends_pass_bodies_that_fill_the_upload_share() {
 #[test]
 fn small_appends_pass_large_ones_that_wait_for_a_commit() {
     scenario(async |cluster| {
-        start_small(cluster, &["/large", "/small"]).await?;
+        start_large_and_small(cluster).await?;
         cluster.fail_point(1, "commit.object_put", "sleep:5000");
         for _ in 0..2 {
             assert_eq!(upload(cluster, 4 * MIB, 4 * MIB).await?.head().await?.status, 204);
