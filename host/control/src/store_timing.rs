@@ -17,6 +17,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Tests continue this long after the last sign of trouble, which may come back.
 const LINGER: Duration = Duration::from_secs(10);
+/// After a failed test, this many must succeed before others are compared with this node. Otherwise errors that
+/// reach all nodes in turn would be blamed on whichever has just had several.
+const STEADY_TESTS: u32 = 6;
 
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams) {
@@ -44,6 +47,8 @@ struct Tests {
     sample: StoreSample,
     /// The start of the first test since the last success.
     waiting_since: Option<Duration>,
+    /// The successes that are still needed after the last failure.
+    successes_needed: u32,
 }
 
 impl Tests {
@@ -57,8 +62,13 @@ impl Tests {
             if let Some(latencies) = results.as_ref().filter(|results| results.iter().all(Option::is_some)) {
                 let latency = latencies.iter().flatten().max().copied();
                 (self.sample, self.waiting_since) = (StoreSample { latency, stalled: Duration::ZERO }, None);
+                self.successes_needed = self.successes_needed.saturating_sub(1);
+            } else if results.is_some() {
+                self.successes_needed = STEADY_TESTS;
             }
-            report_store(metadata, Some(self.sample));
+            // The leader compares only with nodes that report a latency.
+            let latency = self.sample.latency.filter(|_| self.successes_needed == 0 || self.sample.is_slow());
+            report_store(metadata, Some(StoreSample { latency, ..self.sample }));
             if results.is_some() {
                 return;
             }

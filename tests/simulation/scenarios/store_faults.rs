@@ -83,10 +83,16 @@ fn store_outage_moves_no_stream() {
         assert_eq!(refused, 0);
         let before = epochs(&cluster, &paths);
         // Fail a third of all requests, then all requests of each kind in turn.
-        for op in [Op::Put, Op::Get, Op::List, Op::Delete] {
+        for op in [Op::Get, Op::List, Op::Delete] {
             cluster.faults.one_in(3, op, "", Fault::Unavailable);
         }
+        // With one count for all puts, every retry of an object can be a third one, until its appends time out.
+        let nodes = [1, 2, 3].map(|node| cluster.faults_of(node));
+        for prefix in ["wal/", "data/", "meta/", "probe/"] {
+            nodes.iter().for_each(|node| node.one_in(3, Op::Put, prefix, Fault::Unavailable));
+        }
         assert_eq!(write(&cluster, &mut writers, seconds(15)).await, 0, "appends must succeed after retries");
+        nodes.iter().for_each(|node| node.clear());
         for op in [Op::Get, Op::List, Op::Delete] {
             cluster.faults.clear();
             cluster.faults.one_in(1, op, "", Fault::Unavailable);
@@ -99,7 +105,7 @@ fn store_outage_moves_no_stream() {
         cluster.faults.clear();
         cluster.faults.one_in(1, Op::Put, "", Fault::Unavailable);
         // Nodes delete their own test writes. An open gate only counts those requests.
-        let (gate, nodes) = (Gate::default(), [1, 2, 3].map(|node| cluster.faults_of(node)));
+        let gate = Gate::default();
         gate.open();
         nodes.iter().for_each(|node| node.one_in(1, Op::Delete, "probe/", Fault::Late(gate.clone())));
         let collected = || nodes.iter().map(|node| node.asked(Op::Delete) - node.failed()).sum::<u64>();
@@ -130,6 +136,30 @@ fn store_outage_moves_no_stream() {
             assert!(writer.acked() > 100, "{}", writer.acked());
             writer.verify(&cluster, 1 + at as u64 % 3).await;
         }
+    });
+}
+
+#[test]
+fn errors_that_reach_the_nodes_in_turn_move_no_stream() {
+    run(async {
+        let cluster = Cluster::three(31).await;
+        let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
+        let mut writers = Vec::new();
+        for path in &paths {
+            writers.push(Writer::new(&cluster, path).await);
+        }
+        assert_eq!(write(&cluster, &mut writers, Duration::from_secs(1)).await, 0);
+        let before = epochs(&cluster, &paths);
+        for node in 1..=3 {
+            let faults = cluster.faults_of(node);
+            faults.one_in(3, Op::Put, "wal/", Fault::Unavailable);
+            // Three of four test writes fail, at a different time on each node.
+            faults.add(Op::Put, "probe/", Fault::Unavailable, node - 1);
+            faults.one_in(2, Op::Put, "probe/", Fault::Unavailable);
+            faults.one_in(2, Op::Put, "probe/", Fault::Unavailable);
+        }
+        assert_eq!(write(&cluster, &mut writers, seconds(40)).await, 0);
+        assert_eq!(epochs(&cluster, &paths), before, "a stream has moved");
     });
 }
 
