@@ -1,6 +1,6 @@
 //! The any-node workload: every node forwards appends and relays live reads, during kills, partitions and transfers.
 //!
-//! Besides the history, it checks that an SSE response ends only when its own node is killed.
+//! Besides the history, it checks that an SSE response ends only when its own node is killed or has no session.
 
 use super::chaos::{Options, Report, report_of};
 use crate::harness::{CLIENT_PORT, Cluster, client_url, machine};
@@ -17,7 +17,7 @@ use headwater_harness::sse::Events;
 use headwater_harness::{Client, eventually};
 use headwater_node::config::Routing;
 use http::Method;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -59,6 +59,7 @@ impl Simulation {
             Shape { streams: 1, writers: 1, producers: 2, readers: 0, pause: Duration::from_millis(350) };
         let load = Load::start_at(&client, NODES.map(client_url).into(), shape).await?;
         let stream = &*load.streams()[0];
+        let sessionless = Cell::new(None);
         let reader = |number: u64| Reader {
             id: 1_000 + number,
             node: 1 + number / READERS,
@@ -66,6 +67,7 @@ impl Simulation {
             world: self.cluster.world.clone(),
             client: &client,
             history: load.history(),
+            sessionless: &sessionless,
             offset: RefCell::new("-1".to_owned()),
         };
         let readers: Vec<Reader> = (0..READERS * 3).map(reader).collect();
@@ -75,7 +77,7 @@ impl Simulation {
             faults.rotate_left(self.random.below(3) as usize);
             load.progress(5).await?;
             for fault in faults {
-                self.round(fault, stream).await?;
+                self.round(fault, stream, &sessionless).await?;
                 load.progress(5).await?;
             }
             catch_up(&client, stream, &readers).await
@@ -124,12 +126,13 @@ impl Simulation {
     }
 
     /// Injects a fault, mostly on the stream's owner, and repairs it.
-    async fn round(&mut self, fault: Fault, stream: &str) -> Result<()> {
+    async fn round(&mut self, fault: Fault, stream: &str, sessionless: &Cell<Option<u64>>) -> Result<()> {
         let any = 1 + self.random.below(3);
         let node = self.cluster.owner(any, stream).filter(|_| self.random.below(4) > 0).unwrap_or(any);
         let duration = Duration::from_millis(100 + self.random.below(2_000));
         println!("seed {}: {fault:?} node={node} duration={duration:?}", self.seed);
         self.cluster.world.record(format_args!("fault {fault:?} node={node}"), &[]);
+        sessionless.set((!matches!(fault, Fault::Transfer)).then_some(node));
         match fault {
             Fault::Kill => {
                 self.count(node);
@@ -154,6 +157,10 @@ impl Simulation {
         }
         for node in NODES {
             self.cluster.wait_until_serving(node).await;
+        }
+        // A node that was cut off may not know of its eviction yet.
+        if matches!(fault, Fault::Kill) {
+            sessionless.set(None);
         }
         Ok(())
     }
@@ -183,6 +190,8 @@ struct Reader<'a> {
     world: World,
     client: &'a Client,
     history: &'a History,
+    /// The node that may have no session. It ends live reads, and forwards new ones, which then end with their owner.
+    sessionless: &'a Cell<Option<u64>>,
     offset: RefCell<String>,
 }
 
@@ -225,6 +234,8 @@ impl Reader<'_> {
     /// Reads this many `control` events, unless the connection breaks.
     async fn events(&self, count: u64) -> Result<()> {
         let (began, target) = (self.history.now(), self.target("sse"));
+        let is_sessionless = || self.sessionless.get() == Some(self.node);
+        let may_be_forwarded = is_sessionless();
         let address = format!("{}:{CLIENT_PORT}", machine(self.node));
         let Ok(socket) = self.world.env("client").net.connect(&address).await else { return Ok(()) };
         let Ok(mut events) = Events::over(Raw::over(socket), &target).await else { return Ok(()) };
@@ -235,6 +246,9 @@ impl Reader<'_> {
         let (mut body, mut left) = (Vec::new(), count);
         while left > 0 {
             let Ok(event) = events.next().await else { return Ok(()) };
+            if event.is_none() && (may_be_forwarded || is_sessionless()) {
+                return Ok(());
+            }
             let event =
                 event.with_context(|| format!("node {} ended the response of {}", self.node, self.id))?;
             if event.kind == "data" {
