@@ -27,6 +27,17 @@ fn evictions(cluster: &Cluster) -> u64 {
     (1..=3).map(|node| cluster.parts(node).metadata.status().counters.evictions_proposed).sum()
 }
 
+/// Starts three nodes with six streams, and a writer for each.
+async fn start_with_writers() -> (Cluster, Vec<String>, Vec<Writer>) {
+    let cluster = Cluster::three(31).await;
+    let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
+    let mut writers = Vec::new();
+    for path in &paths {
+        writers.push(Writer::new(&cluster, path).await);
+    }
+    (cluster, paths, writers)
+}
+
 /// Each writer appends for `time`, switching nodes after a failure. Returns the number of failed appends,
 /// each of which must be retryable or have an unknown outcome.
 async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usize {
@@ -73,12 +84,7 @@ async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
 #[test]
 fn store_outage_moves_no_stream() {
     run(async {
-        let cluster = Cluster::three(31).await;
-        let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
-        let mut writers = Vec::new();
-        for path in &paths {
-            writers.push(Writer::new(&cluster, path).await);
-        }
+        let (cluster, paths, mut writers) = start_with_writers().await;
         let (refused, usual) = peak(&cluster, write(&cluster, &mut writers, Duration::from_secs(5))).await;
         assert_eq!(refused, 0);
         let before = epochs(&cluster, &paths);
@@ -142,12 +148,7 @@ fn store_outage_moves_no_stream() {
 #[test]
 fn errors_that_reach_the_nodes_in_turn_move_no_stream() {
     run(async {
-        let cluster = Cluster::three(31).await;
-        let paths: Vec<String> = (0..6).map(|i| format!("/s{i}")).collect();
-        let mut writers = Vec::new();
-        for path in &paths {
-            writers.push(Writer::new(&cluster, path).await);
-        }
+        let (cluster, paths, mut writers) = start_with_writers().await;
         assert_eq!(write(&cluster, &mut writers, Duration::from_secs(1)).await, 0);
         let before = epochs(&cluster, &paths);
         for node in 1..=3 {
