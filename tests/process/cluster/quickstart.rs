@@ -45,6 +45,16 @@ impl Dev {
         fs::read_to_string(&self.output).unwrap_or_default()
     }
 
+    /// Waits for the last line of the banner, and returns the output so far.
+    async fn banner(&self) -> Result<String> {
+        eventually("the banner", || async {
+            let printed = self.printed();
+            ensure!(printed.contains("Ctrl-C"), "{printed}");
+            Ok(printed)
+        })
+        .await
+    }
+
     fn url(&self, node: u16, stream: &str) -> String {
         format!("http://127.0.0.1:{}{stream}", self.port + node - 1)
     }
@@ -115,6 +125,12 @@ async fn all_ready(dev: &Dev) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// An orphan that has exited remains as a zombie if the container's first process does not reap it.
+fn is_running(pid: &str) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/status"))
+        .is_ok_and(|status| !(status.contains("State:\tZ") && status.contains("Threads:\t1\n")))
 }
 
 #[test]
@@ -211,10 +227,7 @@ fn dev_kills_and_restarts_a_node() {
         let directory = directory("restart");
         let dir = directory.join("dev").display().to_string();
         let mut dev = Dev::start_with(&directory, reserve_ports(), &["--nodes", "1"])?;
-        eventually("the banner", || async {
-            dev.printed().contains("Ctrl-C").then_some(()).context(dev.printed())
-        })
-        .await?;
+        dev.banner().await?;
         let control =
             |dev: &Dev, verb: &str, id: &str| headwater(dev, &["dev", verb, id, "--dir", &dir], None);
         headwater(&dev, &["create", "/kept"], None)?;
@@ -266,13 +279,15 @@ fn nodes_exit_when_dev_is_killed() {
     run(async {
         let directory = directory("orphans");
         let mut dev = Dev::start(&directory, reserve_ports())?;
-        all_ready(&dev).await?;
+        let banner = dev.banner().await?;
+        let pids: Vec<_> = banner.lines().filter_map(|line| Some(line.split_once("    pid ")?.1)).collect();
+        ensure!(pids.len() == 3 && pids.iter().all(|pid| is_running(pid)), "{banner}");
         dev.child.kill()?;
         dev.ended().await?;
+        // A node closes its ports before it has finished writing to the directory.
         eventually("the nodes to exit", || async {
-            for node in 0..3 {
-                let address = format!("127.0.0.1:{}", dev.port + node);
-                ensure!(std::net::TcpStream::connect(&address).is_err(), "{address} is still served");
+            for pid in &pids {
+                ensure!(!is_running(pid), "process {pid} still runs");
             }
             Ok(())
         })
@@ -290,11 +305,7 @@ fn dev_with_tls_prints_commands_that_work_and_keeps_its_ca() {
         let mut authorities = Vec::new();
         for _ in 0..2 {
             let dev = Dev::start_with(&directory, port, &["--tls"])?;
-            eventually("the banner", || async {
-                dev.printed().contains("Ctrl-C").then_some(()).context(dev.printed())
-            })
-            .await?;
-            let banner = dev.printed();
+            let banner = dev.banner().await?;
             let commands: Vec<_> = banner.lines().filter(|line| line.starts_with("  ")).collect();
             let script = format!("{}\n\"$0\" ls", commands.join("\n"));
             let output =
@@ -316,11 +327,7 @@ fn dev_demo_labels_nodes_and_keeps_appending() {
     run(async {
         let directory = directory("demo");
         let mut dev = Dev::start_with(&directory, reserve_ports(), &["--demo"])?;
-        eventually("the banner", || async {
-            dev.printed().contains("Ctrl-C").then_some(()).context(dev.printed())
-        })
-        .await?;
-        let (banner, client) = (dev.printed(), Client::new());
+        let (banner, client) = (dev.banner().await?, Client::new());
         let url =
             banner.lines().find_map(|line| line.strip_prefix("dashboard ")).context("no dashboard URL")?;
         let page = client.get(url).send().await?.expect(200)?;
