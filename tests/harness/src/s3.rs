@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -265,7 +265,14 @@ impl Exchange {
         let uri: Uri = format!("{}{path}", self.endpoint).parse()?;
         let mut request = Request::builder().method(method).uri(uri).body(Full::new(body))?;
         *request.headers_mut() = headers;
+        let connection = capture_connection(&mut request);
         let (parts, body) = self.upstream.request(request).await?.into_parts();
+        // MinIO closes the connection after rejecting a PUT, without `Connection: close`.
+        if !parts.status.is_success()
+            && let Some(connection) = &*connection.connection_metadata()
+        {
+            connection.poison();
+        }
         let body = body.collect().await?.to_bytes();
         let mut response = Response::new(Full::new(body));
         *response.status_mut() = parts.status;
