@@ -20,7 +20,10 @@ FAILOVERS = {
 
 
 def results(name: str) -> list[Row]:
-    return list(json.loads((RESULTS / f"{name}.json").read_text()))
+    path = RESULTS / f"{name}.json"
+    if not path.exists():
+        raise SystemExit(f"cannot draw the results of `{name}`: run that benchmark first")
+    return list(json.loads(path.read_text()))
 
 
 def save(figure: Figure, name: str) -> None:

@@ -46,6 +46,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "neighbour": tenants.neighbour,
     "long-names": tenants.long_names,
     "s3-interval": s3.interval,
+    "s3-writers": wal_store.waiting_writers,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
     "s3-failover": s3.failover,
@@ -98,7 +99,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="fewer and shorter runs")
     args = parser.parse_args()
     for binary in (args.binary, args.baseline):
-        if binary and not binary.is_file():
+        if binary and not binary.is_file() and BENCHMARKS.keys() & args.names:
             parser.error(f"{binary} does not exist: run `cargo build --release`")
     settings = Settings(
         args.binary.resolve(),

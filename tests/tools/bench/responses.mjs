@@ -1,12 +1,12 @@
 // Writes short streams one after another, like a model's responses: create, attach an SSE reader, append tokens, close.
-// Requests rotate through the URLs and follow redirects. Arguments: seconds, tokens per stream, URLs.
+// Requests rotate through the URLs and follow redirects. Arguments: seconds, tokens per stream, writers, URLs.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { request } from "node:http";
 import { finished } from "node:stream/promises";
 
-const [seconds, tokens] = process.argv.slice(2, 4).map(Number);
-const urls = process.argv.slice(4);
+const [seconds, tokens, writers] = process.argv.slice(2, 5).map(Number);
+const urls = process.argv.slice(5);
 // A single byte that occurs nowhere else in an event, so chunk boundaries do not matter.
 const MARKER = "!";
 const JSON_TYPE = { "content-type": "application/json" };
@@ -53,12 +53,19 @@ async function write(path) {
 }
 
 const streams = [];
-for (const end = performance.now() + seconds * 1000; performance.now() < end; ) {
-  const [path, start] = [`/responses/${process.pid}/${streams.length}`, performance.now()];
-  const create = await timed("PUT", path, { ...JSON_TYPE, "stream-ttl": "600" });
-  const [arrival, appends] = await Promise.all([read(path), write(path)]);
-  streams.push({ create, first: arrival - start, appends });
+const end = performance.now() + seconds * 1000;
+let created = 0;
+
+async function writeStreams() {
+  while (performance.now() < end) {
+    const [path, start] = [`/responses/${process.pid}/${created++}`, performance.now()];
+    const create = await timed("PUT", path, { ...JSON_TYPE, "stream-ttl": "600" });
+    const [arrival, appends] = await Promise.all([read(path), write(path)]);
+    streams.push({ create, first: arrival - start, appends });
+  }
 }
+
+await Promise.all(Array.from({ length: writers }, writeStreams));
 // The first third is a warm-up.
 const measured = streams.slice(streams.length / 3);
 function quantile(field, q) {

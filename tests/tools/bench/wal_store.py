@@ -15,9 +15,11 @@ from settings import HERE, Row, Settings, show
 CONNECTIONS = STREAMS = 64
 
 
-async def responses(servers: list[Server], seconds: int, tokens: int = 20) -> Row:
+async def responses(
+    servers: list[Server], seconds: int, tokens: int = 20, writers: int = 1
+) -> Row:
     urls = [server.url for server in servers]
-    return await load.measure("node", HERE / "responses.mjs", seconds, tokens, *urls)
+    return await load.measure("node", HERE / "responses.mjs", seconds, tokens, writers, *urls)
 
 
 async def three_nodes(bucket: Bucket, settings: Settings, *flags: str) -> list[Server]:
@@ -80,6 +82,17 @@ async def first_token_s3(settings: Settings) -> AsyncIterator[Row]:
         nodes = await three_nodes(bucket, settings)
         row = await responses(nodes, settings.seconds or 7, tokens=2)
         yield {"round_trips": row["first_p50_ms"] / DELAY_MS} | row
+
+
+async def waiting_writers(settings: Settings) -> AsyncIterator[Row]:
+    """Shows the step in latency where a PUT no longer fits into the WAL interval."""
+    for delay, interval in (DELAY_MS, 50), (45, 50), (45, 70):
+        with Bucket() as bucket:
+            await bucket.start()
+            nodes = await three_nodes(bucket, settings, f"--wal-interval={interval}ms")
+            await bucket.throttle(delay)
+            row = await responses(nodes, settings.seconds or 8, writers=STREAMS)
+            yield {"delay_ms": delay, "interval_ms": interval} | row
 
 
 async def first_token_disk(settings: Settings) -> AsyncIterator[Row]:
