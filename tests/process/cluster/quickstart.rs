@@ -168,7 +168,9 @@ fn dev_serves_and_exits_cleanly() {
         ensure!(headwater(&dev, &["stream", "/greetings"], None)?.contains("/greetings"));
         headwater(&dev, &["head", "/greetings"], None)?;
         let nodes = headwater(&dev, &["nodes"], None)?;
-        ensure!(nodes.lines().filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() >= 2, "{nodes}");
+        // tests/tools/install-packages appends `+` and a hash to the version.
+        let rows = nodes.lines().filter_map(|row| row.split('+').next());
+        ensure!(rows.filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() >= 2, "{nodes}");
         headwater(&dev, &["cluster"], None)?;
         // These need the policies and the SDK that the binary embeds.
         headwater(&dev, &["policy", "push", "builtin:highest-id", "--name", "highest-id"], None)?;
