@@ -1,7 +1,7 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::version::{V14, V15, V16};
+use headwater_metadata::version::{V14, V15, V16, V17};
 use headwater_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
@@ -15,6 +15,8 @@ pub struct Release {
     pub version: &'static str,
     /// The cluster version of the recorded data.
     pub cluster_version: u32,
+    /// When the database of its recording started, in Unix microseconds, if its metadata says so.
+    pub database_started: Option<u64>,
     /// The SHA-256 of `SHA256SUMS`. A release does not change, so neither does this.
     checksums: &'static str,
 }
@@ -23,6 +25,7 @@ pub const RELEASE_089F542: Release = Release {
     commit: "089f542",
     version: "0.1.0",
     cluster_version: V14,
+    database_started: None,
     checksums: "978fa08cd8655d94643d5bdd86cedb520d16523a7fb02e24c03615fabb201cdf",
 };
 
@@ -30,6 +33,7 @@ pub const RELEASE_3B67E78: Release = Release {
     commit: "3b67e78",
     version: "0.1.0",
     cluster_version: V15,
+    database_started: None,
     checksums: "841d952683ede5daad1476b4d66e430d3a5b286d8e485b60f6c86fc53dff0ca2",
 };
 
@@ -37,28 +41,42 @@ pub const RELEASE_D5EEC1CB: Release = Release {
     commit: "d5eec1cb",
     version: "0.1.0",
     cluster_version: V16,
+    database_started: None,
     checksums: "ad58998329a9f3448114f214f46ea774dad78453615e8803860976833fa92096",
+};
+
+pub const RELEASE_F6034DE6: Release = Release {
+    commit: "f6034de6",
+    version: "0.1.1",
+    cluster_version: V17,
+    database_started: Some(1_798_551_120_936_823),
+    checksums: "ddb58e6600c6c4e2a69d91186dbec341230387e5f9ac379f63fa617b48b00d6e",
 };
 
 /// Turns functions of a [`Release`] into one test per release. With `since_COMMIT:`, omits older releases.
 macro_rules! test_releases {
-    (since_d5eec1cb: $($test:ident),+ $(,)?) => {
+    ($since:ident: $($test:ident),+ $(,)?) => {
         $(mod $test {
-            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
-        })+
-    };
-    (since_3b67e78: $($test:ident),+ $(,)?) => {
-        $(mod $test {
-            $crate::fixtures::test_releases!(@one $test, release_3b67e78, RELEASE_3B67E78);
-            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
+            $crate::fixtures::test_releases!(@$since $test);
         })+
     };
     ($($test:ident),+ $(,)?) => {
-        $(mod $test {
-            $crate::fixtures::test_releases!(@one $test, release_089f542, RELEASE_089F542);
-            $crate::fixtures::test_releases!(@one $test, release_3b67e78, RELEASE_3B67E78);
-            $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
-        })+
+        $crate::fixtures::test_releases!(since_089f542: $($test),+);
+    };
+    (@since_089f542 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_089f542, RELEASE_089F542);
+        $crate::fixtures::test_releases!(@since_3b67e78 $test);
+    };
+    (@since_3b67e78 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_3b67e78, RELEASE_3B67E78);
+        $crate::fixtures::test_releases!(@since_d5eec1cb $test);
+    };
+    (@since_d5eec1cb $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_d5eec1cb, RELEASE_D5EEC1CB);
+        $crate::fixtures::test_releases!(@since_f6034de6 $test);
+    };
+    (@since_f6034de6 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_f6034de6, RELEASE_F6034DE6);
     };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]

@@ -39,3 +39,4 @@ macro_rules! released_code {
 released_code!(release_089f542, "089f542");
 released_code!(release_3b67e78, "3b67e78");
 released_code!(release_d5eec1cb, "d5eec1cb");
+released_code!(release_f6034de6, "f6034de6");

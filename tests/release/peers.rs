@@ -41,6 +41,10 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(u8, T)> {
 fn stable_part(path: &str, body: &[u8]) -> Result<String> {
     type Digest = Option<[u8; 32]>;
     type Peer = (u64, u64, u64, String);
+    type Session = (u64, u64);
+    type Outages = BTreeMap<Session, (Duration, bool)>;
+    type StoreSample = (Option<Duration>, Duration);
+    type Health = (Option<Session>, u64, Outages, Option<(u64, u64)>, u64, Option<StoreSample>, bool, bool);
     #[derive(Deserialize)]
     enum Heartbeat {
         Granted(Duration, Option<(i64, i64, u64)>, bool),
@@ -62,6 +66,15 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
         "/heartbeat" => {
             let (protocol, Heartbeat::Granted(lease, _skew, probe)) = decode(body)?;
             format!("{protocol} {lease:?} {probe}")
+        }
+        "/renew" => {
+            let (protocol, (Heartbeat::Granted(lease, _skew, probe), age, health)) =
+                decode::<(Heartbeat, Option<Duration>, Option<Health>)>(body)?;
+            format!("{protocol} {lease:?} {probe} {} {}", age.is_some(), health.is_some())
+        }
+        "/probe" => {
+            let (protocol, (session, ..)) = decode::<Health>(body)?;
+            format!("{protocol} {:?}", session.map(|(node, _epoch)| node))
         }
         "/barrier" => {
             let (protocol, Barrier::Index(_index, _digest)) = decode(body)?;
@@ -99,6 +112,11 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             let (session, _result) = Encoding::Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
             format!("{:?}", session.map(|(node, _epoch)| node))
         }
+        "/forward/version" => Encoding::Postcard.decode::<String>(body).map(|_| String::new())?,
+        "/forward/erase-session" => {
+            let erased = Encoding::Postcard.decode::<Result<Session, String>>(body)?;
+            format!("{:?}", erased.map(|(node, _epoch)| node))
+        }
         "/forward/flows" => {
             type Flow = ((u64, Option<u64>), [f32; 3], u32);
             Encoding::Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
@@ -128,7 +146,7 @@ impl Exchange {
     /// Whether the response depends on a timer or on background work, such as compiling a policy.
     fn polls(&self) -> bool {
         self.method == "HEADWATER-ASK"
-            || ["/raft/prevote", "/raft/vote", "/state", "/heartbeat"].contains(&&*self.path)
+            || ["/raft/prevote", "/raft/vote", "/state", "/heartbeat", "/renew"].contains(&&*self.path)
     }
 }
 

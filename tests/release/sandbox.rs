@@ -53,7 +53,11 @@ impl Sandbox {
         tar::Archive::new(GzDecoder::new(archive)).unpack(sandbox.root())?;
         if let Ok(dump) = fs::read_to_string(sandbox.root().join("database.sql")) {
             fs::write(sandbox.root().join("password"), PASSWORD)?;
-            sandbox.database.insert(Postgres::start().await?).load(&dump).await?;
+            let database = sandbox.database.insert(Postgres::start().await?);
+            database.load(&dump).await?;
+            if let Some(started) = release.database_started {
+                database.load(&fake_start_time(started)).await?;
+            }
         }
         let start_ms = fs::read_to_string(sandbox.root().join("time-ms"))?.parse()?;
         let real = sandbox.env.clock;
@@ -237,4 +241,13 @@ impl Clock for ResumedClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         self.real.sleep(duration)
     }
+}
+
+/// Makes the database pass for the recorded one. On another server, a recovery starts new offset lineages.
+fn fake_start_time(micros: u64) -> String {
+    format!(
+        "CREATE FUNCTION public.pg_postmaster_start_time() RETURNS timestamptz LANGUAGE sql
+             AS $$ SELECT timestamptz 'epoch' + interval '{micros} microseconds' $$;
+         ALTER ROLE CURRENT_USER SET search_path = public, pg_catalog;"
+    )
 }

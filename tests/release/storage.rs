@@ -8,6 +8,7 @@ use headwater_node::config::WalForm;
 
 test_releases!(recovers_a_node_with_a_file_wal, recovers_a_node_with_an_object_wal);
 test_releases!(since_d5eec1cb: recovers_a_node_with_a_wal_store, recovers_a_node_on_postgres);
+test_releases!(since_f6034de6: keeps_a_node_set_aside_and_a_policy_on_probation);
 
 /// Messages, and values that belong to the new process. Data, offsets and signing keys must match exactly.
 pub const VOLATILE: &[&str] = &[
@@ -48,4 +49,8 @@ async fn recovers_a_node_with_a_wal_store(release: Release) -> Result<()> {
 
 async fn recovers_a_node_on_postgres(release: Release) -> Result<()> {
     recover(release, "wal-postgres", WalForm::Objects).await
+}
+
+async fn keeps_a_node_set_aside_and_a_policy_on_probation(release: Release) -> Result<()> {
+    recover(release, "set-aside", WalForm::Files).await
 }

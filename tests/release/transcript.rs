@@ -119,6 +119,8 @@ impl Replay<'_> {
             None => self.command(step).await?,
         };
         let actual = actual.to_string().replace(&headwater_policy::builtin().0.to_string(), RELEASED_BUILTIN);
+        let released_version = format!("\"{}\"", self.sandbox.release.version);
+        let actual = actual.replace(concat!('"', env!("CARGO_PKG_VERSION"), '"'), &released_version);
         let mut actual = actual.replace(&self.root(), ROOT).parse()?;
         if step.is_new {
             keep_positions(&mut actual);

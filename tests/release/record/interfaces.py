@@ -70,7 +70,7 @@ no-rejoin = true
 join = ["a.example:3", "b.example:3"]
 label = { zone = "a", rack = "7" }
 """
-SWITCHES = ("no-rejoin", "allow-loopback-webhooks", "allow-listing", "no-traffic-stats")
+SWITCHES = ("no-rejoin", "allow-loopback-webhooks", "allow-listing", "no-traffic-stats", "no-set-aside")
 
 
 def record_offline(workspace: Workspace) -> None:

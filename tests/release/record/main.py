@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import flags
+import health
 import interfaces
 import operations
 import peers
@@ -68,6 +69,7 @@ def main() -> None:
         storage.record_wal_store,
         partial(storage.record_postgres, programs=args.postgres.resolve()),
         storage.record_backup,
+        health.record,
         peers.record_leader,
         peers.record_follower,
     )

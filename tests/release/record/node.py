@@ -177,6 +177,10 @@ class Node:
     def get(self, path: str) -> Any:
         return self.ok(f"GET {path}").json()
 
+    def purge(self) -> None:
+        request = {"index": self.ok("POST /admin/purge", {}).json()["index"]}
+        wait_until("the purge", lambda: self.ok("POST /admin/purge", request).json()["step"] == "done")
+
     def activate_policy(self) -> None:
         self.ok("PUT /admin/policies/custom", "@policy.wasm")
         self.ok("POST /admin/policies/activate", {"digest": "custom", "rollback_after": 100})

@@ -1,4 +1,4 @@
-"""A scenario for diagnosis, tokens, configured policies, defaults, backups and node removal."""
+"""A scenario for diagnosis, tokens, configured policies, defaults, quotas, backups and node removal."""
 
 from interfaces import start_cluster
 from node import POLICY_CONFIG, ROOT, Workspace
@@ -38,6 +38,18 @@ def defaults(t: Transcript) -> None:
     t.http(404, "DELETE /admin/defaults?prefix=/s/rooms/")
 
 
+def quotas(t: Transcript) -> None:
+    t.cli("quota set /t/ --each --streams 1 --bytes 1GiB --live-readers 5 --json")
+    t.http(200, "POST /admin/quotas", {"prefix": "/t/b/", "streams": 2})
+    t.http(201, "PUT /t/a/1", "first", TEXT)
+    t.http(403, "PUT /t/a/2", "", TEXT)
+    for command in ("quota list", "usage /t/a/ --total", "usage /t/", "quota remove /t/ --each"):
+        t.cli(f"{command} --json")
+    t.http(200, "DELETE /admin/quotas?prefix=/t/b/")
+    t.http(404, "DELETE /admin/quotas?prefix=/t/b/")
+    t.http(204, "DELETE /t/a/1")
+
+
 def shapes(t: Transcript) -> None:
     """Output whose values depend on timing or on the build. The replay compares keys and types only."""
     for path in ("upgrade", "traffic", "traffic/history", "top", "shipped-policies"):
@@ -48,6 +60,13 @@ def shapes(t: Transcript) -> None:
         t.cli(f"{command} --json")
     t.cli(f"backup --to file://{ROOT}/backup --json")
     t.cli(f"verify --store file://{ROOT}/store --json")
+    t.http(200, "POST /admin/purge", {})
+    t.cli("purge --wait --json")
+    t.http(200, "GET /admin/explain/scenario?stream=/s/a")
+    t.http(200, "POST /admin/policies/configured/rehearse", {"config": "refuse /s/"})
+    t.file("refusing.conf", "refuse /s/")
+    t.cli("policy activate configured --config refusing.conf --dry-run --json")
+    t.cli("policy activate configured --config refusing.conf --check", 1)
     t.http(200, "POST /admin/pins")
 
 
@@ -64,6 +83,7 @@ def record(workspace: Workspace) -> None:
     policies(t)
     tokens(t)
     defaults(t)
+    quotas(t)
     t.http(200, "POST /admin/tail", {"stream": "/s/a", "limit": 1})
     t.cli("read /s/a -n 1", text=True)
     t.http(404, "POST /admin/pins/0000000000000001")

@@ -3,13 +3,14 @@
 import time
 from collections.abc import Iterable
 
+from health import start_and_set_aside
 from node import Json, Node, Workspace, wait_until
 from storage import Workload
 from tap import Exchange, Tap
 from transcript import JSON, TEXT
 
-# Protocol 3, then `Ok(Digests(..))` in MessagePack.
-DIGESTS = b"\x03\x81\xa2Ok\x81\xa7Digests"
+# Protocol 4, then `Ok(Digests(..))` in MessagePack.
+DIGESTS = b"\x04\x81\xa2Ok\x81\xa7Digests"
 
 
 def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None:
@@ -53,8 +54,9 @@ def record_leader(workspace: Workspace) -> None:
     learner.ok("POST /admin/tail", {"stream": "/s/a"})
     learner.ok("POST /admin/tail", {"stream": "/s/a", "limit": 1})
     learner.ok("POST /admin/rebalance/auto", {"enabled": True})
-    for path in ("problems", "balance", "policy-failures", "upgrade", "top", "traffic/history"):
+    for path in ("problems", "balance", "policy-failures", "upgrade", "top", "traffic/history", "nodes"):
         learner.ok(f"GET /admin/{path}")
+    learner.purge()
     token = learner.ok("POST /admin/tokens", {"prefixes": ["/s/"], "allow": ["read"]}).json()
     learner.ok(f"DELETE /admin/tokens/{token['id']}")
     assert learner.send("DELETE /admin/nodes/1?if_silent=true").status == 409
@@ -95,6 +97,8 @@ def record_follower(workspace: Workspace) -> None:
     first.ok("POST /admin/transfer", {"stream": "/s/plain", "to": 3})
     wait_until("the transfer", lambda: first.get("/admin/streams/s/plain")["owner"] == 3)
     first.ok("POST /s/plain", "redirected;", TEXT)
+    first.ok("POST /admin/policies/activate", {"digest": "custom", "probation": "1s"})
+    start_and_set_aside(Node(workspace, 4, f"{flags} --evict-after 60s"), first)
     seen = len(tap.exchanges)
     wait_until("a digest request", lambda: any(e.path == "/state" for e in tap.exchanges[seen:]))
     assert follower.get("/admin/cluster")["leader"] == 2

@@ -11,6 +11,7 @@ from node import ROOT, Json, Node, Workspace, wait_until
 from transcript import JSON, TEXT, Transcript
 
 CENTURY = 100 * 365 * 86400
+ERASED = "these bytes are erased;"
 SUBSCRIPTIONS = "/s/__ds/subscriptions"
 PERMISSIONS = ["create", "append", "read", "delete", "list", "subscribe", "trim"]
 # The replay starts its node with these too. A busy machine must not make the stored tokens stale.
@@ -85,6 +86,7 @@ class Workload:
         time.sleep(3)
         self.between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         self.write("POST", "history", "late\nlast\n")
+        self.write_tenants()
         self.json_offset = node.ok("PUT /s/json", [{"n": 1}, {"n": 2}], JSON).offset
         self.trimmed_offset = node.ok("PUT /s/trimmed", "old;", TEXT).offset
         start = node.ok("POST /s/trimmed", "older;", TEXT).offset
@@ -92,6 +94,28 @@ class Workload:
         node.ok("POST /admin/streams/s/trimmed/retention", {"age": f"{CENTURY}s", "bytes": 1 << 20})
         node.ok("POST /admin/streams/s/trimmed/trim", {"before": start})
         wait_until("a commit", lambda: all(map(self.is_committed, [*self.contents, "json", "trimmed"])))
+        self.erase()
+
+    def write_tenants(self) -> None:
+        each = {"prefix": "/s/tenants/", "each": True, "streams": 2, "bytes": 1 << 20, "live_readers": 10}
+        self.node.ok("POST /admin/quotas", each)
+        for name in ("many/1", "many/2", "full/1"):
+            self.write("PUT", f"tenants/{name}", "full;")
+
+    def erase(self) -> None:
+        """Leaves a run that is cut in two: a fork keeps its start, and its stream keeps its end."""
+        node = self.node
+        node.ok("PUT /s/cut", "", TEXT)
+        inherited = node.ok("POST /s/cut", "inherited;", TEXT).offset
+        start = node.ok("POST /s/cut", ERASED, TEXT).offset
+        node.ok("POST /s/cut", "kept;", TEXT)
+        node.ok("PUT /s/erased", ERASED, TEXT)
+        node.ok("PUT /s/cut-fork", "", TEXT | {"stream-forked-from": "/s/cut", "stream-fork-offset": inherited})
+        node.ok("POST /admin/streams/s/cut/trim", {"before": start})
+        node.ok("DELETE /s/erased")
+        node.purge()
+        objects = [path for path in node.workspace.root.glob("store/data/**/*") if path.is_file()]
+        assert not any(ERASED.encode() in path.read_bytes() for path in objects)
 
     def snapshots(self, directory: str) -> set[str]:
         return {path.name for path in self.node.workspace.root.glob(f"{directory}/snapshots/*")}
@@ -109,6 +133,7 @@ class Workload:
         """Metadata changes stay in the Raft log, and appends stay in the WAL."""
         node = self.node
         node.ok("POST /admin/nodes/1", {"slots": 3, "labels": {"zone": "a", "rack": "r1"}})
+        node.ok("POST /admin/quotas", {"prefix": "/s/tenants/full/", "bytes": len("full;")})
         limits = {"expires": "36500d", "request_rate": 1000, "byte_rate": 1 << 20}
         self.create_token("reader", "/s/plain", ["read"], limits)
         node.ok(f"DELETE /admin/tokens/{self.tokens['revoked']['id']}")
@@ -161,6 +186,14 @@ def check_defaults_and_permissions(t: Transcript, workload: Workload) -> None:
     t.http(200, "GET /s/history")
 
 
+def check_quotas(t: Transcript) -> None:
+    t.http(200, "GET /admin/quotas")
+    t.settled("/admin/usage?prefix=/s/tenants/")
+    t.http(200, "GET /s/tenants/many/__ds/usage")
+    t.http(403, "PUT /s/tenants/many/3", "", TEXT)
+    t.http(403, "POST /s/tenants/full/1", "more;", TEXT)
+
+
 def check_policy(t: Transcript) -> None:
     """The configuration, the failure mode and the rollback target are those that were stored."""
     t.cli("policy config", text=True)
@@ -179,6 +212,8 @@ def check_streams(t: Transcript, workload: Workload) -> None:
     assert t.http(200, "GET /s/json").json() == [{"n": 1}, {"n": 2}, {"n": 3}]
     assert t.http(200, f"GET /s/json?offset={workload.json_offset}").json() == [{"n": 3}]
     assert t.http(200, "GET /s/trimmed").text == "kept;"
+    assert t.http(200, "GET /s/cut").text == "kept;"
+    assert t.http(200, "GET /s/cut-fork").text == "inherited;"
     t.http(200, "HEAD /s/trimmed")
     t.http(410, f"GET /s/trimmed?offset={workload.trimmed_offset}")
     t.http(400, f"GET /s/plain?offset={workload.trimmed_offset}")
@@ -249,6 +284,7 @@ def record(workspace: Workspace, name: str, wal_flags: str, database: Database |
     check_history(t, workload)
     check_streams(t, workload)
     check_defaults_and_permissions(t, workload)
+    check_quotas(t)
     assert t.http(200, "GET /s/__ds/jwks.json").json() == keys
     check_subscriptions(t, workload)
     t.http(200, "GET /admin/nodes/1")
@@ -287,6 +323,7 @@ def record_backup(workspace: Workspace) -> None:
     check_history(t, workload)
     check_streams(t, workload)
     check_defaults_and_permissions(t, workload)
+    check_quotas(t)
     t.http(200, "GET /s/__ds/jwks.json")
     t.http(200, f"GET {SUBSCRIPTIONS}/hook")
     check_policy(t)

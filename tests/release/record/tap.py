@@ -30,10 +30,11 @@ class Exchange:
 
 
 class Tap:
-    """Collects the exchanges that a node serves, in order of completion."""
+    """Collects the exchanges that a node serves, in order of completion. With `is_cut`, it drops them."""
 
     def __init__(self, node: Node) -> None:
         self.exchanges: list[Exchange] = []
+        self.is_cut = False
         self.target = node.sockets["peer"].getsockname()
         self.listener = socket.create_server(("127.0.0.1", 0))
         node.flags.append(f"--advertise-peer=127.0.0.1:{self.listener.getsockname()[1]}")
@@ -42,6 +43,9 @@ class Tap:
     def accept(self) -> None:
         while True:
             client, _ = self.listener.accept()
+            if self.is_cut:
+                client.close()
+                continue
             try:
                 server = socket.create_connection(self.target)
             except ConnectionError:
@@ -59,7 +63,7 @@ class Tap:
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if inbound:
                 sink.sendall(reader.read(PREFACE_LENGTH))
-            while len(head := reader.read(9)) == 9:
+            while len(head := reader.read(9)) == 9 and not self.is_cut:
                 payload = reader.read(int.from_bytes(head[:3]))
                 kind, flags = head[3:5]
                 if kind in (DATA, HEADERS):
