@@ -10,7 +10,7 @@
 //! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `erasure`: removes deleted data from the stores by a deadline
 //! - `prune`: drops recovered sessions from the metadata
-//! - `health`, `store_timing`, `report`: store health and load reports
+//! - `store_monitor`, `report`: store health and load reports
 //! - `rehearsal`: finds what a policy would break, before it is activated
 //! - `rollback`, `probation`, `shadow`: automatic policy rollback and shadow evaluation
 
@@ -23,7 +23,6 @@ mod evaluate;
 mod execute;
 pub mod figures;
 mod gc;
-mod health;
 mod maintenance;
 pub mod movement;
 mod pins;
@@ -40,17 +39,17 @@ mod report;
 mod rollback;
 mod shadow;
 pub mod simulation;
-mod store_timing;
+mod store_monitor;
 mod violations;
 
 pub use evaluate::EvaluateError;
 pub use execute::run;
 pub use gc::after as collect_after;
-pub use health::watch_store;
 pub use movement::Movement;
 pub use plan::{Action, Facts, plan};
 pub use rebalance::Rebalance;
 pub use report::{first as report_first, memory};
+pub use store_monitor::watch_store;
 
 use headwater_env::Env;
 use headwater_metadata::LockIdentity;

@@ -13,7 +13,8 @@ use headwater_node_api::Exit;
 use headwater_node_archive::{Archive, log_recent};
 use headwater_node_control as control;
 use headwater_node_stream::Streams;
-use headwater_raft::{ConsistencyStatus, Fatal, StoreHealth};
+use headwater_raft::internal::{StoreSample, report_store};
+use headwater_raft::{ConsistencyStatus, Fatal, STORE_FAILS, StoreHealth};
 use headwater_store::StoreError;
 use headwater_store::cache::BlockCache;
 use std::collections::BTreeMap;
@@ -316,12 +317,13 @@ async fn wait_for_store(parts: &Components) {
         if !std::mem::replace(&mut logged, true) {
             tracing::warn!(%why, "cannot register yet: waiting for the store to accept writes");
             // The previous session may still be registered. Let the leader evict it.
-            parts.metadata.lease().store_seen(StoreHealth::Fails);
+            let sample = StoreSample { latency: None, stalled: STORE_FAILS };
+            report_store(&parts.metadata, Some(sample), StoreHealth::Fails);
         }
         parts.env.clock.sleep(RETRY_INTERVAL).await;
     }
     // Earlier failures do not count against the next session.
-    parts.metadata.lease().store_seen(StoreHealth::Nothing);
+    report_store(&parts.metadata, None, StoreHealth::Nothing);
     parts.phase.send_replace(Phase::Registering);
 }
 

@@ -1,12 +1,13 @@
 //! Infers from recent requests whether the store is failing, full or slow.
 //!
-//! The result is only reported. Nothing here delays a request or leads to an eviction.
+//! The result is only reported. Nothing here delays a request. The test write also serves the store monitor.
 
 use crate::failure::{Cause, Reason};
 use crate::stats::Method;
 use crate::{Store, layout};
 use headwater_env::{BoxFuture, count};
-use object_store::{ObjectStoreExt, PutMode, PutPayload};
+use object_store::path::Path;
+use object_store::{Error, ObjectStoreExt, PutMode, PutPayload, PutResult};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -150,54 +151,60 @@ impl Store {
                 return;
             }
             for _ in 0..TEST_ATTEMPTS {
-                if self.write_and_delete().await || self.is_failing() || self.is_full() {
+                let write = TestWrite::send(self).await;
+                self.record_response(Method::Put, write.started, 0, write.response.as_ref());
+                if matches!(write.response, Some(Ok(_))) {
+                    return delete_test_object(self.clone(), write.path).await;
+                }
+                if self.is_failing() || self.is_full() {
                     return;
                 }
                 self.env().clock.sleep(TEST_RETRY_DELAY).await;
             }
         })
     }
+}
 
-    /// Bypasses the usual retries, which would count towards an eviction and pause garbage collection.
-    async fn write_and_delete(&self) -> bool {
-        self.wait_for_throttle().await;
-        let (path, started) = (layout::probe(self.env().entropy.u128()), self.now());
-        count(&self.counters().puts);
-        let put = self.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
-        let created = self.env().timeout(STALL, put).await;
-        self.record_response(Method::Put, started, 0, created.as_ref());
-        if !matches!(created, Some(Ok(_))) {
-            return false;
-        }
-        // If this fails, garbage collection deletes the object.
-        let started = self.now();
-        let deleted = self.env().timeout(STALL, self.objects().delete(&path)).await;
-        self.record_response(Method::Delete, started, 0, deleted.as_ref());
-        true
+/// The creation of a small object.
+struct TestWrite {
+    path: Path,
+    started: Duration,
+    /// `None` after a timeout.
+    response: Option<Result<PutResult, Error>>,
+}
+
+impl TestWrite {
+    /// Bypasses the usual retries, which would start more tests and pause garbage collection.
+    async fn send(store: &Store) -> TestWrite {
+        store.wait_for_throttle().await;
+        let path = layout::probe(store.env().entropy.u128());
+        let started = store.now();
+        count(&store.counters().puts);
+        let put = store.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
+        let response = store.env().timeout(STALL, put).await;
+        TestWrite { path, started, response }
     }
 }
 
-/// Times one small write, for a comparison between nodes. Returns `None` if it fails, unless the store is full.
+/// Garbage collection deletes what these attempts leave.
+async fn delete_test_object(store: Store, path: Path) {
+    for _ in 0..TEST_ATTEMPTS {
+        let deleted = store.env().timeout(STALL, store.objects().delete(&path)).await;
+        if matches!(deleted, Some(Ok(()) | Err(Error::NotFound { .. }))) {
+            return;
+        }
+    }
+}
+
+/// Times one test write, for a comparison between nodes. Returns `None` if it fails, unless the store is full.
 ///
 /// It is not recorded, because its success must not hide the failures of real requests.
 pub async fn time_write(store: &Store) -> Option<Duration> {
-    store.wait_for_throttle().await;
-    let (path, started) = (layout::probe(store.env().entropy.u128()), store.now());
-    count(&store.counters().puts);
-    let put = store.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
-    let created = store.env().timeout(STALL, put).await;
+    let TestWrite { path, started, response } = TestWrite::send(store).await;
     let latency = store.now().saturating_sub(started);
-    // A write that failed may have been stored. Garbage collection deletes what these attempts leave.
-    let cleaner = store.clone();
-    tokio::spawn(async move {
-        for _ in 0..3 {
-            let deleted = cleaner.env().timeout(STALL, cleaner.objects().delete(&path)).await;
-            if matches!(deleted, Some(Ok(()) | Err(object_store::Error::NotFound { .. }))) {
-                return;
-            }
-        }
-    });
-    created?.err().is_none_or(|error| store.diagnose(&error).cause == Cause::Full).then_some(latency)
+    // A write that failed may have been stored.
+    tokio::spawn(delete_test_object(store.clone(), path));
+    response?.err().is_none_or(|error| store.diagnose(&error).cause == Cause::Full).then_some(latency)
 }
 
 #[cfg(test)]

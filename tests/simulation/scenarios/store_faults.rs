@@ -24,7 +24,8 @@ fn epochs(cluster: &Cluster, paths: &[String]) -> Vec<StreamEpoch> {
 }
 
 fn evictions(cluster: &Cluster) -> u64 {
-    (1..=3).map(|node| cluster.parts(node).metadata.status().counters.evictions_proposed).sum()
+    let proposed = |node| cluster.parts(node).metadata.status().counters.evictions_proposed;
+    cluster.running().into_iter().map(proposed).sum()
 }
 
 /// Starts three nodes with six streams, and a writer for each.
@@ -599,6 +600,45 @@ fn node_that_alone_cannot_write_loses_its_streams() {
         assert!(matches!(phase, Phase::Serving(session) if lease.holds(session)));
         writer.verify(&cluster, owner).await;
     });
+}
+
+/// Every way of judging a store: too few nodes to set one aside, that turned off, a WAL that fails while test writes
+/// succeed, and a cluster version without health reports.
+#[test]
+fn a_node_that_alone_cannot_write_is_evicted_in_any_cluster() {
+    for (nodes, flags, prefix, fail_point) in [
+        (2, vec![], "", None),
+        (3, vec!["--no-set-aside"], "", None),
+        (3, vec![], "wal/", None),
+        (3, vec![], "", Some("raft.bootstrap.v15")),
+    ] {
+        run(async {
+            let case = format!("{nodes} nodes, {flags:?}, {prefix:?}, {fail_point:?}");
+            let mut cluster = Cluster::new(35);
+            cluster.flags = flags;
+            fail_point.inspect(|name| cluster.fail_point(1, name, "error"));
+            for node in 1..=nodes {
+                cluster.start(node).await;
+            }
+            let mut writer = Writer::new(&cluster, "/s").await;
+            writer.append(&cluster, 1).await;
+            let owner = cluster.owner(1, "/s").unwrap();
+            let other = 1 + owner % nodes;
+
+            cluster.faults.one_in(1, Op::Put, prefix, Fault::Unavailable);
+            writer.run(&cluster, other, Duration::from_secs(40)).await;
+            assert_eq!(evictions(&cluster), 0, "an outage for all: {case}");
+            cluster.faults.clear();
+
+            cluster.faults_of(owner).one_in(1, Op::Put, prefix, Fault::Unavailable);
+            let started_at = tokio::time::Instant::now();
+            while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
+                assert!(started_at.elapsed() < Duration::from_secs(40), "no failover: {case}");
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            writer.verify(&cluster, other).await;
+        });
+    }
 }
 
 /// The node retries reads and has nothing to write. Any write would succeed.

@@ -1,7 +1,8 @@
 //! Attributes what the nodes report at one moment to the nodes that are at fault. Pure.
 
+use super::Report;
+use super::limits::{SILENCE, STORE_STALL};
 use super::link::median;
-use super::{Report, SILENCE};
 use headwater_metadata::Session;
 use headwater_metadata::health::{Evidence, Health};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +10,6 @@ use std::time::Duration;
 
 /// A store is slow for a node if its writes take this many times as long as those of most others.
 const SLOW_STORE_FACTOR: u32 = 8;
-/// A store fails for a node that has completed no write for this long.
-const STORE_STALL: Duration = Duration::from_secs(4);
 
 /// What the leader knows about a registered session.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +23,13 @@ pub(super) struct NodeFacts {
     pub has_streams: bool,
     /// Transfers from it are pending.
     pub is_handing_over: bool,
+}
+
+impl NodeFacts {
+    /// How long it has completed no store write.
+    pub fn store_stall(&self) -> Duration {
+        self.report.as_ref().and_then(|report| report.store).unwrap_or_default().stalled
+    }
 }
 
 /// All registered sessions, including the leader's.

@@ -1,27 +1,16 @@
 //! Grades each node by its recent faults, and limits how many are set aside. Pure.
 
 use super::faults::{Facts, NodeFacts};
-use super::link::{OUTAGE, median};
+use super::limits::{
+    BROKEN_LINK, FAILING_STORE, FAULT_MEMORY, FLAPPING, HANDOVER_TIMEOUT, MAX_LAG, MAX_WEIGHT, OUTAGE,
+    SLOW_NODE, UNREACHABLE,
+};
+use super::link::median;
+use crate::liveness::STORE_FAILS;
 use headwater_metadata::health::{Evidence, Grade};
 use headwater_metadata::{NodeId, Session};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-
-/// How long an outage of a link lasts until the node is doubtful, and until it is unfit.
-const LINK_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(1_500));
-/// The same for a node that sends but cannot be reached. The last report of a dead node expires sooner.
-const UNREACHABLE_LIMIT: Duration = Duration::from_secs(2);
-/// The same for a node that is slow.
-const SPEED_LIMITS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(6));
-/// A node lags if it lacks an entry this long after most nodes have applied it.
-const MAX_LAG: Duration = Duration::from_secs(5);
-/// A node that is still at fault has this long to hand its streams over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(8);
-/// A node is unfit if its faults within [`HISTORY`] add up to this.
-const FLAPPING: Duration = Duration::from_secs(3);
-const HISTORY: Duration = Duration::from_secs(30);
-/// One fault counts for at most this, so that it cannot pass for flapping.
-const MAX_WEIGHT: Duration = Duration::from_secs(2);
 
 /// What the leader should do now.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,9 +39,15 @@ struct History {
     current: Option<(Kind, Duration)>,
     steady_since: Duration,
     unfit_since: Option<Duration>,
-    /// The log index that the node is expected to reach, and since when.
-    target: (u64, Duration),
+    target: LogTarget,
     is_condemned: bool,
+}
+
+/// The log index that a node is expected to reach.
+#[derive(Default)]
+struct LogTarget {
+    index: u64,
+    since: Duration,
 }
 
 /// An uninterrupted period with faults.
@@ -71,49 +66,56 @@ enum Kind {
     Speed,
 }
 
-impl Judge {
-    /// With `sets_aside` off, only nodes that are entirely gone are condemned.
-    pub fn step(&mut self, facts: &Facts, now: Duration, sets_aside: bool) -> Verdict {
-        let faults = self.record(facts, now);
+/// What the cluster can afford in one step.
+struct Leeway {
+    /// `--no-set-aside` is not given.
+    sets_aside: bool,
+    /// That, and only a minority is at fault.
+    responds: bool,
+    /// Every node must return, because a half-working node is better than none.
+    needs_all: bool,
+    /// One more node can be set aside.
+    has_room: bool,
+    /// The number of nodes that take streams.
+    takers: usize,
+}
+
+impl Leeway {
+    fn of(facts: &Facts, faults: usize, sets_aside: bool) -> Leeway {
         let is_minority = |count: usize| count * 2 < facts.nodes.len();
         let aside = facts.nodes.values().filter(|node| node.set_aside.is_some()).count();
         let takers = facts.nodes.values().filter(|node| node.takes_streams).count();
-        let responds = sets_aside && is_minority(faults.len());
-        // A half-working node is better than none.
-        let needs_all = !sets_aside || takers == 0 || aside * 2 > facts.nodes.len();
+        Leeway {
+            sets_aside,
+            responds: sets_aside && is_minority(faults),
+            needs_all: !sets_aside || takers == 0 || aside * 2 > facts.nodes.len(),
+            has_room: is_minority(aside + 1),
+            takers,
+        }
+    }
+}
+
+impl Judge {
+    /// With `sets_aside` off, only nodes that are entirely gone or cannot write are condemned.
+    pub fn step(&mut self, facts: &Facts, now: Duration, sets_aside: bool) -> Verdict {
+        let faults = self.record(facts, now);
+        let leeway = Leeway::of(facts, faults.len(), sets_aside);
         let mut verdict = Verdict::default();
         for (&session, node) in &facts.nodes {
             let history = self.histories.entry(session.node).or_default();
-            let (fault, lasted) = (faults.get(&session).copied(), history.lasted(now));
+            let fault = faults.get(&session).copied();
             if session == facts.leader && matches!(fault, Some(Evidence::BrokenLink { .. })) {
-                (verdict.is_leader_suspect, verdict.should_resign) = (true, lasted >= LINK_LIMITS.0);
+                verdict.is_leader_suspect = true;
+                verdict.should_resign = history.lasted(now) >= BROKEN_LINK.doubtful;
                 continue;
             }
-            history.is_condemned = match fault {
-                None => false,
-                Some(Evidence::Unreachable) => {
-                    facts.is_gone(session) && (sets_aside || node.report.is_none())
-                }
-                // Without the leader, it can hand nothing over.
-                Some(Evidence::BrokenLink { peer }) if peer == facts.leader.node => {
-                    responds && lasted >= LINK_LIMITS.1
-                }
-                Some(evidence) => responds && history.has_failed_handover(node, evidence, now),
-            };
+            history.is_condemned =
+                fault.is_some_and(|it| history.must_evict(facts, session, it, &leeway, now));
             if history.is_condemned {
                 history.episodes.back_mut().expect("a fault is in an episode").weight = MAX_WEIGHT;
                 verdict.condemned.insert(session);
             }
-            let has_room = is_minority(aside + 1) && takers > usize::from(node.takes_streams);
-            let deserved = history.deserved(node, now).filter(|_| responds);
-            let change = match node.set_aside {
-                None => deserved.filter(|_| has_room),
-                Some(health) if needs_all || now >= history.steady_since + health.steady_period() => {
-                    history.episodes.retain(|episode| episode.end == now);
-                    Some((Grade::Healthy, health.evidence))
-                }
-                Some(health) => deserved.filter(|(grade, _)| *grade > health.grade),
-            };
+            let change = history.regrade(node, &leeway, now);
             verdict.change = verdict.change.or(change.map(|(grade, evidence)| (session, grade, evidence)));
         }
         verdict
@@ -125,7 +127,9 @@ impl Judge {
         let applied = median(facts.reports().map(|(_, report)| &report.applied)).unwrap_or_default();
         for (id, history) in &mut self.histories {
             if !facts.nodes.keys().any(|session| session.node == *id) {
-                (history.current, history.steady_since, history.target) = (None, now, (0, now));
+                history.current = None;
+                history.steady_since = now;
+                history.target = LogTarget { index: 0, since: now };
             }
         }
         for (&session, node) in &facts.nodes {
@@ -134,9 +138,9 @@ impl Judge {
             if history.nonce != node.nonce {
                 *history = new();
             }
-            if node.report.as_ref().is_none_or(|report| report.applied >= history.target.0) {
-                history.target = (applied, now);
-            } else if now >= history.target.1 + MAX_LAG {
+            if node.report.as_ref().is_none_or(|report| report.applied >= history.target.index) {
+                history.target = LogTarget { index: applied, since: now };
+            } else if now >= history.target.since + MAX_LAG {
                 faults.entry(session).or_insert(Evidence::LaggingLog);
             }
             history.record(node, faults.get(&session).copied(), now);
@@ -149,7 +153,7 @@ impl History {
     fn record(&mut self, node: &NodeFacts, fault: Option<Evidence>, now: Duration) {
         let is_unfit = node.set_aside.is_some_and(|health| health.grade == Grade::Unfit);
         self.unfit_since = is_unfit.then(|| self.unfit_since.unwrap_or(now));
-        self.episodes.retain(|episode| now < episode.end + HISTORY);
+        self.episodes.retain(|episode| now < episode.end + FAULT_MEMORY);
         let before = self.current.take();
         let Some(evidence) = fault else { return };
         let kind = match evidence {
@@ -170,23 +174,58 @@ impl History {
         self.current.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
+    /// Whether the session's current fault calls for its eviction.
+    fn must_evict(
+        &self,
+        facts: &Facts,
+        session: Session,
+        fault: Evidence,
+        leeway: &Leeway,
+        now: Duration,
+    ) -> bool {
+        let node = &facts.nodes[&session];
+        match fault {
+            Evidence::Unreachable => facts.is_gone(session) && (leeway.sets_aside || node.report.is_none()),
+            // Without the leader, it can hand nothing over.
+            Evidence::BrokenLink { peer } if peer == facts.leader.node => {
+                leeway.responds && self.lasted(now) >= BROKEN_LINK.unfit
+            }
+            // It acknowledges nothing, so the cluster loses nothing with it.
+            Evidence::FailingStore if self.lasted(now).min(node.store_stall()) >= STORE_FAILS => true,
+            _ => leeway.responds && self.has_failed_handover(node, fault, now),
+        }
+    }
+
+    /// The node's next grade, if it changes.
+    fn regrade(&mut self, node: &NodeFacts, leeway: &Leeway, now: Duration) -> Option<(Grade, Evidence)> {
+        let deserved = self.deserved(node, now).filter(|_| leeway.responds);
+        match node.set_aside {
+            None => deserved.filter(|_| leeway.has_room && leeway.takers > usize::from(node.takes_streams)),
+            Some(health) if leeway.needs_all || now >= self.steady_since + health.steady_period() => {
+                self.episodes.retain(|episode| episode.end == now);
+                Some((Grade::Healthy, health.evidence))
+            }
+            Some(health) => deserved.filter(|(grade, _)| *grade > health.grade),
+        }
+    }
+
     /// The grade that the history calls for, unless it is healthy.
     fn deserved(&self, node: &NodeFacts, now: Duration) -> Option<(Grade, Evidence)> {
         let evidence = self.episodes.back()?.evidence;
         if self.episodes.iter().map(|episode| episode.weight).sum::<Duration>() >= FLAPPING {
             return Some((Grade::Unfit, evidence));
         }
-        let (doubtful, unfit) = match self.current?.0 {
-            Kind::Link if evidence == Evidence::Unreachable => (UNREACHABLE_LIMIT, UNREACHABLE_LIMIT),
-            Kind::Link if node.report.is_some() => LINK_LIMITS,
-            Kind::Speed if evidence == Evidence::FailingStore => (SPEED_LIMITS.0, SPEED_LIMITS.0),
-            Kind::Speed => SPEED_LIMITS,
+        let limits = match self.current?.0 {
+            Kind::Link if evidence == Evidence::Unreachable => UNREACHABLE,
+            Kind::Link if node.report.is_some() => BROKEN_LINK,
+            Kind::Speed if evidence == Evidence::FailingStore => FAILING_STORE,
+            Kind::Speed => SLOW_NODE,
             // One silence is a matter for eviction, which an operator may have delayed on purpose.
             Kind::Link | Kind::Silence => return None,
         };
         let lasted = self.lasted(now);
-        (lasted >= doubtful)
-            .then_some((if lasted >= unfit { Grade::Unfit } else { Grade::Doubtful }, evidence))
+        let grade = if lasted >= limits.unfit { Grade::Unfit } else { Grade::Doubtful };
+        (lasted >= limits.doubtful).then_some((grade, evidence))
     }
 
     /// Whether an unfit node cannot give up its streams by itself. Those that the policy keeps on it do not count.

@@ -75,3 +75,17 @@ fn a_store_is_slow_only_beside_a_quick_majority() {
         assert_eq!(graded(&after(60, &facts)), expected, "{millis:?}");
     }
 }
+
+#[test]
+fn a_node_that_alone_cannot_write_is_evicted_even_if_it_cannot_be_set_aside() {
+    let stalled = StoreSample { latency: None, stalled: STORE_FAILS };
+    let quick = StoreSample { latency: Some(Duration::from_millis(20)), stalled: Duration::ZERO };
+    for (first, seconds, is_condemned) in [(quick, 9, false), (quick, 10, true), (stalled, 60, false)] {
+        let mut facts = cluster(2, &[]);
+        for (node, sample) in facts.nodes.values_mut().zip([first, stalled]) {
+            node.report.as_mut().unwrap().store = Some(sample);
+        }
+        let condemned = BTreeSet::from_iter(is_condemned.then_some(session(2)));
+        assert_eq!(after(seconds, &facts), Verdict { condemned, ..Verdict::default() });
+    }
+}

@@ -2,21 +2,19 @@
 //!
 //! All times are on the monitor's clock, except for round trips.
 
-use super::{Outage, Report, SILENCE};
+use super::limits::{OUTAGE, REPORT_LIFETIME, SILENCE};
+use super::{Outage, Report};
 use headwater_metadata::Session;
 use headwater_node_transport::Peer;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A link is out once its probes have had no response for this long, plus the allowance.
-pub(super) const OUTAGE: Duration = Duration::from_millis(750);
 /// Round trips that every timeout allows for: a retransmission or two, or a new connection with TLS.
 const ALLOWED_ROUND_TRIPS: u32 = 4;
 const MAX_ALLOWANCE: Duration = Duration::from_secs(2);
 /// The first failure may come from an old connection. The second comes from a new one.
 const REFUSALS: u32 = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-const REPORT_LIFETIME: Duration = Duration::from_millis(1_500);
 /// Probes from which the round trip is estimated.
 const RECENT_SAMPLES: usize = 9;
 /// Probes from which the loss is estimated.

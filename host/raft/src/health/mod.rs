@@ -7,11 +7,13 @@
 //! - `monitor`: sends the probes, and runs the steps below
 //! - `election`: followers replace a leader that they cannot reach
 //! - `faults`, `judge`: the leader attributes faults and grades the nodes. Pure
+//! - `limits`: the times that they apply
 //! - `response`: the leader acts on the verdict
 
 mod election;
 mod faults;
 mod judge;
+mod limits;
 mod link;
 mod monitor;
 mod response;
@@ -19,11 +21,12 @@ mod response;
 pub use link::LinkProblem;
 pub(crate) use monitor::run;
 
-use crate::Metadata;
 use crate::core::Core;
+use crate::{Metadata, StoreHealth};
 use headwater_metadata::health::Grade;
 use headwater_metadata::version::V17;
 use headwater_metadata::{NodeId, Session, View};
+use limits::{SILENCE, SLOW_STORE};
 use link::Link;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -38,10 +41,6 @@ pub(crate) const PROBE_PATH: &str = "/probe";
 const TICK: Duration = Duration::from_millis(100);
 /// A node whose tick takes this long is short of CPU time.
 const SLOW_TICK: Duration = Duration::from_millis(150);
-/// A node that several others cannot reach for this long is given up.
-const SILENCE: Duration = Duration::from_millis(1_500);
-/// A node is never blamed for store writes that are quicker than this.
-const SLOW_STORE: Duration = Duration::from_millis(750);
 
 /// What a node observes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -209,13 +208,17 @@ pub fn is_cut_off(metadata: &Metadata) -> bool {
         || (state.is_isolated() && state.store.is_some_and(|sample| sample.stalled >= SILENCE))
 }
 
-/// Sets what this node reports about its store. `None` while it makes no test writes.
-pub fn report_store(metadata: &Metadata, sample: Option<StoreSample>) {
+/// Sets what this node reports about its store. `sample` is `None` while it makes no test writes.
+pub fn report_store(metadata: &Metadata, sample: Option<StoreSample>, health: StoreHealth) {
     metadata.core.health.state.lock().store = sample;
+    metadata.lease().store_seen(health);
 }
 
-/// Whether the leader needs this node's store latency, to judge it or another node.
+/// Whether the leader needs this node's test writes, to judge it or another node.
 pub fn wants_store_samples(metadata: &Metadata) -> bool {
+    if metadata.lease().shall_try_store() {
+        return true;
+    }
     let view = metadata.view();
     let state = metadata.core.health.state.lock();
     view.set_aside(metadata.me().node).is_some_and(|health| health.evidence.is_about_store())

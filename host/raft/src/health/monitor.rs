@@ -1,9 +1,10 @@
 //! Probes the other nodes, and acts on the results.
 
 use super::election::Election;
+use super::limits::SILENCE;
 use super::link::Link;
 use super::response::Response;
-use super::{PROBE_PATH, Report, SILENCE, SLOW_TICK, State, TICK};
+use super::{PROBE_PATH, Report, SLOW_TICK, State, TICK};
 use crate::core::Core;
 use crate::propose::Proposer;
 use crate::wire;

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::consistency::ConsistencyStatus;
 use crate::core::{Core, LeaderState};
-use crate::membership;
 use crate::types::{LeaderId, Proposal};
+use crate::{health, membership};
 use headwater_env::count;
 use headwater_env::task::spawn_critical;
 use headwater_metadata::{Entry, RetiredBy, Session, SessionState, View};
@@ -120,9 +120,6 @@ impl Leader {
         let length = lease_length(evict_after.ok_or("the session is not registered")?);
         let fails = heartbeat.store_fails_ms.map(Duration::from_millis);
         term.stores.insert(heartbeat.session, Store { fails, works: heartbeat.store_works });
-        if term.store_fails(heartbeat.session, now.monotonic()) {
-            return Err("store writes fail on this node but succeed on others");
-        }
         if term.condemned.contains(&heartbeat.session) {
             return Err("this node cannot serve its streams");
         }
@@ -205,10 +202,9 @@ impl Leader {
         let registered: BTreeMap<Session, Duration> =
             view.sessions().map(|live| (live.session, live.info.evict_after)).collect();
         term.stores.retain(|session, _| registered.contains_key(session));
-        let works = term.stores.values().filter(|store| store.works).count();
-        // A failing node is not counted in `works`, so half of all nodes is a majority of the others.
-        let majority_healthy = works > 0 && works * 2 >= term.stores.len();
-        term.majority_healthy = majority_healthy.then(|| term.majority_healthy.unwrap_or(now.monotonic()));
+        if !health::is_enabled(core) {
+            term.condemned = term.failing_stores(now.monotonic());
+        }
         if term.is_suspect || !term.is_confirmed(&leader, &now, lease_length(shortest)) {
             count(&core.counters.ticks_unconfirmed);
             term.ledger.tick(Tick::Unconfirmed, interval, registered);
@@ -218,7 +214,7 @@ impl Leader {
         let due = term.ledger.due();
         let due: Vec<Session> = due
             .into_iter()
-            .filter(|session| session.node != core.me.node || term.store_fails(*session, now.monotonic()))
+            .filter(|session| session.node != core.me.node || term.condemned.contains(session))
             .filter(|session| !term.evicting.contains(session))
             .collect();
         if evicts {
@@ -286,11 +282,16 @@ impl Term {
         leader.alone || leader.quorum_acked.is_some_and(|ago| ago < length && since_woke(ago))
     }
 
-    /// Whether a session's store writes have kept failing while most other sessions' succeeded.
-    fn store_fails(&self, session: Session, now: Duration) -> bool {
-        let fails = |store: &Store| store.fails.is_some_and(|lasts| lasts >= STORE_FAILS);
+    /// The sessions whose store writes have kept failing while most others' succeeded. It stands in for `health/`
+    /// before cluster version 17, when heartbeats are the only reports.
+    fn failing_stores(&mut self, now: Duration) -> BTreeSet<Session> {
+        let works = self.stores.values().filter(|store| store.works).count();
+        // A failing node is not counted in `works`, so half of all nodes is a majority of the others.
+        let majority_healthy = works > 0 && works * 2 >= self.stores.len();
+        self.majority_healthy = majority_healthy.then(|| self.majority_healthy.unwrap_or(now));
         let others_work = self.majority_healthy.is_some_and(|since| now.saturating_sub(since) >= STORE_FAILS);
-        others_work && self.stores.get(&session).is_some_and(fails)
+        let failing = self.stores.iter().filter(|(_, store)| others_work && store.fails >= Some(STORE_FAILS));
+        failing.map(|(session, _)| *session).collect()
     }
 }
 

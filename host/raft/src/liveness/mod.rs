@@ -109,9 +109,7 @@ pub struct UnresponsiveSession {
     pub silent: Duration,
 }
 
-/// Heartbeats are ignored from a node whose store writes fail for this long while most other nodes' succeed.
-/// A success report must be more recent than this, or one from before a global outage would evict the other
-/// node of two.
+/// A node is evicted if its store writes fail for this long while most other nodes' succeed.
 pub const STORE_FAILS: Duration = Duration::from_secs(10);
 
 /// Heartbeats, and leader ticks, per lease duration.
