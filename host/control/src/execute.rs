@@ -44,8 +44,7 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
         background.spawn(critical("maintenance", work.run(controller.clone(), streams.clone())));
     }
     background.spawn(critical("pin-expiry", crate::pins::expire(controller.clone())));
-    background.spawn(critical("rollback", rollback::run(controller.clone())));
-    background.spawn(critical("probation", crate::probation::run(controller.clone(), me.node)));
+    background.spawn(critical("rollback", rollback::run(controller.clone(), me.node)));
     background.spawn(critical("shadow", shadow::run(controller.clone())));
     background.spawn(critical("load-report", report::run(controller.clone(), streams.clone(), me.node)));
     background.spawn(critical("transfer-recheck", recheck::transfers(controller.clone())));

@@ -12,7 +12,7 @@
 //! - `prune`: drops recovered sessions from the metadata
 //! - `store_monitor`, `report`: store health and load reports
 //! - `rehearsal`: finds what a policy would break, before it is activated
-//! - `rollback`, `probation`, `shadow`: automatic policy rollback and shadow evaluation
+//! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
 mod auto_rebalance;
@@ -29,7 +29,6 @@ mod pins;
 mod plan;
 pub mod planner;
 pub mod preview;
-mod probation;
 mod prune;
 pub mod rebalance;
 mod recheck;

@@ -1,45 +1,50 @@
-//! Rolls back a policy on probation that refuses or fails on a stream which the previous one would have placed.
+//! The trigger for a policy on probation that refuses or fails on a stream which the previous one would have placed.
 //!
 //! The evidence is the replicated history of placements, so routing never counts. Every node judges it and times the
-//! probation on its own monotonic clock. The first verdict in the log stands.
+//! probation on its own monotonic clock.
 
 use crate::Controller;
 use crate::rehearsal::Harm;
 use headwater_metadata::decision::Event;
-use headwater_metadata::{Command, NodeId, Outcome, Ownership, Placement, Stream, StreamId, View};
+use headwater_metadata::{Command, NodeId, Ownership, Placement, Stream, StreamId, View};
 use headwater_policy::Planner;
 use std::sync::Arc;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const BATCH_SIZE: usize = 64;
 
-/// Watches each probation until cancelled.
-pub async fn run(controller: Arc<Controller>, me: NodeId) {
-    loop {
-        controller.env.clock.sleep(POLL_INTERVAL).await;
-        let index = controller.metadata.view().active_policy().index;
-        watch(&controller, me, index).await;
-    }
+/// This node's progress in judging one activation.
+pub(super) struct Probation {
+    /// The log index of the activation.
+    index: u64,
+    started: Duration,
+    /// The decisions up to this log index are clean.
+    judged: u64,
 }
 
-/// Returns once the activation at `index` is not on probation.
-async fn watch(controller: &Controller, me: NodeId, index: u64) {
-    let Controller { env, metadata, .. } = controller;
-    let current = || Some(metadata.view()).filter(|view| view.active_policy().index == index);
-    let (start, mut judged) = (env.clock.monotonic(), index);
-    while let Some(probation) = current().and_then(|view| view.probation()) {
+impl Probation {
+    pub fn new(now: Duration, index: u64) -> Probation {
+        Probation { index, started: now, judged: index }
+    }
+
+    /// Judges the new decisions, and returns the end of the probation if it is due.
+    pub async fn check(&mut self, controller: &Controller, me: NodeId) -> Option<Command> {
+        let Controller { env, metadata, .. } = controller;
+        let index = self.index;
+        let current = || Some(metadata.view()).filter(|view| view.active_policy().index == index);
+        let period = current()?.probation()?.period;
         // A stale view could lack a refusal.
-        let is_over = env.clock.monotonic().saturating_sub(start) >= probation.period
-            && metadata.barrier().await.is_ok();
-        let Some(view) = current() else { return };
-        match judge(controller, me, &view, judged).await {
-            Verdict::Failed(why) => end(controller, index, Some(why.into())).await,
-            Verdict::Clean if is_over => end(controller, index, None).await,
-            Verdict::Clean => judged = view.index(),
-            Verdict::Unknown => {}
+        let is_over =
+            env.clock.monotonic().saturating_sub(self.started) >= period && metadata.barrier().await.is_ok();
+        let view = current()?;
+        match judge(controller, me, &view, self.judged).await {
+            Verdict::Failed(why) => Some(Command::EndProbation { index, failure: Some(why.into()) }),
+            Verdict::Clean => {
+                self.judged = view.index();
+                is_over.then_some(Command::EndProbation { index, failure: None })
+            }
+            Verdict::Unknown => None,
         }
-        env.clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -89,14 +94,4 @@ fn regression(
     let actual = if decision.failed { Harm::of(decision) } else { harm(view) };
     let verb = if decision.failed { "failed on" } else { "refused" };
     (actual > harm(previous)).then(|| format!("on probation, it {verb} {}: {}", stream.name, decision.reason))
-}
-
-async fn end(controller: &Controller, index: u64, failure: Option<Arc<str>>) {
-    let command = Command::EndProbation { index, failure: failure.clone() };
-    match (controller.metadata.propose(command).await, failure) {
-        (Ok(Outcome::Applied(_)), Some(why)) => tracing::error!(%why, "the policy was rolled back"),
-        (Ok(Outcome::Applied(_)), None) => tracing::info!("the policy passed its probation"),
-        (Ok(_), _) => {}
-        (Err(error), _) => tracing::debug!(%error, "failed to end the probation; retrying"),
-    }
 }
