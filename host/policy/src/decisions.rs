@@ -1,19 +1,24 @@
-//! The inputs of recent decisions, which `explain` exports as scenarios. Bounded, in memory and not replicated.
+//! The log of recent decisions. `explain` exports one as a scenario, and `policy history` exports the placements.
+//! It is bounded, in memory and not replicated. After a restart it begins at the last snapshot.
 //!
 //! Where apply called the policy, the input is exact. A transfer is decided before it enters the log, so its input
 //! is rebuilt from the state in which it was applied.
 
+use crate::history::PlacementRecord;
 use crate::policies::Policies;
 use crate::scenario::export_decision;
 use headwater_metadata::decision::{Config, Context, Event, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{
-    Candidate, Digest, Needs, NodeId, Ownership, State, Stream, StreamId, Subject, canonical_name,
+    Candidate, Chosen, Digest, Needs, NodeId, Ownership, State, Stream, StreamId, Subject, canonical_name,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 
 const MAX_DECISIONS: usize = 1000;
 const MAX_BYTES: usize = 8 << 20;
+/// A placement is small without its labels and context, so it is kept for longer.
+const MAX_PLACEMENTS: usize = 10_000;
+const MAX_CANDIDATES: usize = 200_000;
 
 /// A decision as a scenario file.
 #[derive(Clone, Debug)]
@@ -98,8 +103,8 @@ pub(crate) struct DecisionLog(Mutex<Recent>);
 struct Recent {
     last_call: Option<Call>,
     /// With their log indexes, oldest first.
-    decisions: VecDeque<(u64, Call)>,
-    bytes: usize,
+    decisions: Bounded<(u64, Call), MAX_DECISIONS, MAX_BYTES>,
+    placements: Bounded<PlacementRecord, MAX_PLACEMENTS, MAX_CANDIDATES>,
 }
 
 impl DecisionLog {
@@ -117,6 +122,24 @@ impl DecisionLog {
         });
     }
 
+    /// Notes that a stream got an owner.
+    pub(crate) fn placed(&self, stream: &Stream, proposer: NodeId, candidates: &[Candidate], chosen: Chosen) {
+        let record = PlacementRecord {
+            id: stream.id.0,
+            stream: stream.name.to_string(),
+            content_type: stream.content_type.to_string(),
+            proposer: proposer.0,
+            owner: chosen.node.0,
+            policy: Some(chosen.by).filter(|by| *by != Digest::BUILTIN).map(|by| by.to_string()),
+            candidates: candidates.iter().map(|c| (c.id.0, c.slots, c.assigned)).collect(),
+        };
+        self.0.lock().placements.push(candidates.len(), record);
+    }
+
+    pub(crate) fn placements(&self) -> Vec<PlacementRecord> {
+        self.0.lock().placements.iter().cloned().collect()
+    }
+
     /// Keeps the input of the stream's latest event.
     pub(crate) fn decided(&self, state: &State, id: StreamId, proposer: NodeId) {
         let Some((stream, event)) = state.stream(id).zip(state.history(id).last()) else { return };
@@ -127,26 +150,42 @@ impl DecisionLog {
         let is_replaced = |(index, call): &(u64, Call)| {
             call.subject.id == id && state.history(id).iter().all(|event| event.index != *index)
         };
-        if event.decision.node.is_none()
-            && let Some(position) = recent.decisions.iter().rposition(is_replaced)
-        {
-            recent.remove(position);
+        let is_refusal = event.decision.node.is_none();
+        let replaced = is_refusal.then(|| recent.decisions.iter().rposition(is_replaced)).flatten();
+        if let Some(position) = replaced {
+            recent.decisions.remove(position);
         }
-        recent.push(event.index, call);
+        recent.decisions.push(call.size(), (event.index, call));
     }
 }
 
-impl Recent {
-    fn push(&mut self, index: u64, call: Call) {
-        self.bytes += call.size();
-        self.decisions.push_back((index, call));
-        while self.decisions.len() > MAX_DECISIONS || self.bytes > MAX_BYTES {
+/// The newest items with their weights, oldest first, within a number and a total weight.
+struct Bounded<T, const ITEMS: usize, const WEIGHT: usize> {
+    items: VecDeque<(usize, T)>,
+    weight: usize,
+}
+
+impl<T, const ITEMS: usize, const WEIGHT: usize> Default for Bounded<T, ITEMS, WEIGHT> {
+    fn default() -> Self {
+        Bounded { items: VecDeque::new(), weight: 0 }
+    }
+}
+
+impl<T, const ITEMS: usize, const WEIGHT: usize> Bounded<T, ITEMS, WEIGHT> {
+    fn push(&mut self, weight: usize, item: T) {
+        self.weight += weight;
+        self.items.push_back((weight, item));
+        while self.items.len() > ITEMS || self.weight > WEIGHT {
             self.remove(0);
         }
     }
 
     fn remove(&mut self, position: usize) {
-        self.bytes -= self.decisions.remove(position).map_or(0, |(_, call)| call.size());
+        self.weight -= self.items.remove(position).map_or(0, |(weight, _)| weight);
+    }
+
+    fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
+        self.items.iter().map(|(_, item)| item)
     }
 }
 
@@ -168,27 +207,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_newest_decisions_within_limits() {
-        let call = |name: &str| Call {
-            policy: Digest::BUILTIN,
-            config: Config::default(),
-            subject: Subject {
-                id: StreamId(1),
-                name: name.into(),
-                content_type: "text/plain".into(),
-                proposer: NodeId(1),
-                proposer_labels: BTreeMap::new(),
-            },
-            candidates: Vec::new(),
-            previous: None,
-            trigger: Trigger::FirstUse,
-            context: None,
-            verdict: None,
-        };
-        let mut recent = Recent::default();
-        (0..1500).for_each(|index| recent.push(index, call("/a")));
-        assert_eq!((recent.decisions.len(), recent.decisions[0].0), (MAX_DECISIONS, 500));
-        (0..3).for_each(|index| recent.push(index, call(&"a".repeat(MAX_BYTES / 3))));
-        assert_eq!((recent.decisions.len(), recent.decisions[0].0), (2, 1));
+    fn keeps_the_newest_items_within_both_limits() {
+        let mut log = Bounded::<u32, 4, 10>::default();
+        (0..6).for_each(|item| log.push(1, item));
+        assert_eq!(Vec::from_iter(log.iter().copied()), [2, 3, 4, 5]);
+        (6..9).for_each(|item| log.push(4, item));
+        assert_eq!(Vec::from_iter(log.iter().copied()), [7, 8]);
     }
 }

@@ -9,13 +9,13 @@
 //! - `program.rs`, `config.rs`: instances of both interface versions, and their configuration
 //! - `fuel.rs`: the fuel budget that a component declares
 //! - `fault.rs`, `failures.rs`: panic messages and the log of failed calls
-//! - `console.rs`, `decisions.rs`: what a policy prints offline, and the inputs of recent decisions
+//! - `console.rs`, `decisions.rs`: what a policy prints offline, and the log of recent decisions
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
 //! - `context.rs`: the optional interface for traffic, groups and warnings
 //! - `shadow.rs`: evaluates a candidate policy without effect
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
-//! - `counters.rs`, `history.rs`: metrics and recent placements
+//! - `counters.rs`, `history.rs`: metrics, and the export of recent placements
 //! - `trial.rs`, `scenario/`, `simulate/`: run a policy without a cluster
 
 mod bindings;

@@ -19,7 +19,7 @@ use crate::engine::{self, EngineError, Limits};
 use crate::failures::{Failure, FailureLog};
 use crate::fault::Fault;
 use crate::fuel::FuelBudget;
-use crate::history::{PlacementRecord, Recorder};
+use crate::history::PlacementRecord;
 use crate::program::Linked;
 use crate::routing::RequestSample;
 use crate::shadow::{Findings, Shadow};
@@ -171,7 +171,6 @@ pub struct Policies {
     pub(crate) active: ArcSwapOption<Activation>,
     pub(crate) shadow: ArcSwapOption<Shadow>,
     pub(crate) counters: Counters,
-    history: Recorder,
     pub(crate) requests: RequestSample,
     pub(crate) decisions: DecisionLog,
     place_failures: FailureLog,
@@ -194,7 +193,6 @@ impl Policies {
             active: ArcSwapOption::empty(),
             shadow: ArcSwapOption::empty(),
             counters: Counters::default(),
-            history: Recorder::default(),
             requests: RequestSample::new(),
             decisions: DecisionLog::default(),
             place_failures: FailureLog::default(),
@@ -374,7 +372,7 @@ impl Policies {
 
     /// The most recent placements applied on this node, oldest first.
     pub fn placements(&self) -> Vec<PlacementRecord> {
-        self.history.placements()
+        self.decisions.placements()
     }
 
     /// A snapshot of the counters.

@@ -280,7 +280,7 @@ impl Placement for Policies {
         chosen: Chosen,
         cause: decision::Cause,
     ) {
-        self.history.record(stream, proposer, candidates, chosen);
+        self.decisions.placed(stream, proposer, candidates, chosen);
         if let Some(shadow) = self.shadow.load().as_ref() {
             shadow.placed(state, proposer, stream, chosen.node, cause);
         }
