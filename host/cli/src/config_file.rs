@@ -55,12 +55,17 @@ fn parse<'a>(serve: &'a Command, text: &str) -> Result<Vec<(&'a Arg, Vec<String>
     entries.sort_by_key(|(key, _)| key.span().start);
     let (mut settings, mut seen) = (Vec::new(), BTreeSet::new());
     for (key, value) in entries {
+        let is_inline = text.as_bytes().get(value.span().start) == Some(&b'{');
         let (line, key) = (line(key.span().start), &**key.get_ref());
         let Some(arg) = find(serve, key) else {
             bail!("line {line}: {}", unknown(serve, key, value.get_ref()))
         };
         ensure!(seen.insert(arg.get_id()), "line {line}: `{key}` is already set under another spelling");
-        let flags = to_flags(serve, arg, value.get_ref()).with_context(|| format!("line {line}: `{key}`"))?;
+        let context = || format!("line {line}: `{key}`");
+        if !is_inline {
+            check_no_setting_in(serve, value.get_ref()).with_context(context)?;
+        }
+        let flags = to_flags(arg, value.get_ref()).with_context(context)?;
         settings.push((arg, flags));
     }
     Ok(settings)
@@ -93,7 +98,18 @@ fn unknown(serve: &Command, key: &str, value: &DeValue<'_>) -> String {
     }
 }
 
-fn to_flags(serve: &Command, arg: &Arg, value: &DeValue<'_>) -> Result<Vec<String>> {
+/// In TOML, all keys below a `[label]` header belong to that table, which is easy to overlook.
+fn check_no_setting_in(serve: &Command, value: &DeValue<'_>) -> Result<()> {
+    let mut keys = value.as_table().into_iter().flat_map(|table| table.keys()).map(|key| &**key.get_ref());
+    match keys.find(|key| find(serve, key).is_some()) {
+        Some(key) => bail!(
+            "it contains the setting `{key}`; move that above the table, or write the table as {{ {key} = \"...\" }}"
+        ),
+        None => Ok(()),
+    }
+}
+
+fn to_flags(arg: &Arg, value: &DeValue<'_>) -> Result<Vec<String>> {
     let flag = format!("--{}", arg.get_long().unwrap_or_default());
     let takes_pairs = arg.get_value_names().is_some_and(|names| names.iter().any(|name| name.contains('=')));
     let values = match (arg.get_action(), value) {
@@ -103,7 +119,7 @@ fn to_flags(serve: &Command, arg: &Arg, value: &DeValue<'_>) -> Result<Vec<Strin
             items.iter().map(|item| scalar(arg, item.get_ref())).collect::<Result<_>>()?
         }
         (ArgAction::Append, DeValue::Table(pairs)) if takes_pairs => {
-            let pairs = pairs.iter().map(|(key, value)| pair(serve, arg, key.get_ref(), value.get_ref()));
+            let pairs = pairs.iter().map(|(key, value)| pair(arg, key.get_ref(), value.get_ref()));
             pairs.collect::<Result<_>>()?
         }
         (_, value) => vec![scalar(arg, value)?],
@@ -128,12 +144,7 @@ fn scalar(arg: &Arg, value: &DeValue<'_>) -> Result<String> {
 }
 
 /// One entry of a table, such as a label.
-fn pair(serve: &Command, arg: &Arg, key: &str, value: &DeValue<'_>) -> Result<String> {
-    // In TOML, all keys below a `[label]` header belong to that table.
-    ensure!(
-        find(serve, key).is_none(),
-        "it contains the setting `{key}`; move that above the table, or write an array such as [\"{key}=...\"]"
-    );
+fn pair(arg: &Arg, key: &str, value: &DeValue<'_>) -> Result<String> {
     let value = scalar(arg, value).with_context(|| format!("entry `{key}`"))?;
     let splits =
         key.contains([',', '=']) || value.split_once(',').is_some_and(|(_, rest)| rest.contains('='));
@@ -177,6 +188,7 @@ mod tests {
             ("no-rejoin = true\nallow-loopback-webhooks = false\njoin = []", "--no-rejoin"),
             ("join = ['a:1', 'b:1']\nlabel = 'zone=a'", "--join=a:1 --join=b:1 --label=zone=a"),
             ("node = '2'\n[labels]\nrack = 7", "--node-id=2 --label=rack=7"),
+            ("labels = { data = 'ssd' }", "--label=data=ssd"),
         ] {
             assert_eq!(flags(text).unwrap(), expected);
         }

@@ -23,12 +23,11 @@ pub struct ServeCommand {
 /// Runs a node until it is signalled or loses its session.
 pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
     settings.check()?;
-    settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
     if settings.process.dump_config {
-        let json = serde_json::to_value(&settings)?;
-        out!("{json:#}");
+        out!("{:#}", settings.dump(&env)?);
         return Ok(Exit::Done);
     }
+    settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
     headwater_env::stderr::start_queue();
     headwater_env::task::exit_on_critical_panic();
     logging::init(settings.telemetry.log_format);

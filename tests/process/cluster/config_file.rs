@@ -42,16 +42,45 @@ fn flags_beat_variables_and_variables_beat_the_file() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn the_file_accepts_what_dump_config_prints() -> Result<()> {
+/// Dumps a configuration, checks that its values in a file give the same dump, and returns it.
+fn round_trip(flags: &str) -> Result<Value> {
     let dir = tempfile::tempdir()?;
-    let flags = "--node-id 7 --data d --store ./s --label zone=a,fallback=b,c --join a:1,b:1 --no-rejoin \
-                 --advertise-named internal=http://10.0.0.1:1 --trusted-proxy 10.0.0.0/8 --memory-limit 1GiB";
-    let config = dump(dir.path(), flags, &[])?;
+    let config = dump(dir.path(), &format!("--node-id 7 --data d --store ./s {flags}"), &[])?;
     let settings = config.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     let lines: Vec<_> = settings.map(|(key, value)| format!("{key} = {}", to_toml(value))).collect();
     fs::write(dir.path().join("node.toml"), lines.join("\n"))?;
     assert_eq!(dump(dir.path(), "--config node.toml", &[])?, config);
+    Ok(config)
+}
+
+#[test]
+fn the_file_accepts_what_dump_config_prints() -> Result<()> {
+    let config = round_trip(
+        "--label zone=a,fallback=b,c,data=ssd --join a:1,b:1 --no-rejoin --trusted-proxy 10.0.0.0/8 \
+         --advertise-named peer=http://10.0.0.1:1 --memory-limit 1GiB --advertise https://n --advertise-peer n:1 \
+         --wal-store postgres://u@db/streams?table=wal --wal-interval 20ms --max-connections 9 --peer-rtt 50ms \
+         --admin-token-file a --admin-read-token-file r --cluster-secret-file s --secondary-secret-file o \
+         --tls-cert c --tls-key k --peer-tls-cert c --peer-tls-key k --peer-tls-ca ca --peer-tls require \
+         --auth required --public-prefix /a%20b/ --jwks https://app/keys --jwt-issuer i --jwt-audience a \
+         --jwt-scope-claim roles --token-request-rate 5 --token-byte-rate 1MiB --otlp-endpoint http://c:4318",
+    )?;
+    let unset = Vec::from_iter(config.as_object().into_iter().flatten().filter(|(_, value)| value.is_null()));
+    ensure!(unset.is_empty(), "add these settings to the test: {unset:?}");
+    Ok(())
+}
+
+#[test]
+fn a_dump_keeps_the_failover_mode() -> Result<()> {
+    for (flags, expected) in [
+        ("", "fast"),
+        ("--evict-after 5s", "timeout"),
+        ("--drain-timeout 0s", "timeout"),
+        ("--evict-after 5s --failover fast", "fast"),
+        ("--failover timeout", "timeout"),
+    ] {
+        let config = round_trip(flags)?;
+        assert_eq!([&config["failover"], &config["evict_after"]], [expected, "5s"], "{flags}");
+    }
     Ok(())
 }
 

@@ -97,12 +97,15 @@ fn a_store_may_be_a_relative_path() {
 fn the_memory_limit_is_dumped_in_bytes() {
     run(async {
         let dir = tempfile::tempdir()?;
-        for (limit, expected) in [("256Mi", Value::from(256 << 20)), ("none", Value::Null)] {
+        let dump = async |limit: &str| {
             let serve =
                 format!("$HW serve --node-id 1 --data d --store ./s --dump-config --memory-limit {limit}");
             let config: Value = serde_json::from_str(&shell(dir.path(), &serve).await?)?;
-            assert_eq!(config.get("memory_limit"), Some(&expected));
-        }
+            anyhow::Ok(config.get("memory_limit").cloned())
+        };
+        assert_eq!(dump("256Mi").await?, Some(Value::from(256 << 20)));
+        let has_cgroup_limit = dump("auto").await? != Some(Value::Null);
+        assert_eq!(dump("none").await?, Some(if has_cgroup_limit { "none".into() } else { Value::Null }));
         Ok(())
     });
 }

@@ -31,6 +31,9 @@ pub struct FailoverArgs {
     /// Evict a node after it misses heartbeats for this long.
     #[arg(long, value_name = "TIME", default_value = "1s")]
     evict_after: String,
+    /// The nodes' failover mode. `fast` is the default of `serve`.
+    #[arg(long, value_name = "MODE", default_value = "timeout", value_parser = ["fast", "timeout"])]
+    failover: String,
     /// Directory for all cluster data.
     #[arg(long, value_name = "DIR", default_value = "headwater-failover")]
     dir: PathBuf,
@@ -62,7 +65,8 @@ struct Benchmark {
 /// Runs the benchmark.
 pub async fn run(args: FailoverArgs, env: Env) -> anyhow::Result<Exit> {
     let cluster = LocalCluster::prepare(&env, &args.dir, args.nodes, args.port).await?;
-    let cluster = cluster.serve_args(vec!["--evict-after".to_owned(), args.evict_after]).start()?;
+    let flags = vec![format!("--evict-after={}", args.evict_after), format!("--failover={}", args.failover)];
+    let cluster = cluster.serve_args(flags).start()?;
     let mut benchmark = Benchmark { env, cluster };
     let kills = benchmark.kills(args.kills).await;
     benchmark.cluster.stop().await;

@@ -5,6 +5,7 @@ use crate::config::{ConfigError, size};
 use headwater_env::Env;
 use headwater_store::MemoryBudget;
 use serde::Serialize;
+use serde_json::Value;
 use std::str::FromStr;
 
 const MIN: u64 = MemoryBudget::MIN_LIMIT;
@@ -27,6 +28,15 @@ impl MemoryLimit {
         match self {
             MemoryLimit::Auto => cgroup::limit(env).map_or(MemoryLimit::Unlimited, MemoryLimit::Bytes),
             explicit => explicit,
+        }
+    }
+
+    /// The value in `--dump-config`. A file omits a null, which selects `auto`.
+    pub(crate) fn dump(self, env: &Env) -> Value {
+        match self.resolve(env) {
+            MemoryLimit::Bytes(bytes) => bytes.max(MIN).into(),
+            _ if cgroup::limit(env).is_some() => "none".into(),
+            _ => Value::Null,
         }
     }
 
@@ -85,11 +95,17 @@ mod tests {
     async fn nodes_share_the_flag_or_else_the_cgroup_limit() {
         let env = headwater_env::sim::World::new(1).env("n1");
         assert_eq!(MemoryLimit::Auto.per_node(&env, 3).unwrap(), "none");
+        assert_eq!(
+            [MemoryLimit::Auto, MemoryLimit::Unlimited].map(|it| it.dump(&env)),
+            [Value::Null, Value::Null]
+        );
         for (path, text) in [("/proc/self/cgroup", "0::/"), ("/sys/fs/cgroup/memory.max", "900000000")] {
             let path = Path::new(path);
             env.disk.create_dir_all(path.parent().unwrap()).unwrap();
             env.disk.write_atomic(path, text.as_bytes()).unwrap();
         }
+        assert_eq!(MemoryLimit::Auto.dump(&env), 900_000_000);
+        assert_eq!(MemoryLimit::Unlimited.dump(&env), "none", "a file without the key would get the limit");
         assert_eq!(MemoryLimit::Auto.per_node(&env, 3).unwrap(), "300000000");
         assert_eq!(MemoryLimit::Auto.per_node(&env, 50).unwrap(), MIN.to_string());
         assert_eq!(MemoryLimit::Unlimited.per_node(&env, 3).unwrap(), "none");

@@ -4,7 +4,7 @@ use crate::addresses;
 use crate::config::{LogFormat, WalForm};
 use crate::memory::MemoryLimit;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use headwater_node_api::values::{
     LabelList, advertised, duration, label_list, listen, peer, show_duration, size,
 };
@@ -157,8 +157,12 @@ pub struct ClusterFlags {
     #[command(flatten)]
     #[serde(skip)]
     pub eviction: Eviction,
-    /// Evict this node only after it misses heartbeats for this long (at least 1s). May differ between nodes.
-    /// Unless this is set, a node is evicted as soon as its peers find it unreachable.
+    /// When other nodes take over the streams of this node. May differ between nodes. The default is `fast`, or
+    /// `timeout` if you set --evict-after or --drain-timeout 0s.
+    #[arg(long, env = "HEADWATER_FAILOVER", value_name = "MODE", value_enum)]
+    pub failover: Option<Failover>,
+    /// Evict this node after it misses heartbeats for this long (at least 1s). May differ between nodes. Setting
+    /// this also selects --failover timeout, unless you set that flag too.
     #[arg(long, env = "HEADWATER_EVICT_AFTER", value_name = "TIME", default_value = "5s", value_parser = duration)]
     #[serde(serialize_with = "as_duration")]
     pub evict_after: Duration,
@@ -186,10 +190,20 @@ pub struct ClusterFlags {
     pub snapshot_every: u64,
 }
 
-/// Tells an explicit `--evict-after` from its default, which is only an upper limit.
+/// When a node that has failed is evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Failover {
+    /// As soon as its peers find it unreachable, and after --evict-after at the latest.
+    Fast,
+    /// Only after --evict-after.
+    Timeout,
+}
+
+/// Tells an explicit `--evict-after` from its default.
 #[derive(Clone, Copy, Debug)]
 pub struct Eviction {
-    /// The node is never evicted before the timeout.
+    /// The timeout was set, so the default of `--failover` is `timeout`.
     pub is_fixed: bool,
 }
 

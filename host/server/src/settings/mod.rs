@@ -13,7 +13,10 @@ use crate::peer_rtt::raft_heartbeat;
 use crate::tls::TlsFlags;
 use access::AuthFlags;
 use clap::Args;
-use flags::{AdminFlags, ClientFlags, ClusterFlags, NodeFlags, ProcessFlags, StorageFlags, TelemetryFlags};
+use flags::{
+    AdminFlags, ClientFlags, ClusterFlags, Failover, NodeFlags, ProcessFlags, StorageFlags, TelemetryFlags,
+};
+use headwater_env::Env;
 use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
 use headwater_node_api::values::{advertise_listener, advertised, labels, peer, show_duration};
 use headwater_node_protocol::limits;
@@ -25,7 +28,7 @@ use std::time::Duration;
 /// A read without a lease may wait for one interval and one write, and times out after two seconds.
 const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The settings of a node. Serializes to the output of `--dump-config`.
+/// The settings of a node.
 #[derive(Args, Clone, Debug, Serialize)]
 #[command(after_long_help = limits::help())]
 pub struct Settings {
@@ -75,6 +78,21 @@ impl Settings {
     pub fn check(&self) -> Result<(), ConfigError> {
         labels(self.node.label.concat()).map_err(ConfigError)?;
         self.check_values()
+    }
+
+    /// The output of `--dump-config`. Its values, written into a file, select the same behaviour, so it spells out
+    /// each default that depends on which other flags were given.
+    pub fn dump(&self, env: &Env) -> serde_json::Result<serde_json::Value> {
+        let mut dump = serde_json::to_value(self)?;
+        dump["failover"] = serde_json::to_value(self.failover())?;
+        dump["memory_limit"] = self.process.memory_limit.dump(env);
+        Ok(dump)
+    }
+
+    fn failover(&self) -> Failover {
+        // Without a drain, a node keeps its streams across a restart, which looks like a crash.
+        let waits = self.cluster.eviction.is_fixed || self.process.drain_timeout.is_zero();
+        self.cluster.failover.unwrap_or(if waits { Failover::Timeout } else { Failover::Fast })
     }
 
     /// Validates value ranges and combinations of settings.
@@ -204,8 +222,7 @@ impl Settings {
         settings.evict_after = cluster.evict_after;
         settings.evict = true;
         settings.probe = true;
-        // Without a drain, a node keeps its streams across a restart, which looks like a crash.
-        settings.fast_failover = !cluster.eviction.is_fixed && !self.process.drain_timeout.is_zero();
+        settings.fast_failover = self.failover() == Failover::Fast;
         settings.set_aside = !cluster.no_set_aside;
         settings.raft_heartbeat = raft_heartbeat(cluster.evict_after, cluster.peer_rtt)?;
         settings.snapshot_every = cluster.snapshot_every;

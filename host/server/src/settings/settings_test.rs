@@ -34,6 +34,8 @@ fn failover_is_fast_unless_a_flag_asks_to_wait() {
     assert!(is_fast(&[]));
     assert!(!is_fast(&["--evict-after", "5s"]));
     assert!(!is_fast(&["--drain-timeout", "0s"]));
+    assert!(!is_fast(&["--failover", "timeout"]));
+    assert!(is_fast(&["--failover", "fast", "--evict-after", "5s", "--drain-timeout", "0s"]));
 }
 
 /// Cases: RTE-03.
