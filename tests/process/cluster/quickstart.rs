@@ -168,9 +168,9 @@ fn dev_serves_and_exits_cleanly() {
         ensure!(headwater(&dev, &["stream", "/greetings"], None)?.contains("/greetings"));
         headwater(&dev, &["head", "/greetings"], None)?;
         let nodes = headwater(&dev, &["nodes"], None)?;
-        // tests/tools/install-packages appends `+` and a hash to the version.
-        let rows = nodes.lines().filter_map(|row| row.split('+').next());
-        ensure!(rows.filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() >= 2, "{nodes}");
+        let printed = String::from_utf8(Command::new(binary()).arg("-V").output()?.stdout)?;
+        let version = printed.trim_end().strip_prefix("headwater").context("no version")?;
+        ensure!(nodes.lines().filter(|row| row.ends_with(version)).count() >= 2, "{printed}{nodes}");
         headwater(&dev, &["cluster"], None)?;
         // These need the policies and the SDK that the binary embeds.
         headwater(&dev, &["policy", "push", "builtin:highest-id", "--name", "highest-id"], None)?;

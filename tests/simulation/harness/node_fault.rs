@@ -39,7 +39,8 @@ impl NodeFault {
         Duration::from_secs(match self {
             NodeFault::NoStore => 10,
             NodeFault::SlowStore | NodeFault::FlappingPeers | NodeFault::FlappingStore => 20,
-            _ => 6,
+            NodeFault::Vanished => 3,
+            NodeFault::Inbound(_) | NodeFault::Outbound(_) | NodeFault::Isolated(_) | NodeFault::CutLink => 4,
         })
     }
 }
@@ -117,9 +118,10 @@ impl Cluster {
     }
 
     /// Waits until two nodes serve `streams` and new ones without the third, which it returns. Fails if that is
-    /// not so within the limit of a fault that has just begun.
+    /// not so within the limit of a fault that has just begun, plus any explicit eviction timeout.
     pub async fn expect_service(&self, fault: NodeFault, node: u64, streams: &[String]) -> Result<u64> {
         let start = Instant::now();
+        let timeout = if self.fast_failover { Duration::ZERO } else { self.config(node).evict_after };
         // A broken link has two ends.
         let suspects = if fault == NodeFault::CutLink { vec![node, 1 + node % 3] } else { vec![node] };
         loop {
@@ -135,7 +137,7 @@ impl Cluster {
             let result = served.await;
             let elapsed = start.elapsed();
             ensure!(
-                elapsed <= fault.limit(),
+                elapsed <= fault.limit() + timeout,
                 "no service {elapsed:?} after {fault:?} on node {node}: {result:?}"
             );
             if let (Ok(()), Some(out)) = (result, out) {

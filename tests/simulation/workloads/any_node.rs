@@ -15,9 +15,13 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::raw::Raw;
 use headwater_harness::sse::Events;
 use headwater_harness::{Client, eventually};
+use headwater_metadata::Session;
 use headwater_node::config::Routing;
+use headwater_node::node::{Parts, Phase};
 use http::Method;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -59,7 +63,8 @@ impl Simulation {
             Shape { streams: 1, writers: 1, producers: 2, readers: 0, pause: Duration::from_millis(350) };
         let load = Load::start_at(&client, NODES.map(client_url).into(), shape).await?;
         let stream = &*load.streams()[0];
-        let sessionless = Cell::new(None);
+        let processes =
+            Processes(RefCell::new(NODES.map(|node| (node, self.cluster.parts(node).clone())).into()));
         let reader = |number: u64| Reader {
             id: 1_000 + number,
             node: 1 + number / READERS,
@@ -67,7 +72,7 @@ impl Simulation {
             world: self.cluster.world.clone(),
             client: &client,
             history: load.history(),
-            sessionless: &sessionless,
+            processes: &processes,
             offset: RefCell::new("-1".to_owned()),
         };
         let readers: Vec<Reader> = (0..READERS * 3).map(reader).collect();
@@ -77,7 +82,7 @@ impl Simulation {
             faults.rotate_left(self.random.below(3) as usize);
             load.progress(5).await?;
             for fault in faults {
-                self.round(fault, stream, &sessionless).await?;
+                self.round(fault, stream, &processes).await?;
                 load.progress(5).await?;
             }
             catch_up(&client, stream, &readers).await
@@ -126,20 +131,21 @@ impl Simulation {
     }
 
     /// Injects a fault, mostly on the stream's owner, and repairs it.
-    async fn round(&mut self, fault: Fault, stream: &str, sessionless: &Cell<Option<u64>>) -> Result<()> {
+    async fn round(&mut self, fault: Fault, stream: &str, processes: &Processes) -> Result<()> {
         let any = 1 + self.random.below(3);
         let node = self.cluster.owner(any, stream).filter(|_| self.random.below(4) > 0).unwrap_or(any);
         let duration = Duration::from_millis(100 + self.random.below(2_000));
         println!("seed {}: {fault:?} node={node} duration={duration:?}", self.seed);
         self.cluster.world.record(format_args!("fault {fault:?} node={node}"), &[]);
-        sessionless.set((!matches!(fault, Fault::Transfer)).then_some(node));
         match fault {
             Fault::Kill => {
                 self.count(node);
+                processes.0.borrow_mut().remove(&node);
                 self.cluster.kill(node);
                 sleep(duration).await;
                 self.plant_bug(node);
-                self.cluster.start(node).await;
+                self.cluster.try_start(self.cluster.config(node)).await?;
+                processes.0.borrow_mut().insert(node, self.cluster.parts(node).clone());
             }
             Fault::Partition => {
                 self.cluster.isolate(node);
@@ -158,11 +164,19 @@ impl Simulation {
         for node in NODES {
             self.cluster.wait_until_serving(node).await;
         }
-        // A node that was cut off may not know of its eviction yet.
-        if matches!(fault, Fault::Kill) {
-            sessionless.set(None);
-        }
         Ok(())
+    }
+}
+
+/// The running process of each node.
+struct Processes(RefCell<BTreeMap<u64, Arc<Parts>>>);
+
+impl Processes {
+    /// The session that a node serves, unless any node knows that it has ended.
+    fn session(&self, node: u64) -> Option<Session> {
+        let processes = self.0.borrow();
+        let Phase::Serving(session) = *processes.get(&node)?.phase.borrow() else { return None };
+        processes.values().all(|parts| parts.metadata.view().retired(session).is_none()).then_some(session)
     }
 }
 
@@ -190,8 +204,7 @@ struct Reader<'a> {
     world: World,
     client: &'a Client,
     history: &'a History,
-    /// The node that may have no session. It ends live reads, and forwards new ones, which then end with their owner.
-    sessionless: &'a Cell<Option<u64>>,
+    processes: &'a Processes,
     offset: RefCell<String>,
 }
 
@@ -234,8 +247,7 @@ impl Reader<'_> {
     /// Reads this many `control` events, unless the connection breaks.
     async fn events(&self, count: u64) -> Result<()> {
         let (began, target) = (self.history.now(), self.target("sse"));
-        let is_sessionless = || self.sessionless.get() == Some(self.node);
-        let may_be_forwarded = is_sessionless();
+        let session = self.processes.session(self.node);
         let address = format!("{}:{CLIENT_PORT}", machine(self.node));
         let Ok(socket) = self.world.env("client").net.connect(&address).await else { return Ok(()) };
         let Ok(mut events) = Events::over(Raw::over(socket), &target).await else { return Ok(()) };
@@ -246,7 +258,8 @@ impl Reader<'_> {
         let (mut body, mut left) = (Vec::new(), count);
         while left > 0 {
             let Ok(event) = events.next().await else { return Ok(()) };
-            if event.is_none() && (may_be_forwarded || is_sessionless()) {
+            // A node without a session ends live reads, and forwards new ones, which then end with their owner.
+            if event.is_none() && (session.is_none() || session != self.processes.session(self.node)) {
                 return Ok(());
             }
             let event =
