@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::http::Request;
 use headwater_harness::sse::take_event;
+use headwater_harness::tenant::Tenant;
 use headwater_harness::{Client, REQUEST_TIMEOUT, Response};
 use http_body_util::BodyExt;
 use serde_json::Value;
@@ -21,6 +22,7 @@ const RETENTION: [(&str, &str); 2] = [("headwater-retain-age", "90"), ("headwate
 const APPEND_INTERVAL: Duration = Duration::from_millis(150);
 /// How long the writers of a stream use one node, before `locality` has to follow them to the next.
 const WRITER_STAY: Duration = Duration::from_secs(120);
+const PURGE_INTERVAL: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any fault and its recovery.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -71,6 +73,12 @@ impl Clients {
                 .with_context(|| stream.name.clone())
         });
         tokio::try_join!(try_join_all(streams), self.fork()).map(drop)
+    }
+
+    /// Starts a tenant that fills its quota and purges its data.
+    pub async fn start_tenant(&self, deployment: &Deployment) -> Result<Tenant> {
+        let admins = deployment.cluster.nodes().iter().map(headwater_harness::Node::admin).collect();
+        Tenant::start(&self.client, self.bases.clone(), admins, PREFIX, PURGE_INTERVAL).await
     }
 
     pub fn stop(&self) {

@@ -35,7 +35,6 @@ impl Deployment {
             .admin_token("the-admin-token-of-the-endurance-test")
             .arg("--auth", "required")
             .arg("--routing", "forward")
-            .arg("--evict-after", "3s")
             .arg("--memory-limit", "256MiB")
             .each(postgres.as_wal_store(WAL_TABLE))
             .prepare()

@@ -54,7 +54,7 @@ pub async fn inject(
         }
         let fault = round.swap_remove(random.below(round.len() as u64) as usize);
         let node = restartable(cluster)[random.below(2) as usize];
-        // On both sides of the eviction timeout.
+        // On both sides of the times that lead to an eviction.
         let length = Duration::from_millis(500 + random.below(8_000));
         let start = Instant::now();
         apply(fault, cluster, stores, node, length).await.with_context(|| format!("{fault:?}"))?;

@@ -33,6 +33,7 @@ fn nothing_is_lost_while_nodes_and_stores_fail() {
         let duration = Duration::from_secs(60 * scale("HEADWATER_MINUTES", 20, 20));
         let (deployment, mut stores) = Deployment::start().await?;
         let clients = Clients::new(&deployment).await?;
+        let tenant = clients.start_tenant(&deployment).await?;
 
         let end = Instant::now() + duration;
         let inject = async {
@@ -45,6 +46,9 @@ fn nothing_is_lost_while_nodes_and_stores_fail() {
         let (_, _, _, samples) =
             tokio::try_join!(clients.run(), inject, back_up(&deployment, end), sample(&deployment, end))?;
 
+        let purges = tenant.finish().await?;
+        println!("{purges:?}");
+        ensure!(purges.copied_bytes > 0, "no purge rewrote live data");
         clients.check().await?;
         check_health(&deployment).await?;
         println!("automatic transfers by one leader: {}", samples.transfers);

@@ -36,6 +36,7 @@ pub mod s3;
 mod scale;
 pub mod sse;
 pub mod streams;
+pub mod tenant;
 pub mod tls;
 pub mod tools;
 pub mod wait;

@@ -17,11 +17,15 @@ fn rounds() -> u64 {
 }
 
 fn builder(store: Store) -> Builder {
-    let builder = headwater_harness::cluster!().store(store).peer_proxies();
-    // The soak needs pauses and partitions to outlast the eviction timeout.
-    let evict_after = if is_long() || rounds() >= EVERY_KIND { "2s" } else { "5s" };
     // Frequent snapshots, so that nodes catch up from snapshots as well as from the log.
-    builder.arg("--evict-after", evict_after).arg("--long-poll", "1s").arg("--snapshot-every", "200")
+    let builder = headwater_harness::cluster!().store(store).peer_proxies();
+    let builder = builder.arg("--long-poll", "1s").arg("--snapshot-every", "200");
+    // Each seed runs one store with the default failover, and the other with a timeout.
+    if chaos::seed().is_multiple_of(2) == (store == Store::S3) {
+        return builder;
+    }
+    // The soak needs pauses and partitions to outlast the eviction timeout.
+    builder.arg("--evict-after", if is_long() || rounds() >= EVERY_KIND { "2s" } else { "5s" })
 }
 
 /// Pauses a node until it is evicted, so that every run fences a live process, however short its rounds are.

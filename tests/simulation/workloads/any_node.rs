@@ -2,7 +2,7 @@
 //!
 //! Besides the history, it checks that an SSE response ends only when its own node is killed or has no session.
 
-use super::chaos::{Options, Report, report_of};
+use super::chaos::{Options, Report, report_of, set_evict_after};
 use crate::harness::{CLIENT_PORT, Cluster, client_url, machine};
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
@@ -102,9 +102,10 @@ impl Simulation {
     }
 
     async fn start(&mut self) {
-        self.cluster.configure(|config| {
+        let seed = self.seed;
+        self.cluster.configure(move |config| {
             config.routing = Routing::Forward;
-            config.evict_after = Duration::from_secs(1);
+            set_evict_after(seed, config, 1);
             config.sse_life = Duration::from_secs(3_600);
         });
         self.cluster.max_store_latency_ms = self.random.below(10);

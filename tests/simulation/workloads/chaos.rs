@@ -1,14 +1,17 @@
 //! The chaos workload: random faults under client load, verified by the history checker.
 //!
-//! A seed determines the whole run. Odd seeds use the object WAL and even seeds the file WAL.
+//! A seed determines the whole run. Odd seeds use the object WAL and even seeds the file WAL. Multiples of five set
+//! `--evict-after`, and the others fail over as by default.
 
 use crate::harness::{Cluster, Wal, admin_url, client_url, machine, run_isolated};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use headwater_env::sim::Offsets;
-use headwater_harness::Client;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
+use headwater_harness::tenant::Tenant;
+use headwater_harness::{Admin, Client};
 use headwater_metadata::NodeId;
+use headwater_node::config::ServeConfig;
 use headwater_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,6 +66,17 @@ pub fn wal_of(seed: u64) -> Wal {
     if seed.is_multiple_of(2) { Wal::Files } else { Wal::Objects }
 }
 
+fn has_default_failover(seed: u64) -> bool {
+    !seed.is_multiple_of(5)
+}
+
+/// Sets `--evict-after`, unless the seed keeps the default.
+pub fn set_evict_after(seed: u64, config: &mut ServeConfig, seconds: u64) {
+    if !has_default_failover(seed) {
+        config.evict_after = Duration::from_secs(seconds);
+    }
+}
+
 /// Runs one seed.
 pub fn simulate(seed: u64, options: Options) -> Report {
     report_of(seed, options, async |cluster| Simulation::new(seed, cluster, options.bug).run().await)
@@ -77,7 +91,8 @@ pub fn report_of(
     // Outlives a panic, so that the trace up to it is kept.
     let mut world = None;
     let result = run_isolated(async || {
-        let cluster = Cluster::with_wal(seed, wal_of(seed));
+        let mut cluster = Cluster::with_wal(seed, wal_of(seed));
+        cluster.fast_failover = has_default_failover(seed);
         if options.trace {
             world.insert(cluster.world.clone()).start_trace();
         }
@@ -101,10 +116,11 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64, mut cluster: Cluster, bug: Option<&'static str>) -> Simulation {
         let mut random = Random::new(seed);
-        // In most runs one node has a longer eviction timeout than the others.
+        // With `--evict-after`, one node mostly has a longer timeout than the others.
         let slow_to_evict = NodeId(random.below(4));
         cluster.configure(move |config| {
-            config.evict_after = Duration::from_secs(if config.node == slow_to_evict { 4 } else { 1 });
+            let seconds = if config.node == slow_to_evict { 4 } else { 1 };
+            set_evict_after(seed, config, seconds);
         });
         // Without latency, no fault would ever hit an operation in flight.
         cluster.max_store_latency_ms = random.below(30);
@@ -123,6 +139,9 @@ impl Simulation {
         let shape =
             Shape { streams: 3, writers: 1, producers: 1, readers: 1, pause: Duration::from_millis(100) };
         let load = Load::start_at(&self.client, NODES.map(client_url).into(), shape).await?;
+        let admins = NODES.map(|node| Admin::new(self.client.clone(), admin_url(node))).into();
+        let tenant =
+            Tenant::start(&self.client, NODES.map(client_url).into(), admins, "/", Duration::ZERO).await?;
         for _ in 0..ROUNDS {
             self.round(&load).await?;
             for node in NODES {
@@ -133,12 +152,15 @@ impl Simulation {
             }
             load.progress(10).await?;
         }
+        // First, so that the load's last reads cover what the purges have rewritten.
+        let purges = tenant.finish().await;
         let history = load.history().clone();
         let verdict = load.verify_at(&self.client, NODES.map(|node| (node, client_url(node))).into()).await;
         for entry in history.by_stream().into_values().flatten() {
             self.cluster.world.record(format_args!("history {entry:?}"), &[]);
         }
         verdict?;
+        println!("seed {}: {:?}", self.seed, purges?);
         self.cluster.assert_converged().await;
         Ok(())
     }

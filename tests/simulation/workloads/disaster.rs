@@ -8,7 +8,7 @@
 
 pub mod wal_stores;
 
-use super::chaos::{Options, Report, report_of, wal_of};
+use super::chaos::{Options, Report, report_of, set_evict_after, wal_of};
 use crate::harness::{Cluster, CrashPoint, Wal, client_url, machine, until};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
@@ -75,7 +75,7 @@ impl Simulation {
         // Releasing a stream commits its data and trims the WAL.
         let idle_close = Duration::from_secs(if random.below(2) == 0 { 1 } else { 600 });
         cluster.configure(move |config| {
-            config.evict_after = Duration::from_secs(2);
+            set_evict_after(seed, config, 2);
             config.snapshot_every = snapshot_every;
             config.idle_close = idle_close;
             // Nodes find each other through the store.

@@ -2,7 +2,7 @@
 //!
 //! A seed determines the WAL format, which nodes make the mistake, how they went down and what else is down.
 
-use super::chaos::{Options, Report, report_of};
+use super::chaos::{Options, Report, report_of, set_evict_after};
 use crate::harness::{Cluster, StoreLocation, client_url, machine};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
@@ -60,7 +60,8 @@ struct Simulation {
 
 impl Simulation {
     async fn run(mut self) -> Result<()> {
-        self.cluster.configure(|config| config.evict_after = Duration::from_secs(2));
+        let seed = self.seed;
+        self.cluster.configure(move |config| set_evict_after(seed, config, 2));
         self.cluster.max_store_latency_ms = self.random.below(30);
         for node in NODES.map(machine) {
             self.cluster.world.disk(&node).set_slow(Duration::from_millis(self.random.below(4)));

@@ -3,7 +3,7 @@
 mod oracle;
 
 use crate::harness::{Cluster, client_url, machine};
-use crate::workloads::chaos::{Options, Report, report_of};
+use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
 use anyhow::{Result, bail, ensure};
 use headwater_harness::Client;
 use headwater_harness::chaos::Random;
@@ -44,7 +44,8 @@ impl Simulation {
         let mut random = Random::new(seed);
         let idle_close = Duration::from_secs(if random.below(2) == 0 { 1 } else { 600 });
         cluster.configure(move |config| {
-            (config.evict_after, config.idle_close) = (Duration::from_secs(1), idle_close);
+            set_evict_after(seed, config, 1);
+            config.idle_close = idle_close;
             config.labels = kind(KINDS[usize::from(config.node.0 > 1)]);
         });
         cluster.max_store_latency_ms = random.below(30);
