@@ -3,7 +3,7 @@
 use super::*;
 use crate::access::{AccessCommand, MAX_TOKENS, RateLimits, Token, TokenId, UrlKey};
 
-fn token(created_ms: u64, expires_ms: Option<u64>) -> std::sync::Arc<Token> {
+pub(super) fn token(created_ms: u64, expires_ms: Option<u64>) -> std::sync::Arc<Token> {
     let (hash, prefixes, limits) = (sha256(b"text"), vec!["/a/".to_owned()], RateLimits::default());
     Token { hash, name: None, prefixes, permissions: 1, limits, created_ms, expires_ms }.into()
 }

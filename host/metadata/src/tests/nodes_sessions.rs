@@ -183,8 +183,8 @@ fn rejects_all_commands_of_unregistered_sessions() {
     }
 }
 
-/// One command of each kind.
-pub(super) fn one_of_each(stream: StreamId) -> Vec<Command> {
+/// One command of each kind in version 14.
+fn one_of_each(stream: StreamId) -> Vec<Command> {
     let by = session(2, 100);
     let epoch = StreamEpoch(1);
     let mut all = vec![

@@ -5,8 +5,12 @@
 
 #![allow(clippy::manual_is_multiple_of, reason = "a remainder is a case here, seldom a multiple")]
 
+mod coverage;
+mod later;
+
 use super::*;
 use crate::decision::{Config, OnFailure, Settings, Trigger};
+use coverage::kind_of;
 use proptest::prelude::*;
 
 /// One step as raw numbers: command kind, proposer, target and two variations.
@@ -25,7 +29,7 @@ struct Writer {
     objects: u64,
     entries: Vec<Entry>,
     /// How often each kind of command was applied.
-    applied: BTreeMap<String, u64>,
+    applied: BTreeMap<&'static str, u64>,
 }
 
 impl Writer {
@@ -64,7 +68,8 @@ impl Writer {
         StreamRun { run, checkpoint, eof: x % 32 == 31, ..stream_run(stream.id, stream.epoch.0, None) }
     }
 
-    fn command(&mut self, cluster: &Cluster, by: Session, (kind, _, which, x, y): Step) -> Command {
+    fn command(&mut self, cluster: &Cluster, by: Session, step: Step) -> Command {
+        let (kind, _, which, x, y) = step;
         let state = &cluster.state;
         let count = state.next_stream.0;
         let id = StreamId(u64::from(which) % count + u64::from(which % 32 == 31));
@@ -82,6 +87,9 @@ impl Writer {
         let policy = policies.get(usize::from(y) % policies.len().max(1)).copied().unwrap_or(sha256(b"none"));
         if state.version() >= version::V15 {
             match (kind % 40, &known) {
+                _ if kind >= later::FIRST_KIND => {
+                    return self.later_command(state, later::Targets { by, mine, node, policy }, step);
+                }
                 (5 | 6, _) if state.proposer_decides() => {
                     let mut commands = [Command::Place { stream }];
                     state.attach_decisions(&cluster.placement, by.node, &mut commands);
@@ -253,7 +261,7 @@ impl Writer {
         }
         let number = cluster.numbers.get(&by).map_or(1, |number| number + 1);
         let entry = Entry::Batch(Batch { session: by, number, at_ms: 0, commands: commands.clone() });
-        let kinds: Vec<String> = commands.iter().map(kind_of).collect();
+        let kinds: Vec<&str> = commands.iter().map(kind_of).collect();
         let outcomes = cluster.batch(by, commands);
         for (kind, _) in kinds.into_iter().zip(&outcomes).filter(|(_, it)| matches!(it, Outcome::Applied(_)))
         {
@@ -274,12 +282,6 @@ fn enforce(policy: Digest, variant: u8) -> Command {
     let on_failure = if variant % 2 == 0 { OnFailure::Refuse } else { OnFailure::Fallback };
     let settings = Settings { config: Config::new(&variant.to_string()), on_failure, can_refuse: true };
     Command::ActivateConfigured { policy, settings, after: None }
-}
-
-fn kind_of(command: &Command) -> String {
-    let text = format!("{command:?}");
-    let text = text.strip_prefix("Subscribe(").unwrap_or(&text);
-    text.split([' ', '(']).next().unwrap_or_default().to_string()
 }
 
 /// Runs the steps on four nodes, and returns the cluster and its writer. With `enforced`, the cluster starts
@@ -390,26 +392,6 @@ fn ack_of_deleted_stream_leaves_no_cursor() {
         (228, 138, 75, 0, 0),
     ];
     run_steps(&steps, false);
-}
-
-/// The random sequences are only useful if every kind of command is sometimes applied.
-#[test]
-fn random_sequences_cover_every_command() {
-    use proptest::strategy::ValueTree;
-    let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let mut applied: BTreeMap<String, u64> = BTreeMap::new();
-    let mut rare = Vec::from_iter(nodes_sessions::one_of_each(StreamId(1)).iter().map(kind_of));
-    rare.retain(|kind| kind != "CompleteTransfer");
-    for _ in 0..200 {
-        let steps = steps().new_tree(&mut runner).expect("a plain strategy").current();
-        let (_, writer) = run_steps(&steps, false);
-        writer.applied.into_iter().for_each(|(kind, n)| *applied.entry(kind).or_default() += n);
-        rare.retain(|kind| applied.get(kind).is_none_or(|n| *n < 3));
-        if rare.is_empty() {
-            return;
-        }
-    }
-    panic!("{rare:?} are applied fewer than three times: {applied:?}");
 }
 
 /// A policy whose result changes with every call.

@@ -1,0 +1,53 @@
+//! The random sequences are only useful if every kind of command is sometimes applied.
+
+use super::*;
+use crate::access::AccessCommand;
+use proptest::strategy::ValueTree;
+
+/// Defines `KINDS` and `kind_of`. The match has no wildcard, so a new command does not compile until it is listed.
+macro_rules! kinds {
+    ($($plain:ident)* ; $($group:ident($inner:ident: $($nested:ident)*))*) => {
+        const KINDS: &[&str] = &[$(stringify!($plain),)* $($(stringify!($group::$nested),)*)*];
+
+        pub(super) fn kind_of(command: &Command) -> &'static str {
+            match command {
+                $(Command::$plain { .. } => stringify!($plain),)*
+                $($(Command::$group($inner::$nested { .. }) => stringify!($group::$nested),)*)*
+            }
+        }
+    };
+}
+
+kinds! {
+    SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
+    CreateStream DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
+    Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
+    Commit Replace Merge Relocate Trim Forget SetRetention SetDefaults SetQuota
+    RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
+    PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
+    LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;
+    Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey)
+    Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
+    Pin(PinCommand: Acquire Renew Release Expire)
+}
+
+/// Releasing a stream completes its transfer, so this command is always redundant or rejected.
+const NEVER_APPLIED: &str = "CompleteTransfer";
+
+#[test]
+fn random_sequences_cover_every_command() {
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let mut applied: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut rare = Vec::from_iter(KINDS.iter().filter(|kind| **kind != NEVER_APPLIED));
+    for is_latest in [false, true].into_iter().cycle().take(600) {
+        let steps = steps().new_tree(&mut runner).expect("a plain strategy").current();
+        let (_, writer) = run_steps(&steps, is_latest);
+        writer.applied.into_iter().for_each(|(kind, n)| *applied.entry(kind).or_default() += n);
+        assert!(!applied.contains_key(NEVER_APPLIED));
+        rare.retain(|kind| applied.get(**kind).is_none_or(|n| *n < 3));
+        if rare.is_empty() {
+            return;
+        }
+    }
+    panic!("{rare:?} are applied fewer than three times: {applied:?}");
+}

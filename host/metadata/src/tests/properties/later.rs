@@ -1,0 +1,120 @@
+//! Generates the commands that cluster versions 15 and later have added.
+
+use super::*;
+use crate::access::{AccessCommand, TokenId, UrlKey};
+use crate::decision::Cause;
+use crate::health::{Evidence, Grade};
+use crate::tenant::Quota;
+use crate::wal_server::WalServer;
+use std::time::Duration;
+
+/// The steps from this kind on generate these commands.
+pub(super) const FIRST_KIND: u8 = 200;
+
+/// What a step has selected in the current state.
+pub(super) struct Targets {
+    pub by: Session,
+    /// A stream that `by` has open, if there is one.
+    pub mine: StreamId,
+    pub node: NodeId,
+    pub policy: Digest,
+}
+
+impl Writer {
+    pub(super) fn later_command(&mut self, state: &State, targets: Targets, step: Step) -> Command {
+        let Targets { by, mine, node, policy } = targets;
+        let (kind, _, which, x, y) = step;
+        let prefix = ["", "/1", "/2"][usize::from(y % 3)].to_owned();
+        let retired: Vec<Session> = state.all_retired().map(|it| it.session).collect();
+        let active = state.active_policy().index;
+        match (kind - FIRST_KIND) % 19 {
+            0 => Command::PruneArchive(ArchiveFloor { segment: x.into(), rebase_at: y.into() }),
+            1 | 2 => Command::Pin(pin(state, x, y)),
+            3 if x % 2 == 0 => Command::RemoveNode { node },
+            3 => {
+                let removed = (1..=NODES).map(NodeId).find(|node| state.is_removed(*node));
+                Command::ReadmitNode { node: removed.unwrap_or(node) }
+            }
+            4 => Command::PruneSessions { sessions: retired },
+            5 if x % 2 == 0 => Command::ShadowConfigured { policy, config: Config::new(&y.to_string()) },
+            5 => Command::Advertise { addresses: [("internal".into(), format!("http://{y}.test"))].into() },
+            6 if x % 2 == 0 => {
+                Command::SetAutoRebalance(AutoRebalance { enabled: y % 2 == 0, ..AutoRebalance::default() })
+            }
+            6 => Command::BoundLease { bound: Duration::from_millis(y.into()) },
+            7 | 8 => match self.replace(state.stream(mine).map(|it| &**it), by, x, y) {
+                Command::Replace { stream, epoch, run } => {
+                    Command::Merge { runs: vec![(stream, epoch, run)] }
+                }
+                other => other,
+            },
+            9 => Command::Access(access(state, x, y)),
+            10 => Command::UseWalStore(WalStore { id: (x % 2).into(), url: "postgres://db/wal".into() }),
+            11 => {
+                let session = retired.last().copied().filter(|_| x % 2 == 0).unwrap_or(by);
+                Command::SeeWalServer {
+                    session,
+                    server: WalServer::new((y % 2).into(), Some((y % 3).into())),
+                }
+            }
+            12 => Command::PlaceFirst { stream: mine, cause: Cause::Write },
+            13 => {
+                let defaults = Defaults { ttl: Some(which.into()), retention: Retention::default() };
+                Command::SetDefaults { prefix, defaults: (x % 4 > 0).then_some(defaults) }
+            }
+            14 => {
+                let quota = Quota::new(Some((which % 16).into()), Some(x.into()), None);
+                Command::SetQuota { prefix, each: x % 2 == 0, quota: (x % 5 > 0).then_some(quota) }
+            }
+            15 => Command::SetHealth {
+                session: state.session_of(node).unwrap_or(by),
+                grade: [Grade::Healthy, Grade::Doubtful, Grade::Unfit][usize::from(x % 3)],
+                evidence: Evidence::LaggingLog,
+            },
+            16 | 17 if state.probation().is_none() => Command::ActivateOnProbation {
+                policy,
+                settings: Settings {
+                    config: Config::new(&x.to_string()),
+                    can_refuse: true,
+                    ..Settings::default()
+                },
+                after: active,
+                period: Duration::from_secs(1),
+            },
+            16 | 17 => Command::EndProbation { index: active, failure: (x % 2 == 0).then(|| "odd".into()) },
+            _ => self.cut(state.stream(mine).map(|it| &**it), by, x, y),
+        }
+    }
+
+    /// Replaces a stream's first run with a part of it, which may lack bytes that can still be read.
+    fn cut(&mut self, stream: Option<&Stream>, by: Session, x: u8, y: u8) -> Command {
+        let object = object(by, self.object());
+        let moved = stream.and_then(|stream| {
+            let from = *stream.runs.iter().next()?;
+            let start = Position(from.start.0 + u64::from(x % 4)).min(from.end);
+            let to = Run { start, object, offset: y.into(), ..from };
+            Some(Moved { stream: stream.id, from: Piece::Run(from), to: Piece::Run(to) })
+        });
+        Command::Relocate { moved: Vec::from_iter(moved) }
+    }
+}
+
+fn pin(state: &State, x: u8, y: u8) -> PinCommand {
+    match (state.pins().next(), x % 4) {
+        (Some(pin), 1) => PinCommand::Renew(pin.id),
+        (Some(pin), 2) => PinCommand::Release(pin.id),
+        (Some(pin), 3) => PinCommand::Expire(Pin { renewed: pin.renewed + u64::from(y % 8 == 0), ..pin }),
+        _ => PinCommand::Acquire(y.into()),
+    }
+}
+
+fn access(state: &State, x: u8, y: u8) -> AccessCommand {
+    match (state.tokens().next(), x % 3) {
+        (_, 0) => {
+            let key = UrlKey { secret: [y; 32], created_ms: x.into() };
+            AccessCommand::AddUrlKey(state.last_url_key() + u64::from(y % 8 > 0), key)
+        }
+        (Some((id, _)), 1) => AccessCommand::RevokeToken(id),
+        _ => AccessCommand::CreateToken(TokenId((y % 4).into()), super::super::access::token(x.into(), None)),
+    }
+}
