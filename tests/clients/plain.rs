@@ -62,19 +62,18 @@ fn curl_follows_redirects_and_survives_failover() {
 }
 
 #[test]
-fn node_fetch_follows_redirects() {
+fn node_fetch_works_through_a_node_that_redirects() {
     run(async {
         let cluster = start(&[]).await?;
         let url = cluster.url(ENTRY, "/clients/fetch");
         let steps = Program::node("fetch.js", &[&url])?.result().await?;
         let status = |step: &str| steps[step]["status"].as_u64();
         ensure!(status("create") == Some(201), "{steps}");
-        let text = &steps["text"];
-        ensure!(text["status"] == 204 && text["redirected"] == true && !text["next"].is_null(), "{steps}");
-        // Exactly the acknowledged appends are stored. Node 20 fails to resend bytes: see tests/conformance/fetch.js.
-        let acked = |step: &str, text: &'static str| if status(step) == Some(204) { text } else { "" };
-        let there = ["one,", acked("bytes", "two,"), acked("stream", "three,")].concat();
-        ensure!(steps["read"]["body"] == there.as_str(), "{steps}");
+        // Node 20 cannot resend bytes, so they are forwarded: see tests/conformance/fetch.js.
+        for step in ["text", "bytes", "stream"] {
+            ensure!(status(step) == Some(204) && !steps[step]["next"].is_null(), "{steps}");
+        }
+        ensure!(steps["read"]["body"] == "one,two,three," && steps["read"]["redirected"] == true, "{steps}");
         ensure!(status("close") == Some(204), "{steps}");
         ensure!(steps["long-poll"]["body"] == "last", "{steps}");
         let events = steps["events"]["body"].as_str().unwrap_or_default();

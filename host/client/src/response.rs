@@ -108,7 +108,9 @@ impl Response {
         let problem: ErrorBody = serde_json::from_slice(&self.body).unwrap_or_default();
         let kind = match status {
             401 => ErrorKind::Unauthorized,
-            403 if problem.code.as_deref() == Some("quota-exceeded") => ErrorKind::QuotaExceeded,
+            // A producer gets 507 and 422 if a proxy replaces its `User-Agent`.
+            403 | 507 if problem.code.as_deref() == Some("quota-exceeded") => ErrorKind::QuotaExceeded,
+            422 if problem.code.as_deref() == Some("forbidden") => ErrorKind::Forbidden,
             403 if self.headers.contains_key(PRODUCER_EPOCH) => ErrorKind::Fenced,
             403 if has_token && problem.code.as_deref() != Some("policy-rejected") => ErrorKind::Forbidden,
             404 => ErrorKind::NotFound,

@@ -48,7 +48,7 @@ headwater_env::counters! {
         relays_refused,
         /// Responses with status 400 or above, to clients and to forwarding nodes.
         refused,
-        /// Responses with status 500 or above, to clients and to forwarding nodes.
+        /// Responses with status 500 or above except 507, to clients and to forwarding nodes.
         failed,
         /// Request body bytes received.
         uploaded_bytes,

@@ -253,6 +253,34 @@ impl Problem {
         }
     }
 
+    /// Avoids the responses that the official producers misread. They take any 403 for a stale epoch, and may
+    /// then reuse sequence numbers. They take any 409 for a batch that is early, and wait for its predecessors.
+    pub(crate) fn adapt_to_producer(&mut self, seq: Option<&HeaderValue>) {
+        match (self.status, self.code) {
+            (_, "producer-fenced" | "producer-gap") => {}
+            (StatusCode::FORBIDDEN, "quota-exceeded") => self.status = StatusCode::INSUFFICIENT_STORAGE,
+            // Not a 5xx, which clients would retry forever.
+            (StatusCode::FORBIDDEN, _) | (StatusCode::CONFLICT, "policy-rejected") => {
+                self.status = StatusCode::UNPROCESSABLE_ENTITY;
+            }
+            // The protocol requires this status. With no predecessor to wait for, a producer reports the error.
+            (StatusCode::CONFLICT, _) => {
+                self.headers.extend(seq.map(|seq| (names::PRODUCER_EXPECTED, seq.clone())));
+            }
+            _ => {}
+        }
+    }
+
+    /// Reports an exceeded quota's limit as its usage, unless `may_show` accepts its prefix.
+    pub(crate) fn hide_usage(&mut self, may_show: impl FnOnce(&str) -> bool) {
+        if let Some(Refusal::Quota(quota)) = self.refusal.as_deref_mut()
+            && !may_show(&quota.prefix)
+        {
+            quota.usage = quota.limit;
+            self.detail = quota.to_string().into();
+        }
+    }
+
     /// Whether it reports that a stream, or part of one, does not exist.
     pub(crate) fn is_absence(&self) -> bool {
         matches!(self.status, StatusCode::NOT_FOUND | StatusCode::GONE)

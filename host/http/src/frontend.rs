@@ -16,7 +16,7 @@ use crate::route::{PolicyInput, Router};
 use crate::settings::Settings;
 use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
-use crate::{cors, spelling};
+use crate::{clients, cors, spelling};
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, boxed, count};
 use headwater_metadata::{NodeId, canonical_name};
@@ -30,7 +30,7 @@ use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::{Operation, Policies};
 use headwater_store::internal::Budget;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header, request};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::pin::pin;
@@ -194,20 +194,12 @@ impl Frontend {
             // Proposals carry the request id to the leader's log.
             headwater_raft::as_request(id.clone(), handler.instrument(span)).await
         };
-        let mut response = result.unwrap_or_else(|problem| {
-            if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
-                auth.record(denial);
-            }
-            if (problem.is_retryable() || problem.is_throttled()) && is_event_source(&head) {
-                count(&self.shared.counters.put_off);
-                return live::reconnect(self.shared.retry());
-            }
-            problem.into_response(&head.method)
-        });
+        let mut response = result.unwrap_or_else(|problem| self.error_response(problem, sender, &head));
         if response.status().as_u16() >= 400 {
             count(&self.shared.counters.refused);
         }
-        if response.status().is_server_error() {
+        // A full tenant is not a failure of the cluster.
+        if response.status().is_server_error() && response.status() != StatusCode::INSUFFICIENT_STORAGE {
             count(&self.shared.counters.failed);
             if sender == Sender::Client {
                 self.shared.stats.count_error();
@@ -250,6 +242,21 @@ impl Frontend {
         upload.finish().await;
         observation.finish(&self.shared.env, &self.shared.stats, response.status());
         response
+    }
+
+    fn error_response(&self, mut problem: Problem, sender: Sender, head: &request::Parts) -> Response<Body> {
+        if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
+            auth.record(denial);
+        }
+        if (problem.is_retryable() || problem.is_throttled()) && is_event_source(head) {
+            count(&self.shared.counters.put_off);
+            return live::reconnect(self.shared.retry());
+        }
+        // The Rust client reads the problem's code, and its released versions expect the ordinary statuses.
+        if clients::is_producer(&head.headers) && !clients::is_rust_client(&head.headers) {
+            problem.adapt_to_producer(head.headers.get(names::PRODUCER_SEQ));
+        }
+        problem.into_response(&head.method)
     }
 
     /// The request timeout. A forwarded request inherits the sender's deadline.
@@ -315,6 +322,9 @@ impl Frontend {
             }
         };
         self.shared.report_outage(&mut result);
+        if let Err(problem) = &mut result {
+            problem.hide_usage(|prefix| input.is_own_quota(prefix, upload.credential.as_ref()));
+        }
         if let (Ok(response), &Method::GET) = (&mut result, &head.method) {
             input.count_read(response);
         }

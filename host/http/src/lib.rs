@@ -12,6 +12,7 @@ mod access;
 mod admission;
 mod batch;
 mod body;
+mod clients;
 pub mod compat;
 mod compression;
 mod conn;

@@ -3,6 +3,7 @@
 use super::policy::Route;
 use super::{Router, forward, redirect};
 use crate::body::Body;
+use crate::clients;
 use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
 use crate::observation::Handling;
@@ -59,6 +60,7 @@ impl Router<'_> {
         let address = self.redirect_address(view, &route.action, owner);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
             || is_event_source(head)
+            || clients::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
             || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
             || self.may_lose_access(view);
         let target = spelling::redirect_target(view, &head.uri);
