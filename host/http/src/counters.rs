@@ -36,7 +36,7 @@ headwater_env::counters! {
         forwards_for_safety,
         /// Invalid policy routes replaced by the native rule.
         overruled,
-        /// Requests routed again because the stream had moved.
+        /// Requests routed again because the stream had moved or its owner had failed.
         moved,
         /// Times that this node told the owner its applied log index before a redirect or forward.
         told_first,

@@ -6,6 +6,7 @@
 use crate::body::Body;
 use crate::conn::rejection;
 use crate::response;
+use crate::route::Setback;
 use bytes::Bytes;
 use headwater_node_auth::Denial;
 use headwater_node_protocol::headers::{BadHeader, names};
@@ -26,6 +27,7 @@ use std::time::Duration;
 /// The usual `Retry-After` of a 503.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+const OUTCOME_UNKNOWN: &str = "outcome-unknown";
 pub(crate) const OWNER_UNREACHABLE: &str = "stream owner is unreachable; retry later";
 const STORE_FULL: &str =
     "the shared store is full (QuotaExceeded or no space left); delete or trim streams, or add space";
@@ -57,6 +59,7 @@ pub struct Problem {
     headers: Vec<(HeaderName, HeaderValue)>,
     refusal: Option<Box<Refusal>>,
     is_store_failure: bool,
+    setback: Option<Setback>,
 }
 
 /// Why a client is not allowed what it asked for.
@@ -76,6 +79,7 @@ impl Problem {
             headers: Vec::new(),
             refusal: None,
             is_store_failure: false,
+            setback: None,
         }
     }
 
@@ -95,6 +99,30 @@ impl Problem {
             .with(header::RETRY_AFTER, seconds.max(1))
     }
 
+    /// A 503 for a request that reached no owner, and so had no effect.
+    pub(crate) fn no_owner(detail: &'static str) -> Problem {
+        Problem::unavailable(detail, RETRY_AFTER).with_setback(Some(Setback::NotApplied))
+    }
+
+    pub(crate) fn with_setback(self, setback: Option<Setback>) -> Problem {
+        Problem { setback, ..self }
+    }
+
+    /// Says that another node will replace this one, if the problem is a 503.
+    pub(crate) fn owner_is_leaving(self, method: &Method) -> Problem {
+        if self.setback.is_some() || !self.is_retryable() {
+            return self;
+        }
+        // Only the 503 of an append tells whether it had an effect.
+        let is_refused = method == Method::POST && self.code != OUTCOME_UNKNOWN;
+        self.with_setback(Some(if is_refused { Setback::NotApplied } else { Setback::Unknown }))
+    }
+
+    /// Why another attempt may succeed, if it may.
+    pub(crate) fn setback(&self) -> Option<Setback> {
+        self.setback
+    }
+
     /// A request that routing rejected.
     pub fn rejected(status: u16, reason: &str) -> Problem {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FORBIDDEN);
@@ -110,7 +138,7 @@ impl Problem {
 
     /// An append that may have been stored. Has no `Retry-After`, since only producers can retry safely.
     pub fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "outcome-unknown", detail)
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, OUTCOME_UNKNOWN, detail)
     }
 
     /// A request that hyper could not parse.
@@ -213,13 +241,16 @@ impl Problem {
                 Problem::new(StatusCode::FORBIDDEN, "producer-fenced", text)
                     .with(names::PRODUCER_EPOCH, *epoch)
             }
-            StreamError::ProducerStart => Problem::bad("producer-start", text),
+            StreamError::ProducerStart => {
+                Problem::bad("producer-start", text).with_setback(Some(Setback::Early))
+            }
             StreamError::TooManyProducers => {
                 Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-producers", text)
             }
             StreamError::ProducerGap { expected, received } => conflict("producer-gap")
                 .with(names::PRODUCER_EXPECTED, *expected)
-                .with(names::PRODUCER_RECEIVED, *received),
+                .with(names::PRODUCER_RECEIVED, *received)
+                .with_setback(Some(Setback::Early)),
             StreamError::SeqConflict { tail, .. } => {
                 conflict("seq-conflict").with(names::NEXT_OFFSET, offset::header(lineage, *tail))
             }
@@ -232,8 +263,10 @@ impl Problem {
             StreamError::NoCandidate(_) => {
                 Problem { code: "no-candidate", ..Problem::unavailable(text, Duration::from_secs(1)) }
             }
-            StreamError::OutcomeUnknown(_) => Problem::outcome_unknown(text),
-            StreamError::Moved(_) | StreamError::Fenced => Problem::unavailable(text, Duration::from_secs(1)),
+            StreamError::OutcomeUnknown(_) => Problem::outcome_unknown(text).owner_is_leaving(method),
+            StreamError::Moved(_) | StreamError::Fenced => {
+                Problem::unavailable(text, RETRY_AFTER).owner_is_leaving(method)
+            }
             StreamError::Store(_) => Problem::store_failed(error),
         }
     }
@@ -425,9 +458,10 @@ impl From<PeerError> for Problem {
         let detail = hide_peer_error(&error);
         match error {
             PeerError::UnknownNode(_) | PeerError::NotSent { .. } | PeerError::Refused { .. } => {
-                Problem::unavailable(detail, RETRY_AFTER)
+                Problem::no_owner(detail)
             }
-            PeerError::Broken { .. } => Problem::new(StatusCode::BAD_GATEWAY, "relay-broken", detail),
+            PeerError::Broken { .. } => Problem::new(StatusCode::BAD_GATEWAY, "relay-broken", detail)
+                .with_setback(Some(Setback::Unknown)),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats,
 use crate::overload::{Admission, ClientConnection, Overload};
 use crate::request::{Sender, check_target, is_event_source, loggable_target, parse_head};
 use crate::response;
-use crate::route::{PolicyInput, Router};
+use crate::route::{PolicyInput, Resends, Router};
 use crate::settings::Settings;
 use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
@@ -256,7 +256,13 @@ impl Frontend {
         if clients::is_producer(&head.headers) && !clients::is_rust_client(&head.headers) {
             problem.adapt_to_producer(head.headers.get(names::PRODUCER_SEQ));
         }
-        problem.into_response(&head.method)
+        if sender == Sender::Client {
+            return problem.into_response(&head.method);
+        }
+        if self.shared.is_cut_off() || *self.shared.stop.borrow() {
+            problem = problem.owner_is_leaving(&head.method);
+        }
+        peer_response(problem, &head.method)
     }
 
     /// The request timeout. A forwarded request inherits the sender's deadline.
@@ -313,8 +319,9 @@ impl Frontend {
             ended = (request.operation == Operation::Tail).then(|| auth.clone().ended(grant.clone()));
         }
         observation.set_kind(RequestKind::of(&request));
+        let (shared, resends) = (&self.shared, Resends::new(request.is_repeatable(head)));
         let mut router =
-            Router { shared: &self.shared, input, head, id, upload, observation, request, placed_by: None };
+            Router { shared, input, head, id, upload, observation, request, placed_by: None, resends };
         let mut result = match ended {
             None => router.run().await,
             Some(ended) => {
@@ -346,9 +353,17 @@ pub fn reject(request: Request<Incoming>, why: &'static str, env: &Env) -> Respo
 
 /// The response to a request that is forwarded to a node that is starting.
 pub fn starting(method: &Method) -> Response<ForwardBody> {
-    Problem::unavailable("this node is starting", RETRY_AFTER)
-        .into_response(method)
-        .map(BodyExt::boxed_unsync)
+    peer_response(Problem::no_owner("this node is starting"), method).map(BodyExt::boxed_unsync)
+}
+
+/// An error response for a forwarding node.
+fn peer_response(problem: Problem, method: &Method) -> Response<Body> {
+    let setback = problem.setback();
+    let mut response = problem.into_response(method);
+    if let Some(setback) = setback {
+        setback.announce(response.headers_mut());
+    }
+    response
 }
 
 #[cfg(test)]

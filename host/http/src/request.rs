@@ -1,9 +1,10 @@
 //! Parses the parts of a request that do not depend on the stream. Pure.
 
 use crate::error::Problem;
-use headwater_node_protocol::headers::{self, Fork};
+use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::{self, History};
 use headwater_node_protocol::limits::MAX_TARGET;
+use headwater_node_protocol::offset::Offset;
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::{fields, name};
 use headwater_policy::Operation;
@@ -24,6 +25,19 @@ pub struct StreamRequest {
     /// Boxed, because every request future has room for it.
     pub history: Option<Box<History>>,
     pub fork: Option<Fork>,
+}
+
+impl StreamRequest {
+    /// Whether the client could not tell if the request took effect twice.
+    pub fn is_repeatable(&self, head: &request::Parts) -> bool {
+        match self.operation {
+            Operation::Append => head.headers.contains_key(names::PRODUCER_ID),
+            // A later `now` would skip appends.
+            Operation::Tail => self.query.offset != Offset::Now,
+            Operation::Read | Operation::Inspect => true,
+            Operation::Create | Operation::Delete => false,
+        }
+    }
 }
 
 /// Checks the combined length of path and query.

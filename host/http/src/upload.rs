@@ -92,7 +92,9 @@ enum State {
     Received(Bytes),
     /// Buffered, with its share of the memory budget.
     Memory(Bytes, #[expect(dead_code, reason = "released on drop")] OwnedSemaphorePermit),
-    /// Forwarded or absent.
+    /// Passed on without a copy.
+    Streamed,
+    /// Drained or absent.
     Gone,
 }
 
@@ -127,8 +129,14 @@ impl Upload {
         match &self.place {
             State::Wire(incoming) => incoming.is_end_stream(),
             State::Received(bytes) | State::Memory(bytes, _) => bytes.is_empty(),
+            State::Streamed => false,
             State::Gone => true,
         }
+    }
+
+    /// Whether the whole body is still available for another attempt.
+    pub fn is_repeatable(&self) -> bool {
+        !matches!(self.place, State::Streamed)
     }
 
     /// The length of an unread or buffered body, or 0 if it is unknown or above the limit.
@@ -138,7 +146,7 @@ impl Upload {
                 incoming.size_hint().exact().filter(|it| *it <= MAX_BODY as u64).unwrap_or(0)
             }
             State::Received(bytes) | State::Memory(bytes, _) => bytes.len() as u64,
-            State::Gone => 0,
+            State::Streamed | State::Gone => 0,
         }
     }
 
@@ -162,17 +170,26 @@ impl Upload {
         Ok(bytes)
     }
 
-    /// Whether the body is known to have at most `limit` bytes, and can be buffered without asking the client for
-    /// it or waiting for memory.
-    pub fn is_small(&self, limit: usize) -> bool {
+    /// Whether the body is known to have at most `limit` bytes, and can be buffered without waiting for memory.
+    pub fn fits(&self, limit: usize) -> bool {
         match &self.place {
             State::Wire(incoming) => {
-                let limit = limit.min(self.shared.uploads.available_permits() / 2);
-                !self.held_back && incoming.size_hint().upper().is_some_and(|length| length <= limit as u64)
+                let mut limit = limit.min(self.shared.uploads.available_permits() / 2);
+                limit = limit.min(self.shared.settings.memory.max_body());
+                if self.shared.has_pressure(Pressure::Critical) {
+                    limit = limit.min(SECOND_RESERVATION);
+                }
+                incoming.size_hint().upper().is_some_and(|length| length <= limit as u64)
             }
             State::Received(bytes) | State::Memory(bytes, _) => bytes.len() <= limit,
+            State::Streamed => false,
             State::Gone => true,
         }
+    }
+
+    /// Whether the client waits for `100 Continue`.
+    pub fn is_held_back(&self) -> bool {
+        self.held_back
     }
 
     /// Like [`Upload::read`], for a body that its owner will count.
@@ -190,6 +207,7 @@ impl Upload {
                 (std::mem::take(bytes), permit, Duration::ZERO)
             }
             State::Memory(bytes, _) => return Ok(bytes.clone()),
+            State::Streamed => return Err(already_streamed()),
             State::Gone => return Ok(Bytes::new()),
         };
         self.deadline += waited;
@@ -215,37 +233,46 @@ impl Upload {
         }
     }
 
-    /// Takes the body for forwarding, and returns whether it is delayed.
+    /// Returns the body for forwarding, and whether it is delayed. Only a buffered body is also kept.
     ///
     /// Reading it sends `100 Continue`. If it exceeds this node's limit, the owner probably rejects it too, and gets
     /// a moment to do so. An owner with more memory still receives it.
     pub fn forward(&mut self) -> Result<(UnsyncBoxBody<Bytes, BoxError>, bool), UploadError> {
         self.check_length(MAX_BODY)?;
         if !self.held_back || self.check_length(self.shared.settings.memory.max_body()).is_ok() {
-            return Ok((self.take(), false));
+            return Ok((self.take()?, false));
         }
-        let (delay, body) = (self.shared.env.clock.sleep(CONTINUE_DELAY), self.take());
+        let (delay, body) = (self.shared.env.clock.sleep(CONTINUE_DELAY), self.take()?);
         let frames = delay.map(|()| BodyStream::new(body)).flatten_stream();
         Ok((StreamBody::new(frames).boxed_unsync(), true))
     }
 
-    fn take(&mut self) -> UnsyncBoxBody<Bytes, BoxError> {
-        match std::mem::replace(&mut self.place, State::Gone) {
-            State::Wire(incoming) => match (&self.credential, self.shared.auth.clone()) {
-                (Some(credential), Some(auth)) => {
-                    let grant = credential.grant.clone();
-                    let charge = move |frame: Frame<Bytes>| {
-                        auth.charge(&grant, frame.data_ref().map_or(0, Bytes::len));
-                        frame
-                    };
-                    incoming.map_frame(charge).map_err(Into::into).boxed_unsync()
-                }
-                _ => incoming.map_err(Into::into).boxed_unsync(),
-            },
-            State::Received(bytes) | State::Memory(bytes, _) => Body::Full(bytes).boxed_unsync(),
-            State::Gone => Body::Empty.boxed_unsync(),
+    fn take(&mut self) -> Result<UnsyncBoxBody<Bytes, BoxError>, UploadError> {
+        match &self.place {
+            State::Received(bytes) | State::Memory(bytes, _) => {
+                return Ok(Body::Full(bytes.clone()).boxed_unsync());
+            }
+            _ if self.is_empty() => return Ok(Body::Empty.boxed_unsync()),
+            _ => {}
         }
+        let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Streamed) else {
+            return Err(already_streamed());
+        };
+        let (Some(credential), Some(auth)) = (&self.credential, self.shared.auth.clone()) else {
+            return Ok(incoming.map_err(Into::into).boxed_unsync());
+        };
+        let grant = credential.grant.clone();
+        let charge = move |frame: Frame<Bytes>| {
+            auth.charge(&grant, frame.data_ref().map_or(0, Bytes::len));
+            frame
+        };
+        Ok(incoming.map_frame(charge).map_err(Into::into).boxed_unsync())
     }
+}
+
+/// A second attempt must not mistake such a body for an empty one.
+fn already_streamed() -> UploadError {
+    UploadError::Broken("it was already forwarded".into())
 }
 
 impl Drop for Upload {

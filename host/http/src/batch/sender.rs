@@ -1,6 +1,6 @@
 //! Queues appends for their owner, and hands each response to the request that waits for it.
 //!
-//! An append is sent once. If its channel fails, the error says whether the append had left the queue.
+//! A channel sends an append once. If its channel fails, the error says whether the append had left the queue.
 
 use super::frame::{self, Frame, Frames};
 use super::{MAX_IN_FLIGHT, MAX_QUEUED, METHOD, take_batch};

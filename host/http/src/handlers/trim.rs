@@ -4,10 +4,10 @@
 
 use super::stream::{Failure, Handler};
 use crate::body::Body;
-use crate::error::{Problem, RETRY_AFTER};
+use crate::error::Problem;
 use crate::request::Sender;
 use crate::response;
-use crate::route::{PolicyInput, forward};
+use crate::route::{PolicyInput, Resends, forward};
 use crate::shared::Shared;
 use crate::target::Target;
 use crate::upload::Upload;
@@ -49,6 +49,27 @@ pub async fn handle(
     name::check(name)?;
     let before = parse_query(head.uri.query().unwrap_or_default())?;
     input.admit_trim(&canonical, deadline).await?;
+    let mut resends = Resends::new(true);
+    loop {
+        let seen = shared.log.view().index();
+        let mut outcome = attempt(shared, input, name, before, id, upload).await;
+        if !resends.should_resend(shared, input.sender, upload, &mut outcome) {
+            return outcome;
+        }
+        shared.wait_for_view(seen).await;
+    }
+}
+
+/// Trims the stream here, or forwards the request to its owner.
+async fn attempt(
+    shared: &Arc<Shared>,
+    input: PolicyInput<'_>,
+    name: &str,
+    before: Offset,
+    id: &HeaderValue,
+    upload: &mut Upload,
+) -> Result<Response<Body>, Problem> {
+    let (head, deadline) = (input.head, upload.deadline());
     let result = match trim(shared, head, name, before, deadline).await {
         Ok(response) => Ok(response),
         Err(Failure::Problem(problem)) if problem.is_retryable() => return Err(problem),
@@ -58,7 +79,7 @@ pub async fn handle(
             return forward(shared, owner, head, upload, id, client, None).await;
         }
         Err(Failure::Moved(_)) => {
-            return Err(Problem::unavailable("the stream moved or changed during the trim", RETRY_AFTER));
+            return Err(Problem::no_owner("the stream moved or changed during the trim"));
         }
     };
     let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;
@@ -73,7 +94,7 @@ async fn trim(
     before: Offset,
     deadline: Duration,
 ) -> Result<Response<Body>, Failure> {
-    let no_session = || Problem::unavailable("this node is not serving: it has no session", RETRY_AFTER);
+    let no_session = || Problem::no_owner("this node is not serving: it has no session");
     let streams = shared.streams.load_full().ok_or_else(no_session)?;
     shared.with_quorum(deadline, shared.read_barrier(deadline)).await??;
     let target = Target::find(&shared.log.view(), name).ok_or_else(Problem::not_found)?;

@@ -1,7 +1,7 @@
 //! Forwards a request to the stream's owner and streams the response back.
 //!
-//! The owner serves it or responds 503, and never forwards or redirects it again. There are no retries, so
-//! each byte is sent at most once.
+//! The owner serves it or responds 503, and never forwards or redirects it again. `resend.rs` decides whether
+//! this node makes another attempt.
 
 use super::client::CLIENT;
 use super::forward_sse;
@@ -21,6 +21,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, h
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The largest body that is kept for another attempt. The official producers send batches of about 1 MiB.
+const MAX_KEPT_BODY: usize = 4 << 20;
+
 /// Forwards a request to `node`, in a batch if it is a small append.
 pub async fn forward(
     shared: &Arc<Shared>,
@@ -31,7 +34,7 @@ pub async fn forward(
     client: Option<IpAddr>,
     span: Option<&RequestSpan>,
 ) -> Result<Response<Body>, Problem> {
-    let is_small = head.method == Method::POST && upload.is_small(batch::MAX_BODY);
+    let is_small = head.method == Method::POST && !upload.is_held_back() && upload.fits(batch::MAX_BODY);
     let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
     if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
         let body = upload.buffer().await?;
@@ -54,6 +57,9 @@ async fn send_alone(
     upload: &mut Upload,
     added: Added,
 ) -> Result<Response<Body>, Problem> {
+    if !upload.is_empty() && upload.fits(MAX_KEPT_BODY) {
+        upload.buffer().await?;
+    }
     let (body, is_delayed) = upload.forward()?;
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();

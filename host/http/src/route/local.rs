@@ -2,7 +2,7 @@
 
 use super::{Router, redirect};
 use crate::body::Body;
-use crate::error::{Problem, RETRY_AFTER};
+use crate::error::Problem;
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
 use headwater_env::{boxed, count};
@@ -20,9 +20,7 @@ impl Router<'_> {
         known: Option<&Target>,
     ) -> Result<Response<Body>, Failure> {
         let Some(streams) = self.shared.streams.load_full() else {
-            return Err(
-                Problem::unavailable("this node is not serving: it has no session", RETRY_AFTER).into()
-            );
+            return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
         match self.request.operation {
             Operation::Create if known.is_none() => self.shared.admit_new_stream(view, self.input.path)?,

@@ -11,11 +11,13 @@ mod policy;
 mod redirect;
 mod relay;
 mod remote;
+mod resend;
 mod step;
 
 pub use forward::forward;
 pub use input::PolicyInput;
 pub use policy::owner_of;
+pub use resend::{Resends, Setback};
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
@@ -52,14 +54,31 @@ pub struct Router<'a> {
     pub request: StreamRequest,
     /// The policy that placed the stream, if this request caused the placement.
     pub placed_by: Option<Digest>,
+    pub resends: Resends,
 }
 
 impl Router<'_> {
-    /// Routes the request until it has a response.
+    /// Routes the request until it has a response for its sender.
     pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
+        loop {
+            let mut seen = 0;
+            {
+                let mut outcome = self.attempt(&mut seen).await;
+                if !self.resends.should_resend(self.shared, self.input.sender, self.upload, &mut outcome) {
+                    return self.resends.conclude(self.head, self.upload, outcome);
+                }
+            }
+            headwater_env::fail_point_blocking!("http.resend");
+            boxed(|| self.shared.wait_for_view(seen)).await;
+        }
+    }
+
+    /// Routes the request until a node responds. Sets `seen` to the index of the view that chose that node.
+    async fn attempt(&mut self, seen: &mut u64) -> Result<Response<Body>, Problem> {
         let (shared, mut attempts) = (self.shared, Attempts::default());
         loop {
             let view = self.input.view(self.upload.deadline()).await?;
+            *seen = view.index();
             let stream = view.stream_by_name(self.head.uri.path());
             let target = stream.map(|stream| Target::of(&view, stream));
             let id = stream.map(|stream| stream.id);
@@ -68,7 +87,8 @@ impl Router<'_> {
                 Step::CatchUp => boxed(|| self.catch_up()).await?,
                 Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
                 Step::Send(node) if self.is_failing_over(&view, node) => {
-                    boxed(|| self.wait_for_view(&view)).await
+                    self.resends.delayed();
+                    boxed(|| shared.wait_for_view(view.index())).await;
                 }
                 Step::Send(node) => return boxed(|| self.send(&view, route, id, node)).await,
                 Step::Serve => {
@@ -80,6 +100,7 @@ impl Router<'_> {
                         Err(Failure::Moved(owner)) => owner,
                     };
                     count(&shared.counters.moved);
+                    self.resends.delayed();
                     if shared.env.clock.monotonic() >= self.upload.deadline() {
                         return Err(Problem::unavailable(
                             "timed out waiting for stream transfer",
@@ -143,11 +164,6 @@ impl Router<'_> {
         })
     }
 
-    async fn wait_for_view(&self, seen: &View) {
-        let mut views = self.shared.log.views();
-        self.shared.env.timeout(FAILOVER_POLL, views.wait_for(|index| *index > seen.index())).await;
-    }
-
     /// Waits for the entries that peers have announced: one of them may be why the client was sent here.
     async fn catch_up(&self) -> Result<(), Problem> {
         count(&self.shared.counters.caught_up);
@@ -168,5 +184,13 @@ impl Router<'_> {
                 }
             }
         }
+    }
+}
+
+impl Shared {
+    /// Waits briefly for a view after the one with this index.
+    pub async fn wait_for_view(&self, seen: u64) {
+        let mut views = self.log.views();
+        self.env.timeout(FAILOVER_POLL, views.wait_for(|index| *index > seen)).await;
     }
 }

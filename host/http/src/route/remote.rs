@@ -1,7 +1,7 @@
 //! Sends a request to another node, by redirect where that is safe and by forwarding otherwise.
 
 use super::policy::Route;
-use super::{Router, forward, redirect};
+use super::{Router, Setback, forward, redirect};
 use crate::body::Body;
 use crate::clients;
 use crate::counters::Gauge;
@@ -15,6 +15,7 @@ use headwater_env::{add, boxed, count};
 use headwater_metadata::version::{V15, V16};
 use headwater_metadata::{NodeId, StreamId, View};
 use headwater_node_protocol::headers;
+use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
 use http::{HeaderMap, HeaderName, Response, header};
 use std::time::Duration;
@@ -37,13 +38,10 @@ impl Router<'_> {
         let (head, operation) = (self.head, self.request.operation);
         if self.input.sender == Sender::Peer {
             count(&counters.relays_refused);
-            return Err(Problem::unavailable(
-                "request was forwarded to a node that does not own the stream",
-                RETRY_AFTER,
-            ));
+            return Err(Problem::no_owner("request was forwarded to a node that does not own the stream"));
         }
         if view.session_of(owner).is_none() {
-            return Err(Problem::unavailable("stream owner is not registered", RETRY_AFTER));
+            return Err(Problem::no_owner("stream owner is not registered"));
         }
         if self.request.history.is_some() && ignores_history(view, owner) {
             let detail = format!(
@@ -62,7 +60,9 @@ impl Router<'_> {
             || is_event_source(head)
             || clients::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
             || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
-            || self.may_lose_access(view);
+            || self.may_lose_access(view)
+            // The client would take the owner's 204 for a duplicate that it did not send.
+            || self.resends.may_have_applied();
         let target = spelling::redirect_target(view, &head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
             let is_live = operation == Operation::Tail;
@@ -103,8 +103,10 @@ impl Router<'_> {
     async fn forward(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
         // Connections to such a node are closed, which would leave the outcome of an append unknown.
         let outage = view.session_of(owner).and_then(|session| self.shared.log.unreachable_for(session));
-        if outage.is_some_and(|lasted| lasted >= MAX_OUTAGE) {
-            return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER));
+        if let Some(lasted) = outage.filter(|lasted| *lasted >= MAX_OUTAGE) {
+            // An owner that has not been replaced by now is probably reachable through another node.
+            let setback = (lasted < REQUEST_TIMEOUT).then_some(Setback::NotApplied);
+            return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER).with_setback(setback));
         }
         // The owner applies the policy again. Version 14 has no policy that needs the address.
         let client = self.input.client().filter(|_| view.version() >= V15);
