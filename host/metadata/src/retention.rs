@@ -16,10 +16,18 @@ impl State {
     /// The streams with ids above `after` that exceed their retention limits at `now_ms`, each with its new
     /// start.
     pub fn overdue(&self, now_ms: u64, after: StreamId) -> impl Iterator<Item = (StreamId, Position)> {
+        let start = move |(stream, retention): (&Stream, _)| {
+            Some((stream.id, self.first_kept(stream, retention, now_ms)?))
+        };
+        self.with_retention(after).filter_map(start)
+    }
+
+    /// The streams with ids above `after` that have retention limits.
+    pub fn with_retention(&self, after: StreamId) -> impl Iterator<Item = (&Stream, Retention)> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
-        self.retentions.map().range::<_, StreamId>(behind).filter_map(move |(id, retention)| {
+        self.retentions.map().range::<_, StreamId>(behind).filter_map(|(id, retention)| {
             let stream = self.stream(*id).filter(|it| !it.deleted)?;
-            Some((*id, self.first_kept(stream, *retention, now_ms)?))
+            Some((&**stream, *retention))
         })
     }
 

@@ -121,7 +121,7 @@ struct Inner {
     counters: Arc<Counters>,
     load_sample: Mutex<LoadSample>,
     /// The last stream visited by the current retention pass.
-    trim_cursor: Mutex<StreamId>,
+    trim_pass: Mutex<maintenance::trim::TrimPass>,
     /// Set when the session ends. All further requests fail.
     ended: watch::Sender<bool>,
     /// Set on graceful shutdown. No more streams are opened.
@@ -182,7 +182,7 @@ impl Streams {
             signal,
             counters,
             load_sample: Mutex::default(),
-            trim_cursor: Mutex::default(),
+            trim_pass: Mutex::default(),
             ended: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
             stores,

@@ -10,7 +10,7 @@
 use crate::age::COMMIT_SPAN;
 use crate::api::{Append, Info, Producer, StreamError};
 use crate::lifecycle::expiry;
-use crate::quota::{Accounts, CachedAccounts, Ledger, QuotaExceeded};
+use crate::quota::{Accounts, CachedAccounts, Enforcement, Ledger, QuotaExceeded};
 use crate::usage::Usage;
 use crate::write::append::APPEND_LIMIT;
 use crate::write::checkpoint::{RecordMeta, Writers};
@@ -218,7 +218,7 @@ impl OpenStream {
         append: &Append,
         (permit, memory): (Permit, OwnedSemaphorePermit),
         wal: &Wal,
-        ledger: &Ledger,
+        (ledger, enforcement): (&Ledger, Enforcement),
         now: Now,
         latest_ms: Option<u64>,
     ) -> Result<Submitted, StreamError> {
@@ -233,7 +233,7 @@ impl OpenStream {
         };
         if !admitted.bytes.is_empty()
             && let Err(exceeded) =
-                state.accounts.get(ledger, &self.name).admit_bytes(admitted.bytes.len() as u64)
+                state.accounts.get(ledger, &self.name).admit_bytes(admitted.bytes.len() as u64, enforcement)
         {
             return Ok(Submitted::OverQuota(exceeded));
         }

@@ -45,6 +45,16 @@ struct Account {
 #[derive(Clone, Default)]
 pub struct Accounts(Option<Arc<[Arc<Account>]>>);
 
+/// Whether a full quota refuses an append. Its bytes count either way.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Enforcement {
+    /// A client's append.
+    Enforced,
+    /// A wake event, without which workers would not work off the data that fills the quota.
+    Exempt,
+}
+
 /// A live reader's place in its quotas. Dropping it frees the place.
 pub struct ReaderSlot(Accounts);
 
@@ -125,8 +135,8 @@ impl Accounts {
     }
 
     /// Counts an append, unless a quota has been reached.
-    pub(crate) fn admit_bytes(&self, bytes: u64) -> Result<(), QuotaExceeded> {
-        for account in self.iter() {
+    pub(crate) fn admit_bytes(&self, bytes: u64, enforcement: Enforcement) -> Result<(), QuotaExceeded> {
+        for account in self.iter().filter(|_| enforcement == Enforcement::Enforced) {
             let usage = account.base.load(Acquire).wrapping_add(account.appended.load(Relaxed));
             Resource::Bytes.check(&account.prefix, Some(account.max_bytes.load(Relaxed)), usage)?;
         }
@@ -275,7 +285,18 @@ impl Streams {
         stream: StreamId,
         append: Append,
     ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.inner.append(stream, append)
+        self.append_with(stream, append, Enforcement::Enforced)
+    }
+
+    /// Like [`Streams::try_append`], for an append that may be exempt from quotas.
+    #[doc(hidden)]
+    pub fn append_with(
+        &self,
+        stream: StreamId,
+        append: Append,
+        enforcement: Enforcement,
+    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
+        self.inner.append(stream, append, enforcement)
     }
 
     /// The counters of the quotas that cover a name.

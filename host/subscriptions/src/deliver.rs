@@ -11,6 +11,7 @@ use bytes::Bytes;
 use headwater_env::{count, fail_point};
 use headwater_metadata::*;
 use headwater_node_protocol::media::is_json;
+use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{Append, StreamError, Streams, log};
 use headwater_node_transport::PeerError;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
@@ -215,11 +216,13 @@ impl Inner {
             expected: None,
         };
         let written = match placed {
-            Ok(_) => streams.append(stream.id, append).await,
+            Ok(_) => streams.append_with(stream.id, append, Enforcement::Exempt).await,
             Err(error) => Err(error),
         };
         match written {
-            Ok(_) => Ok(()),
+            Ok(appended) => {
+                appended.map(drop).map_err(|exceeded| EventError::Permanent(exceeded.to_string()))
+            }
             Err(StreamError::Moved(node)) => {
                 let body = if json { event.to_owned() } else { format!("{event}\n") };
                 self.append_remote(node, stream, body).await

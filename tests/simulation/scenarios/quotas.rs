@@ -181,3 +181,87 @@ fn a_quota_that_is_removed_at_once_refuses_nothing_afterwards() {
         Ok(())
     });
 }
+
+/// Six appends in one second end up in one run, and fill the quota of `/t/`.
+async fn fill_with_one_run(cluster: &Cluster, stream: &str, size: usize) -> Result<()> {
+    for letter in b'a'..=b'f' {
+        cluster.client().append(url(1, stream), vec![letter; size]).await?;
+    }
+    append(cluster, 1, stream, 1).await?.expect(403).map(drop)
+}
+
+fn letters(letters: &str, size: usize) -> String {
+    letters.chars().map(|letter| letter.to_string().repeat(size)).collect()
+}
+
+#[test]
+fn retention_frees_a_full_quota_without_splitting_an_append() {
+    for size in [500, 100_000] {
+        scenario(async |cluster| {
+            cluster.bootstrap(1).await;
+            set(cluster, json!({ "prefix": "/t/", "bytes": 6 * size })).await?;
+            let (client, retained) = (cluster.client(), (3 * size / 2).to_string());
+            let create = client.put(url(1, "/t/a")).content_type(BINARY);
+            create.header("headwater-retain-bytes", &retained).create().await?;
+            fill_with_one_run(cluster, "/t/a", size).await?;
+            sleep_ms(6_000).await;
+            ensure!(cluster.read_text(1, "/t/a").await? == letters("ef", size));
+            append(cluster, 1, "/t/a", size).await?.expect(204)?;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_trim_by_size_frees_a_full_quota_except_for_what_a_fork_inherits() {
+    scenario(async |cluster| {
+        const SIZE: usize = 50_000;
+        cluster.start_three(5).await?;
+        set(cluster, json!({ "prefix": "/t/", "bytes": 6 * SIZE })).await?;
+        let client = cluster.client();
+        client.create(url(1, "/t/a")).await?;
+        fill_with_one_run(cluster, "/t/a", SIZE).await?;
+        let trim = async |keep: usize| {
+            cluster.api(2).post("/admin/streams/t/a/trim", &json!({ "keep": keep })).await?.expect(200)?;
+            sleep_ms(1_000).await;
+            cluster.api(2).get("/admin/usage?prefix=/t").await?.json()?["total"]["bytes"]
+                .as_u64()
+                .context("no usage")
+        };
+        assert_eq!(trim(4 * SIZE - 1).await?, 4 * SIZE as u64);
+        cluster.expect_content("/t/a", &letters("cdef", SIZE)).await?;
+        append(cluster, 1, "/t/a", 1).await?.expect(204)?;
+
+        client.put(url(1, "/fork")).header("stream-forked-from", "/t/a").create().await?;
+        ensure!(trim(SIZE).await? > 4 * SIZE as u64);
+        cluster.expect_content("/t/a", &(letters("f", SIZE) + "x")).await?;
+        cluster.expect_content("/fork", &(letters("cdef", SIZE) + "x")).await
+    });
+}
+
+#[test]
+fn workers_are_woken_at_the_limit() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        let client = cluster.client();
+        cluster.open_stream_on(1, "/t/wake").await?;
+        let spec = json!({ "type": "pull-wake", "pattern": "*", "wake_stream": "wake" });
+        for node in [1, 2] {
+            cluster.open_stream_on(node, &format!("/t/{node}")).await?;
+            let mut spec = spec.clone();
+            spec["pattern"] = node.to_string().into();
+            let subscription = client.put(url(1, &format!("/t/__ds/subscriptions/on-{node}")));
+            subscription.body(spec.to_string()).send().await?.expect(201)?;
+        }
+        // The wake stream's owner writes the first event itself, and receives the second.
+        set(cluster, json!({ "prefix": "/t/wake", "bytes": 1 })).await?;
+        append(cluster, 1, "/t/wake", 1).await?.expect(403)?;
+        for node in [1, 2] {
+            append(cluster, node, &format!("/t/{node}"), 1).await?.expect(204)?;
+            sleep_ms(900).await;
+            let events = cluster.read_text(1, "/t/wake").await?;
+            ensure!(events.contains(&format!("on-{node}")), "{events}");
+        }
+        Ok(())
+    });
+}

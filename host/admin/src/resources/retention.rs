@@ -6,7 +6,7 @@ use crate::extract::{LocalNode, StreamName};
 use crate::metadata::{latest_view, propose, wait_for_archive};
 use crate::openapi::{NotFound, StreamParam};
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, Position, Retention, StreamId};
+use headwater_metadata::{self as model, Command, Position, Retention, StreamId};
 use headwater_node_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_api::streams::Stream;
 use headwater_node_api::values::duration;
@@ -61,7 +61,7 @@ pub async fn trim(
             let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
             view.first_kept(stream, limit, now_ms)
         }
-        (None, None, Some(bytes)) => view.first_kept(stream, Retention { age: None, bytes: Some(bytes) }, 0),
+        (None, None, Some(bytes)) => start_of_last(&state, stream, bytes).await?,
         _ => return Err(Problem::bad("set exactly one of `before`, `older_than` and `keep`")),
     };
     if let Some(start) = start {
@@ -71,6 +71,25 @@ pub async fn trim(
         wait_for_archive(&state).await?;
     }
     streams::current(&state, &name)
+}
+
+/// The start of an append from which a stream has at least `bytes`, or `None` if that trims nothing.
+async fn start_of_last(
+    state: &AdminState,
+    stream: &model::Stream,
+    bytes: u64,
+) -> Result<Option<Position>, Problem> {
+    let tail = streams::durable_tail(state, stream).await.unwrap_or(stream.end);
+    let first_kept = Position(tail.0.saturating_sub(bytes));
+    if first_kept <= stream.start {
+        return Ok(None);
+    }
+    wait_for_commit(state, stream.id, first_kept).await?;
+    let no_session = || Problem::unavailable("this node is not serving: it has no session");
+    let streams = state.streams.load_full().ok_or_else(no_session)?;
+    let boundary = streams.boundary(stream.id, first_kept).await;
+    let failed = |error| Problem::unavailable(format!("cannot find the first append to keep: {error}"));
+    boundary.map(Some).map_err(failed)
 }
 
 /// Rounds up, so that nothing is trimmed early.

@@ -45,7 +45,7 @@ pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> R
     let view = latest_view(&state).await;
     let stream = find(&view, &name)?;
     let mut response = describe(&view, stream);
-    let tail = state.env.timeout(TAIL_TIMEOUT, durable_tail(&state, stream)).await.flatten();
+    let tail = durable_tail(&state, stream).await;
     response.tail = Some(tail.map(|tail| tail.0));
     if let Some(transfer) = &mut response.transfer {
         transfer.held = Some(state.peers.blocked_transfer(NodeId(transfer.source), stream.id).await.ok());
@@ -54,13 +54,16 @@ pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> R
 }
 
 /// The tail of an open stream can be ahead of the metadata, and only its owner knows it.
-async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<Position> {
+pub async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<Position> {
     let model::Ownership::Opened(session) = stream.ownership else { return Some(stream.end) };
-    if session.node == state.node {
-        let streams = state.streams.load_full()?;
-        return streams.look(stream.id).await.ok().map(|info| info.tail);
-    }
-    state.peers.tail(session.node, stream.id).await.ok()
+    let request = async {
+        if session.node == state.node {
+            let streams = state.streams.load_full()?;
+            return streams.look(stream.id).await.ok().map(|info| info.tail);
+        }
+        state.peers.tail(session.node, stream.id).await.ok()
+    };
+    state.env.timeout(TAIL_TIMEOUT, request).await.flatten()
 }
 
 /// Accept the data loss of a damaged stream

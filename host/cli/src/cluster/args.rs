@@ -183,7 +183,7 @@ pub enum ClusterCommand {
         /// Trim data older than this.
         #[arg(long, value_name = "TIME", group = "cutoff", value_parser = duration)]
         older_than: Option<Duration>,
-        /// Keep this much of the newest data, and up to 4 MiB more.
+        /// Keep at least this much of the newest data. No append is split.
         #[arg(long, value_name = "SIZE", group = "cutoff", value_parser = size)]
         keep: Option<u64>,
         #[command(flatten)]

@@ -3,7 +3,7 @@
 //! If the stream has another owner, a handler returns [`Failure::Moved`] and the request is routed again.
 
 use super::data;
-use crate::access::{Credential, pace_uncompressed};
+use crate::access::{Credential, WakeEvent, pace_uncompressed};
 use crate::body::Body;
 use crate::compression;
 use crate::error::Problem;
@@ -22,6 +22,7 @@ use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
+use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
     Append, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
 };
@@ -237,7 +238,13 @@ impl Handler<'_> {
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
         let content_type = content_type.map(str::to_owned);
         let append = Append { content_type, body, eof, producer, seq, expected };
-        let appended = self.step(target, upload.deadline(), self.streams.try_append(target.id, append)).await;
+        let enforcement = match self.head.extensions.get::<WakeEvent>() {
+            Some(_) => Enforcement::Exempt,
+            None => Enforcement::Enforced,
+        };
+        let appended = self
+            .step(target, upload.deadline(), self.streams.append_with(target.id, append, enforcement))
+            .await;
         let appended =
             appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
         let appended = appended.map_err(|e| self.failed(e, Some(target)))??;

@@ -17,7 +17,13 @@ use std::ops::Range;
 /// Enough for the index of an object with the maximum number of runs.
 const FULL_INDEX_BYTES: u64 = 256 << 10;
 
-/// The first record of a run, and each record that was accepted in a later second than all before it.
+/// Bounds of the distance after which a record gets a mark within the same second. Between them, it is a quarter of
+/// the run so far, so that small runs can be trimmed closely and large ones have few marks.
+const MIN_SPACING: u64 = 256;
+const MAX_SPACING: u64 = 32 << 10;
+
+/// The first record of a run, each record that was accepted in a later second than all before it, and enough
+/// others to trim the run between two records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Times {
     start: Position,
@@ -34,9 +40,12 @@ impl Times {
 
     /// Adds the next non-empty record. `second` is in Unix time.
     pub fn push(&mut self, position: Position, second: u32) {
-        if self.deltas.is_empty() || second > self.last.1 {
-            append(&mut self.deltas, &(position.0 - self.last.0.0, second - self.last.1));
-            self.last = (position, second);
+        let (marked, latest) = self.last;
+        let distance = position.0 - marked.0;
+        let spacing = ((marked.0 - self.start.0) / 4).clamp(MIN_SPACING, MAX_SPACING);
+        if self.deltas.is_empty() || second > latest || distance >= spacing {
+            append(&mut self.deltas, &(distance, second.saturating_sub(latest)));
+            self.last = (position, second.max(latest));
         }
     }
 
@@ -57,6 +66,11 @@ impl Times {
     /// The position before which every record is older than `second`, or `None` if all are.
     pub fn first_from(&self, second: u32) -> Option<Position> {
         self.marks().find(|mark| mark.1 >= second).map(|mark| mark.0)
+    }
+
+    /// The last known start of a record that is not after `position`.
+    pub fn boundary(&self, position: Position) -> Position {
+        self.marks().map(|mark| mark.0).take_while(|at| *at <= position).last().unwrap_or(self.start)
     }
 
     /// What the metadata alone says about a run.
@@ -170,6 +184,31 @@ mod tests {
             merged.extend(&times(7 + split as u64, &seconds[split..]));
             let expected = seconds.iter().position(|second| *second >= wanted);
             prop_assert_eq!(merged.first_from(wanted), expected.map(|at| Position(7 + at as u64)));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_boundary_is_the_start_of_a_nearby_record(
+            lengths in proptest::collection::vec(1..3_000u64, 2..200),
+            split: proptest::sample::Index,
+            wanted: proptest::sample::Index,
+        ) {
+            let starts = lengths.iter().scan(0, |end, length| Some(std::mem::replace(end, *end + length)));
+            let starts: Vec<Position> = starts.map(Position).collect();
+            let of = |starts: &[Position]| {
+                let mut times = Times::new(starts[0]);
+                starts.iter().for_each(|start| times.push(*start, 1_000));
+                times
+            };
+            let (first, second) = starts.split_at(1 + split.index(starts.len() - 1));
+            let mut merged = of(first);
+            merged.extend(&of(second));
+            let wanted = *wanted.get(&starts);
+            let found = merged.boundary(wanted);
+            prop_assert!(starts.contains(&found) && found <= wanted);
+            let slack = (wanted.0 / 4).clamp(MIN_SPACING, MAX_SPACING) + 3_000;
+            prop_assert!(wanted.0 - found.0 <= 2 * slack, "{found:?} for {wanted:?}");
         }
     }
 

@@ -8,4 +8,4 @@ pub mod relocate;
 mod rewrite;
 mod sweep;
 mod tiers;
-mod trim;
+pub(crate) mod trim;

@@ -3,18 +3,73 @@
 //! A batch needs only the metadata view, regardless of ownership: committed positions never change, and
 //! a delayed trim is idempotent. Owners and readers see the new start in their own views.
 
-use crate::Inner;
 use crate::api::StreamError;
-use crate::read::{AttemptError, Location};
-use headwater_env::count;
-use headwater_metadata::{Command, Outcome, Position, Rejection, StreamId};
+use crate::lifecycle::acquire::store_error;
+use crate::read::{AttemptError, Location, chain};
+use crate::{Inner, Streams};
+use headwater_env::{BoxFuture, count};
+use headwater_metadata::{
+    Command, Outcome, Position, Rejection, Retention, Stream, StreamId, View, canonical_name,
+};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Trims per batch: half a metadata log entry.
 const BATCH_SIZE: usize = 128;
 
+/// The progress of the trims to retention limits.
+#[derive(Default)]
+pub(crate) struct TrimPass {
+    /// The last stream of the previous batch.
+    cursor: StreamId,
+    /// The positions for which a boundary has been looked up, so that an idle stream costs one request.
+    searched: BTreeMap<StreamId, Position>,
+}
+
+/// A stream that exceeds its retention limits.
+struct Overdue {
+    stream: StreamId,
+    /// The end of the last run that can be dropped whole.
+    whole_runs: Option<Position>,
+    /// The first byte to keep, if the trim should also cut into its run.
+    first_kept: Option<Position>,
+}
+
+impl Streams {
+    /// The last known start of an append that is not after `position`, which must be committed.
+    #[doc(hidden)]
+    pub fn boundary(
+        &self,
+        stream: StreamId,
+        position: Position,
+    ) -> BoxFuture<'_, Result<Position, StreamError>> {
+        Box::pin(self.inner.boundary(stream, position))
+    }
+}
+
 impl Inner {
+    async fn boundary(&self, id: StreamId, position: Position) -> Result<Position, StreamError> {
+        let view = self.log.view();
+        let stream = view.stream(id).ok_or(StreamError::NotFound)?;
+        if position <= stream.start || position >= stream.end {
+            return Ok(position.clamp(stream.start, stream.end));
+        }
+        let pieces = chain::pieces(&view, stream, position, Position(position.0 + 1), u64::MAX);
+        // Lost data has no run.
+        let Some(run) = pieces.and_then(|pieces| Some(pieces.first()?.run)) else { return Ok(stream.start) };
+        let boundary = match self.cache.times(&[run]).await {
+            Ok(times) => times.first().map_or(run.start, |times| times.boundary(position)),
+            // A compaction has replaced the object.
+            Err(error) if error.is_loss() && !self.log.view().refers_to(run.object) => {
+                return Err(StreamError::unavailable("the stream changed during the trim"));
+            }
+            Err(error) if error.is_loss() => run.start,
+            Err(error) => return Err(store_error(error)),
+        };
+        Ok(boundary.max(stream.start))
+    }
+
     /// Only committed data can be trimmed, so the owner commits up to `start` first.
     pub(crate) async fn trim(
         self: &Arc<Self>,
@@ -58,26 +113,79 @@ impl Inner {
     pub(crate) async fn trim_overdue(self: &Arc<Self>) -> Result<usize, StreamError> {
         self.check_session()?;
         let Some(now) = self.earliest_ms() else { return Ok(0) };
-        let view = self.log.view();
-        let after = *self.trim_cursor.lock();
-        let overdue: Vec<(StreamId, Position)> = view.overdue(now, after).take(BATCH_SIZE).collect();
-        *self.trim_cursor.lock() = overdue.last().map(|(stream, _)| *stream).unwrap_or_default();
         let mut trims = JoinSet::new();
-        for (stream, start) in overdue {
-            let inner = self.clone();
-            trims.spawn(async move { inner.propose(Command::Trim { stream, start }).await });
+        for overdue in self.next_batch(now) {
+            trims.spawn(self.clone().trim_to_limits(overdue));
         }
         let (proposed, mut failed) = (trims.len(), None);
         while let Some(done) = trims.join_next().await {
             match done {
-                Ok(Ok(Outcome::Applied(_))) => count(&self.counters.trims),
+                Ok(Ok(Some(Outcome::Applied(_)))) => count(&self.counters.trims),
                 // Concurrently deleted or trimmed.
-                Ok(Ok(Outcome::Redundant(_) | Outcome::Rejected(Rejection::NoStream(_)))) => {}
-                Ok(Ok(Outcome::Rejected(why))) => tracing::warn!(%why, "stream trim was rejected"),
+                Ok(Ok(None | Some(Outcome::Redundant(_) | Outcome::Rejected(Rejection::NoStream(_))))) => {}
+                Ok(Ok(Some(Outcome::Rejected(why)))) => tracing::warn!(%why, "stream trim was rejected"),
                 Ok(Err(error)) => failed = Some(error),
                 Err(_) => failed = Some(StreamError::unavailable("trim task failed")),
             }
         }
         failed.map_or(Ok(proposed), Err)
     }
+
+    fn next_batch(&self, now_ms: u64) -> Vec<Overdue> {
+        let view = self.log.view();
+        let mut pass = self.trim_pass.lock();
+        let mut usage = BTreeMap::new();
+        let check = |(stream, retention): (&Stream, Retention)| {
+            let whole_runs = view.first_kept(stream, retention, now_ms);
+            let first_kept = retention.bytes.map(|bytes| Position(stream.end.0.saturating_sub(bytes)));
+            let first_kept = first_kept.filter(|first| {
+                *first > whole_runs.unwrap_or(stream.start)
+                    && pass.searched.get(&stream.id) != Some(first)
+                    && is_short_of_space(&view, stream, &mut usage)
+            });
+            let overdue = Overdue { stream: stream.id, whole_runs, first_kept };
+            whole_runs.or(first_kept).map(|_| overdue)
+        };
+        let batch: Vec<Overdue> =
+            view.with_retention(pass.cursor).filter_map(check).take(BATCH_SIZE).collect();
+        pass.cursor = batch.last().map(|overdue| overdue.stream).unwrap_or_default();
+        if batch.is_empty() {
+            pass.searched
+                .retain(|id, first| view.stream(*id).is_some_and(|it| !it.deleted && it.start < *first));
+        }
+        batch
+    }
+
+    /// Returns `None` if nothing could be trimmed.
+    async fn trim_to_limits(self: Arc<Self>, overdue: Overdue) -> Result<Option<Outcome>, StreamError> {
+        let Overdue { stream, whole_runs, first_kept } = overdue;
+        let mut boundary = None;
+        if let Some(first_kept) = first_kept {
+            match self.boundary(stream, first_kept).await {
+                Ok(position) => boundary = Some(position),
+                // Whole runs can be dropped without the store.
+                Err(_) if whole_runs.is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let outcome = match whole_runs.max(boundary).filter(|start| *start > self.start_of(stream)) {
+            Some(start) => Some(self.propose(Command::Trim { stream, start }).await?),
+            None => None,
+        };
+        if let Some(first_kept) = first_kept.filter(|_| boundary.is_some()) {
+            self.trim_pass.lock().searched.insert(stream, first_kept);
+        }
+        Ok(outcome)
+    }
+}
+
+/// Whether half of a quota of bytes is used. Only then is a cut into a run worth a store request. `known` caches the
+/// usage of prefixes.
+fn is_short_of_space(view: &View, stream: &Stream, known: &mut BTreeMap<String, u64>) -> bool {
+    let name = canonical_name(&stream.name);
+    let mut usage = |prefix: &str| match known.get(prefix) {
+        Some(bytes) => *bytes,
+        None => *known.entry(prefix.to_owned()).or_insert(view.usage(prefix).bytes),
+    };
+    view.quotas_for(&name).any(|(prefix, quota)| quota.bytes.is_some_and(|limit| usage(prefix) >= limit / 2))
 }

@@ -5,7 +5,7 @@
 
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
-use crate::quota::QuotaExceeded;
+use crate::quota::{Enforcement, QuotaExceeded};
 use crate::usage::InUse;
 use crate::write::tail::may_be_early;
 use crate::{Inner, Now};
@@ -43,6 +43,7 @@ impl Inner {
         self: &Arc<Self>,
         id: StreamId,
         append: Append,
+        enforcement: Enforcement,
     ) -> Result<Result<Appended, QuotaExceeded>, StreamError> {
         let deadline = self.deadline();
         let mut reorder_deadline = None;
@@ -72,7 +73,14 @@ impl Inner {
             }
             let wall_ms = cluster_ms.unwrap_or_else(|| self.env.now_ms());
             let now = Now { wall_ms, monotonic: self.env.clock.monotonic() };
-            match stream.submit(&append, (permit, memory), &self.wal, &self.ledger, now, cluster_ms) {
+            match stream.submit(
+                &append,
+                (permit, memory),
+                &self.wal,
+                (&self.ledger, enforcement),
+                now,
+                cluster_ms,
+            ) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
                     fail_point!("stream.append.submitted");
                     let ticket = self.env.timeout_at(deadline, ticket).await;
