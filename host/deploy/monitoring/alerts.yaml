@@ -223,6 +223,16 @@ groups:
           summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.resource }}"
           description: Requests are refused at the limit. Run `headwater usage`, and free space or raise the quota.
 
+  - name: headwater-subscriptions
+    rules:
+      - alert: HeadwaterSubscriptionsFailing
+        expr: max by (job) (headwater_subscriptions_failing) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The wakes of {{ $value }} subscriptions of {{ $labels.job }} keep failing"
+          description: Run `headwater subscriptions`, and repair the receivers or delete the subscriptions.
+
   - name: headwater-placement
     rules:
       - alert: HeadwaterPolicyFailing

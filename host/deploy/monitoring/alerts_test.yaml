@@ -349,6 +349,19 @@ tests:
           - { labels: '{alertname="HeadwaterQuotaNearLimit",job="headwater",prefix="/a/",resource="bytes"}', value: 1 }
       - { expr: *firing, eval_time: 10m, exp_samples: [] }
 
+  - name: failing subscriptions are reported once, if they keep failing
+    interval: 1m
+    input_series:
+      - { series: 'headwater_subscriptions_failing{job="headwater",instance="a"}', values: '2x12 0x5' }
+      - { series: 'headwater_subscriptions_failing{job="headwater",instance="b"}', values: '2x12 0x5' }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterSubscriptionsFailing",job="headwater"}', value: 1 }
+      - { expr: *firing, eval_time: 15m, exp_samples: [] }
+
   - name: policy gauges
     interval: 1m
     input_series:

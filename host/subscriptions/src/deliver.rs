@@ -28,6 +28,8 @@ const FIRST_RETRY_MS: u64 = 1_000;
 const MAX_RETRY_MS: u64 = 60_000;
 /// Applies however long the lease is: the worker can acknowledge later, and other deliveries need the slot.
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limits the list of streams in a webhook. Common web frameworks refuse bodies over 100 KB.
+const MAX_LIST_BYTES: usize = 64 << 10;
 /// How long to retry an append to a wake stream.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between those retries.
@@ -51,7 +53,6 @@ enum Delivered {
 impl Inner {
     /// Delivers the wake of this generation and records the result in the metadata log.
     pub(super) async fn deliver(&self, streams: &Streams, id: SubscriptionId, generation: u64) {
-        let Ok(_permit) = self.deliveries.acquire().await else { return };
         let view = self.log.view();
         let present = view.subscription(id).filter(|it| it.generation == generation).cloned();
         let Some((subscription, wake)) = present.and_then(|it| it.wake.clone().map(|wake| (it, wake))) else {
@@ -105,7 +106,7 @@ impl Inner {
         let key = self.key().await.map_err(|why| why.to_string())?;
         let tails = self.tails(&subscription.interest).await;
         let (now_ms, view) = (self.agreed_ms().await, self.log.view());
-        let streams = shown::streams(&view, subscription, &tails, MAX_WAKE_STREAMS);
+        let streams = listed_streams(&view, subscription, &tails);
         let base = shown::base(&view, &subscription.origin, &self.address);
         let body = json!({
             "subscription_id": subscription.name,
@@ -259,6 +260,26 @@ impl Inner {
             false => Err(classify_response(response.status(), response.headers())),
         }
     }
+}
+
+/// As many streams as fit into a webhook, and at least one.
+fn listed_streams(view: &View, subscription: &Subscription, tails: &Tails) -> Vec<shown::StreamStatus> {
+    let fitting = |streams: &[shown::StreamStatus]| {
+        let mut bytes = 0;
+        let fits = |stream: &&shown::StreamStatus| {
+            bytes += shown::in_a_wake(stream).to_string().len() + 1;
+            bytes <= MAX_LIST_BYTES
+        };
+        streams.iter().take_while(fits).count().max(1)
+    };
+    let mut streams = shown::streams(view, subscription, tails, MAX_WAKE_STREAMS);
+    let count = fitting(&streams);
+    if count < streams.len() {
+        // Listed again, because the limit decides how far each generation rotates.
+        streams = shown::streams(view, subscription, tails, count);
+        streams.truncate(fitting(&streams));
+    }
+    streams
 }
 
 /// Whether the result was rejected while the wake remains pending. A worker has already received this

@@ -5,6 +5,7 @@
 //! request, and local state is disposable. Appends never wait for a subscription.
 //!
 //! - `plan`, `run`: derive actions from the view and uncommitted stream ends, and execute them
+//! - `slots`: how many deliveries run at once
 //! - `deliver`, `webhook`, `address`: delivery to webhooks and wake streams
 //! - `cluster`: requests to the metadata log and peers
 //! - `keys`, `reseal`: signatures and tokens, and their key during a secret rotation
@@ -19,6 +20,7 @@ mod plan;
 mod reseal;
 mod run;
 pub mod shown;
+mod slots;
 mod webhook;
 
 pub use address::Forbidden;
@@ -45,8 +47,6 @@ pub const WAKE_METHOD: &str = "HEADWATER-WAKE";
 
 /// Maximum durable ends in one command.
 const MAX_TAILS: usize = 20_000;
-/// Maximum concurrent deliveries.
-const MAX_CONCURRENT_DELIVERIES: usize = 512;
 /// Maximum streams listed in a wake. Pending streams come first, and omitted ones trigger another wake.
 const MAX_WAKE_STREAMS: usize = 1_000;
 
@@ -127,7 +127,6 @@ struct Inner {
     agreed_ms: AgreedMs,
     keys: Keyring,
     sender: Sender,
-    deliveries: Semaphore,
     creating: Semaphore,
     counters: Counters,
 }
@@ -195,22 +194,10 @@ impl Dependencies {
         let Dependencies { node, address, log, peers, streams, env, agreed_ms } = self;
         let keys = Keyring::new(&settings.secret, settings.secondary_secret.as_deref());
         let sender = Sender::new(env.clone(), settings.loopback);
-        let (deliveries, counters) = (Semaphore::new(MAX_CONCURRENT_DELIVERIES), Counters::default());
+        let counters = Counters::default();
         let creating = Semaphore::new(1);
-        let inner = Inner {
-            node,
-            address,
-            log,
-            peers,
-            streams,
-            env,
-            agreed_ms,
-            keys,
-            sender,
-            deliveries,
-            creating,
-            counters,
-        };
+        let inner =
+            Inner { node, address, log, peers, streams, env, agreed_ms, keys, sender, creating, counters };
         Subscriptions { inner: Arc::new(inner) }
     }
 }

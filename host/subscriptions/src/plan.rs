@@ -50,8 +50,10 @@ impl Planner {
         now_ms: u64,
         leads: impl FnOnce() -> bool,
     ) -> Vec<Action> {
-        let mut actions: Vec<Action> =
-            view.carried(self.me).map(|it| Action::Deliver(it.id, it.generation)).collect();
+        // Those whose lease ends first get the free slots.
+        let mut carried = Vec::from_iter(view.carried(self.me));
+        carried.sort_by_key(|it| it.wake.as_ref().map(|wake| wake.until_ms));
+        let mut actions = Vec::from_iter(carried.iter().map(|it| Action::Deliver(it.id, it.generation)));
         self.mark_followers(view, ahead);
         let ends = &self.seen;
         self.waiting.retain(|id, streams| {

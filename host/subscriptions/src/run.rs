@@ -5,6 +5,7 @@
 //! issued them.
 
 use super::plan::{Action, Planner};
+use super::slots::Slots;
 use super::{Inner, RequestError};
 use headwater_env::count;
 use headwater_metadata::{Subscribe, SubscriptionId, Tails};
@@ -28,6 +29,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
     let mut views = inner.log.views();
     let mut planner = Planner::new(streams.session());
     let mut busy: BTreeSet<(SubscriptionId, Option<u64>)> = BTreeSet::new();
+    let mut slots = Slots::default();
     let mut tasks = JoinSet::new();
     let clock = inner.env.clock.clone();
     loop {
@@ -44,16 +46,24 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
                 Action::Deliver(id, generation) => (*id, Some(*generation)),
                 Action::Wake(id, _) => (*id, None),
             };
-            if busy.insert(key) {
-                let (inner, streams) = (inner.clone(), streams.clone());
-                tasks.spawn(async move {
-                    match action {
-                        Action::Deliver(id, generation) => inner.deliver(&streams, id, generation).await,
-                        Action::Wake(id, tails) => inner.wake(id, tails).await,
-                    }
-                    key
-                });
+            if busy.contains(&key) {
+                continue;
             }
+            let delivered = view.subscription(key.0).filter(|_| matches!(action, Action::Deliver(..)));
+            let root = delivered.map(|subscription| subscription.interest.root.clone());
+            // A later round plans the delivery again.
+            if root.as_ref().is_some_and(|root| !slots.try_take(root)) {
+                continue;
+            }
+            busy.insert(key);
+            let (inner, streams) = (inner.clone(), streams.clone());
+            tasks.spawn(async move {
+                match action {
+                    Action::Deliver(id, generation) => inner.deliver(&streams, id, generation).await,
+                    Action::Wake(id, tails) => inner.wake(id, tails).await,
+                }
+                (key, root)
+            });
         }
         let took = clock.monotonic().saturating_sub(began);
         clock.sleep(MIN_DELAY.max(took * SLEEP_RATIO)).await;
@@ -67,7 +77,10 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
         // Reap every finished task, because its subscription cannot be woken again until then.
         while let Some(ended) = done.take().or_else(|| tasks.try_join_next()) {
             match ended {
-                Ok(key) => drop(busy.remove(&key)),
+                Ok((key, root)) => {
+                    busy.remove(&key);
+                    root.iter().for_each(|root| slots.release(root));
+                }
                 // Its subscription would never be woken again.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 Err(_) => {}

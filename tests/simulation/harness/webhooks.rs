@@ -35,13 +35,16 @@ impl Net for PortForward {
 }
 
 impl Cluster {
-    /// Starts a worker that completes every wake. Returns the bodies that it has received.
+    /// Starts a worker that completes every wake, except that it never responds at `/hang`. Returns the bodies that it has received.
     pub async fn receive_webhooks(&self) -> watch::Receiver<Vec<Value>> {
         let listener = self.world.env("worker").net.bind(WEBHOOK_ADDRESS.parse().unwrap()).await.unwrap();
         let (calls, received) = watch::channel(Vec::new());
         let service = service_fn(move |request: http::Request<Incoming>| {
             let calls = calls.clone();
             async move {
+                if request.uri().path() == "/hang" {
+                    std::future::pending::<()>().await;
+                }
                 let body = request.into_body().collect().await?.to_bytes();
                 calls.send_modify(|calls| calls.push(serde_json::from_slice(&body).unwrap()));
                 Ok::<_, hyper::Error>(http::Response::new(Full::new(Bytes::from(r#"{"done":true}"#))))

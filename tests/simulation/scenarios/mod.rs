@@ -66,6 +66,7 @@ mod uploads;
 mod versions;
 mod wal;
 mod wal_store;
+mod webhooks;
 
 use crate::harness::{Cluster, Wal, run};
 use anyhow::Result;

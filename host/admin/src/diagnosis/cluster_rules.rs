@@ -95,7 +95,7 @@ pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     problems
 }
 
-fn problem(node: Option<NodeId>, Finding { code, is_error, message, remedy }: Finding) -> ClusterProblem {
+pub fn problem(node: Option<NodeId>, Finding { code, is_error, message, remedy }: Finding) -> ClusterProblem {
     let severity = if is_error { Severity::Error } else { Severity::Warning };
     ClusterProblem { code, severity, node: node.map(|node| node.0), message, remedy, stale: false }
 }

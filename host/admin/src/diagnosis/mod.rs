@@ -7,6 +7,7 @@
 //! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `survey`: collects the reports of all nodes
 //! - `cluster_rules`: turns the reports and the metadata into problems. Pure
+//! - `tenant_rules`: the findings for full quotas and failing subscriptions. Pure
 //! - `history`: the node's recent request counters
 //! - `cached`: shares work between callers
 
@@ -19,8 +20,10 @@ mod link_rule;
 mod node_rules;
 mod observe;
 mod survey;
+mod tenant_rules;
 mod text;
 mod wal_store_rule;
 
 pub use observe::{Diagnosis, DiagnosisSources};
 pub use survey::{is_stale, survey};
+pub use tenant_rules::failing_subscriptions;

@@ -1,6 +1,7 @@
 //! Collects the reports of all nodes.
 
 use super::cluster_rules::{self, Evidence, Response};
+use super::tenant_rules;
 use crate::AdminState;
 use futures_util::future::join_all;
 use headwater_metadata::{NodeId, View};
@@ -68,17 +69,24 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         metadata.lost_voters(),
     );
     let (view, responses) = (metadata.view(), BTreeMap::from_iter(responses));
-    let problems = cluster_rules::problems(&Evidence {
+    let is_current = matches!(barrier, Some(Ok(())));
+    let mut problems = cluster_rules::problems(&Evidence {
         now_ms: state.env.now_ms(),
         here: state.node,
         view: &view,
-        is_current: matches!(barrier, Some(Ok(()))),
+        is_current,
         voters: &voters,
         lost: &lost,
         leader: metadata.status().leader.map(|leader| leader.node),
         durations: &state.diagnosis.durations(),
         responses: &responses,
     });
+    if view.quotas().next().is_some() || view.subscription_count() > 0 {
+        let findings = state.env.blocking(move || tenant_rules::findings(&view)).await;
+        let problem =
+            |finding| ClusterProblem { stale: !is_current, ..cluster_rules::problem(None, finding) };
+        problems.extend(findings.into_iter().map(problem));
+    }
     Arc::new(Survey { problems, responses })
 }
 

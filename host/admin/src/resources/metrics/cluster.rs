@@ -10,6 +10,11 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
         ("headwater_cluster_version", "The cluster version, which an upgrade raises.", view.version().into()),
         ("headwater_nodes", "Nodes that have a live session.", view.sessions().count() as u64),
         ("headwater_subscriptions", "Subscriptions of the cluster.", view.subscription_count() as u64),
+        (
+            "headwater_subscriptions_failing",
+            "Subscriptions whose last three or more wakes could not be delivered.",
+            crate::diagnosis::failing_subscriptions(&view).count() as u64,
+        ),
         ("headwater_transfers", "Pending stream transfers of the cluster.", view.transfer_count() as u64),
         (
             "headwater_retained_bytes",

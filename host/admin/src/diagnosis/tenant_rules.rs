@@ -1,0 +1,52 @@
+//! Finds full quotas and failing subscriptions. Pure, but visits every one.
+
+use super::text::warning;
+use headwater_metadata::tenant::Resource;
+use headwater_metadata::{Subscription, View};
+use headwater_node_peer::Finding;
+
+/// Consecutive failures from which a subscription is reported. The third comes after about 3 s.
+const MIN_FAILURES: u32 = 3;
+const MAX_LISTED: usize = 5;
+
+pub fn findings(view: &View) -> Vec<Finding> {
+    [full_quotas(view), failing_deliveries(view)].into_iter().flatten().collect()
+}
+
+/// The subscriptions whose wakes keep failing.
+pub fn failing_subscriptions(view: &View) -> impl Iterator<Item = &Subscription> {
+    let is_failing = |it: &&Subscription| it.retry.is_some_and(|retry| retry.failures >= MIN_FAILURES);
+    view.subscriptions().map(|subscription| &**subscription).filter(is_failing)
+}
+
+fn full_quotas(view: &View) -> Option<Finding> {
+    let full = view.limited_prefixes().filter_map(|(prefix, quota)| {
+        let usage = view.usage(prefix);
+        let resources =
+            [(Resource::Bytes, usage.bytes, quota.bytes), (Resource::Streams, usage.streams, quota.streams)];
+        // A limit of 0 blocks a prefix on purpose.
+        let is_full =
+            |(_, used, limit): &(Resource, u64, Option<u64>)| limit.is_some_and(|it| it > 0 && *used >= it);
+        resources.into_iter().find(is_full).map(|(resource, ..)| (prefix, resource))
+    });
+    let list = list(full, |(prefix, resource)| format!("{prefix}/ ({})", resource.as_str()))?;
+    let remedy = "run `headwater usage PREFIX`, then delete or trim streams, or raise the quota";
+    Some(warning("quota_full", format!("a full quota refuses writes to {list}"), remedy))
+}
+
+fn failing_deliveries(view: &View) -> Option<Finding> {
+    let path = |it: &Subscription| format!("{}__ds/subscriptions/{}", it.interest.root, it.name);
+    let list = list(failing_subscriptions(view), path)?;
+    let remedy = "look for `wake delivery failed` in the nodes' logs, then repair the receiver or delete the \
+                  subscription. `headwater subscriptions` lists them all";
+    Some(warning("subscriptions_failing", format!("wakes keep failing for {list}"), remedy))
+}
+
+/// `a, b and 3 more`, or `None` without items.
+fn list<T>(mut items: impl Iterator<Item = T>, describe: impl Fn(T) -> String) -> Option<String> {
+    let listed = Vec::from_iter(items.by_ref().take(MAX_LISTED).map(describe)).join(", ");
+    match items.count() {
+        0 => Some(listed).filter(|listed| !listed.is_empty()),
+        more => Some(format!("{listed} and {more} more")),
+    }
+}
