@@ -82,6 +82,7 @@ fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
         {
             ensure!(printed.contains(expected) && !printed.contains("/ab"), "{printed}");
         }
+        ensure!(printed.contains("`headwater delete STREAM`:\n    /a\n"), "{printed}");
         assert_eq!(names(node).await?, ["/a", "/ab", "/ab/1", "/fork"]);
         assert_eq!(client.read_all(&node.url("/fork")).await?, "data");
         Ok(())
@@ -113,6 +114,46 @@ fn a_delete_by_prefix_that_stops_can_be_resumed() {
 
         token(json!(["list", "delete"])).await?;
         ensure!(delete(node, &arguments, "", 0).await?.contains("deleted 2 streams"));
+        ensure!(names(node).await?.is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn the_token_of_the_manual_removes_a_tenant() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).arg("--auth", "required");
+        let cluster = cluster.admin_token("operator").start().await?;
+        let node = cluster.node(1);
+        let page = include_str!("../../../docs/tenants.md");
+        let (_, command) =
+            page.split_once("HEADWATER_TOKEN=$(headwater ").context("no token in the manual")?;
+        let command = Vec::from_iter(command.split(')').next().unwrap_or_default().split(' '));
+        let admin_file = cluster.dir().join("operator").display().to_string();
+        std::fs::write(&admin_file, "operator")?;
+        let as_operator =
+            async |args: &[&str]| node.command(&[args, &["--token-file", &admin_file]].concat()).await;
+        let token = as_operator(&command).await?;
+        let file = cluster.dir().join("token").display().to_string();
+        std::fs::write(&file, &token)?;
+
+        let create = ["token", "create", "--prefix", "/tenants/", "--allow", "create,read,append,subscribe"];
+        let owner = cluster.client().clone().with_token(as_operator(&create).await?.trim())?;
+        for name in ["/tenants/acme", "/tenants/acme/a"] {
+            owner.create(node.url(name)).await?;
+        }
+        let subscription = node.url("/tenants/acme/__ds/subscriptions/s");
+        let spec = json!({ "type": "pull-wake", "pattern": "none/*", "wake_stream": "wake" });
+        owner.put(&subscription).body(spec.to_string()).send().await?.expect(201)?;
+
+        let admin = node.admin();
+        let arguments =
+            ["--prefix", "/tenants/acme/", "--yes", "--token-file", &file, "--admin", admin.base()];
+        let printed = delete(node, &arguments, "", 0).await?;
+        ensure!(printed.contains("could not look for") && printed.contains("subscriptions"), "{printed}");
+        delete(node, &["/tenants/acme", "--token-file", &file], "", 0).await?;
+        let remover = cluster.client().clone().with_token(token.trim())?;
+        remover.delete(&subscription).send().await?.expect(204)?;
         ensure!(names(node).await?.is_empty());
         Ok(())
     });

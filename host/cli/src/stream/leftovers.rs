@@ -3,7 +3,7 @@
 use crate::client::{AdminArgs, AdminClient, AdminFlags, decode};
 use crate::credentials::CaArgs;
 use crate::output::format::{plural, sanitize};
-use crate::secrets;
+use crate::{paths, secrets};
 use anyhow::Result;
 use bytes::Bytes;
 use clap::Args;
@@ -13,7 +13,7 @@ use headwater_node_api::subscriptions::Subscription;
 use headwater_node_api::tenants::QuotaList;
 use headwater_node_api::tokens::TokenList;
 use http::{Method, StatusCode};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -39,54 +39,83 @@ pub async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: 
     // The default admin API may belong to another cluster than a node that the user named.
     let default = (node_url == super::args::DEFAULT_URL).then(|| DEFAULT_ADMIN_URL.to_owned());
     let Some(url) = args.admin.or(default) else {
+        let stream = own_stream(prefix).map(|name| format!(", as does any stream {}", paths::display(name)));
         return note!(
-            "Any tokens, subscriptions, defaults and quotas remain. To list them, add --admin URL."
+            "Any tokens, subscriptions, defaults and quotas remain{}. To list them, add --admin URL.",
+            stream.unwrap_or_default()
         );
     };
     let shown_url = sanitize(&secrets::hide(&url));
     let args = AdminArgs { url, token_file: args.admin_token_file, json: false };
     let admin = AdminFlags { args, ca: ca.clone() };
     match async { find(&admin.client(env.clone())?.timeout(TIMEOUT), prefix).await }.await {
-        Ok(lines) if lines.is_empty() => {}
+        Ok(lines) if lines.is_empty() => note!("Nothing is left under {prefix} at {shown_url}."),
         Ok(lines) => note!("Left under {prefix} at {shown_url}:\n{}", lines.join("\n")),
         Err(error) => note!("cannot list what is left under {prefix}: {}", sanitize(&format!("{error:#}"))),
     }
 }
 
+/// The stream that has the name of the prefix. Prefixes match whole segments, so `/a` belongs to `/a/`.
+fn own_stream(prefix: &str) -> Option<&str> {
+    prefix.strip_suffix('/').filter(|name| !name.is_empty())
+}
+
 async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
-    // Prefixes match whole segments, so `/a` belongs to `/a/`.
-    let is_under = |path: &String| path.starts_with(prefix) || prefix.strip_suffix('/') == Some(path);
+    let is_under = |path: &String| path.starts_with(prefix) || own_stream(prefix) == Some(path);
     let mut lines = Vec::new();
-    if let Some(TokenList { tokens }) = list(client, "/admin/tokens").await? {
+    let mut lister = Lister { client, forbidden: Vec::new() };
+    if let Some(name) = own_stream(prefix)
+        && lister.get::<IgnoredAny>("streams", &paths::admin_stream(name)).await?.is_some()
+    {
+        lines.extend(section("stream", "`headwater delete STREAM`", vec![name.to_owned()]));
+    }
+    if let Some(TokenList { tokens }) = lister.get("tokens", "/admin/tokens").await? {
         let tokens = tokens.into_iter().filter(|it| it.prefixes.iter().any(is_under)).map(|token| {
             let name = token.name.map(|name| format!(" ({name})")).unwrap_or_default();
             format!("{}{name} for {}", token.id, token.prefixes.join(" "))
         });
         lines.extend(section("token", "`headwater token revoke ID`", tokens.collect()));
     }
-    if let Some(subscriptions) = list::<Vec<Subscription>>(client, "/admin/subscriptions").await? {
+    if let Some(subscriptions) =
+        lister.get::<Vec<Subscription>>("subscriptions", "/admin/subscriptions").await?
+    {
         let paths = subscriptions.into_iter().filter(|it| is_under(&it.root));
         let paths = paths.map(|it| format!("{}__ds/subscriptions/{}", it.root, it.id));
         lines.extend(section("subscription", "a DELETE request", paths.collect()));
     }
-    if let Some(DefaultsList { defaults }) = list(client, "/admin/defaults").await? {
+    if let Some(DefaultsList { defaults }) = lister.get("defaults", "/admin/defaults").await? {
         let prefixes = defaults.into_iter().map(|it| it.prefix).filter(is_under);
         lines.extend(section("default", "`headwater defaults remove PREFIX`", prefixes.collect()));
     }
-    if let Some(QuotaList { quotas, .. }) = list(client, "/admin/quotas").await? {
+    if let Some(QuotaList { quotas, .. }) = lister.get("quotas", "/admin/quotas").await? {
         let quotas = quotas.into_iter().filter(|it| is_under(&it.prefix));
         let quotas = quotas.map(|it| if it.each { format!("{} --each", it.prefix) } else { it.prefix });
         lines.extend(section("quota", "`headwater quota remove PREFIX`", quotas.collect()));
     }
+    if !lister.forbidden.is_empty() {
+        let kinds = lister.forbidden.join(", ");
+        lines
+            .push(format!("  could not look for {kinds}: pass the admin token with --admin-token-file FILE"));
+    }
     Ok(lines)
 }
 
-/// Returns `None` if the credential may not see the list, or the node is too old to have it.
-async fn list<T: DeserializeOwned>(client: &AdminClient, path: &str) -> Result<Option<T>> {
-    let response = client.request(Method::GET, path, Bytes::new()).await?;
-    match response.status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => Ok(None),
-        _ => decode(&response.into_result()?).map(Some),
+/// Reads from the admin API, and remembers what the credential may not see.
+struct Lister<'a> {
+    client: &'a AdminClient,
+    forbidden: Vec<&'static str>,
+}
+
+impl Lister<'_> {
+    /// Returns `None` if the resource is forbidden or missing. An older node lacks some lists.
+    async fn get<T: DeserializeOwned>(&mut self, kind: &'static str, path: &str) -> Result<Option<T>> {
+        let response = self.client.request(Method::GET, path, Bytes::new()).await?;
+        match response.status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => self.forbidden.push(kind),
+            StatusCode::NOT_FOUND => {}
+            _ => return decode(&response.into_result()?).map(Some),
+        }
+        Ok(None)
     }
 }
 
@@ -107,11 +136,12 @@ mod tests {
     use serde_json::json;
 
     #[tokio::test(start_paused = true)]
-    async fn forbidden_and_missing_lists_are_skipped() {
+    async fn forbidden_lists_are_named_and_missing_ones_skipped() {
         let server = MockServer::start().await;
         let client = server.admin_client();
         let defaults = ["/", "/a", "/a/b/", "/ab/"].map(|prefix| json!({ "prefix": prefix }));
         let serve = async {
+            server.respond("404 X", "").await;
             server.respond("403 X", "").await;
             server.respond("401 X", "").await;
             server.respond_json(&json!({ "defaults": defaults })).await;
@@ -119,7 +149,9 @@ mod tests {
         };
         let (lines, _) = tokio::join!(find(&client, "/a/"), serve);
         let heading = "  2 defaults, to remove with `headwater defaults remove PREFIX`:";
-        assert_eq!(lines.unwrap(), [heading, "    /a", "    /a/b/"]);
+        let unseen =
+            "  could not look for tokens, subscriptions: pass the admin token with --admin-token-file FILE";
+        assert_eq!(lines.unwrap(), [heading, "    /a", "    /a/b/", unseen]);
     }
 
     #[test]
