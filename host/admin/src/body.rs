@@ -8,8 +8,11 @@ use axum::response::IntoResponse;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::ser::Error;
+use serde::{Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
 
 /// A response body.
 pub type Body = Full<Bytes>;
@@ -81,10 +84,37 @@ impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> axum::response::Response {
-        // Going through `Value` sorts the keys, so the output does not depend on field order.
-        match serde_json::to_value(self.0) {
-            Ok(value) => json_response(value.to_string().into()),
+        match encode(&self.0) {
+            Ok(text) => json_response(text.into()),
             Err(error) => Problem::internal(format!("failed to encode response: {error}")).into_response(),
+        }
+    }
+}
+
+/// Encodes with sorted keys, so that the output does not depend on the order of fields. A `Value` would sort them
+/// too, but takes ten times the memory of the text.
+fn encode(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let unsorted = to_raw_value(value)?;
+    let mut text = Vec::with_capacity(unsorted.get().len());
+    SortedKeys(&unsorted).serialize(&mut serde_json::Serializer::new(&mut text))?;
+    Ok(text)
+}
+
+/// Parses one level at a time.
+struct SortedKeys<'a>(&'a RawValue);
+
+impl Serialize for SortedKeys<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let text = self.0.get();
+        if text.starts_with('{') {
+            let members: BTreeMap<String, &RawValue> =
+                serde_json::from_str(text).map_err(S::Error::custom)?;
+            serializer.collect_map(members.into_iter().map(|(key, value)| (key, SortedKeys(value))))
+        } else if text.starts_with('[') {
+            let elements: Vec<&RawValue> = serde_json::from_str(text).map_err(S::Error::custom)?;
+            serializer.collect_seq(elements.into_iter().map(SortedKeys))
+        } else {
+            self.0.serialize(serializer)
         }
     }
 }
@@ -96,4 +126,10 @@ pub fn json_response<B>(body: B) -> Response<B> {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
+}
+
+#[test]
+fn keys_are_sorted_at_every_level() {
+    let unsorted: &RawValue = serde_json::from_str(r#"{"b":[{"z":"{","a\"":1.5},[]],"a":null}"#).unwrap();
+    assert_eq!(encode(&unsorted).unwrap(), br#"{"a":null,"b":[{"a\"":1.5,"z":"{"},[]]}"#);
 }
