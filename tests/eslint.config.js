@@ -4,7 +4,7 @@ export default [
   // Not linted. Do not add to this list.
   {
     ignores: [
-      "clients/{browser,end,fetch,pipelined,readers,restarted,tail,typescript}.js",
+      "clients/{browser,end,fetch,pipelined,readers,tail,typescript}.js",
       "conformance/{fetch,openapi,suite.test,vitest.config}.js",
     ],
   },

@@ -85,7 +85,7 @@ fn tail_misses_nothing_while_its_node_restarts() {
     });
 }
 
-/// The forwarding node responds 502. A read can be retried, and so can a line, which has a sequence number.
+/// A read can be sent again, and so can a line, which has a sequence number.
 #[test]
 fn tail_and_append_survive_failover_when_forwarded() {
     run(async {

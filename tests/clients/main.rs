@@ -21,7 +21,7 @@ mod moves;
 mod nginx;
 mod pipelined;
 mod plain;
+mod producers;
 mod program;
-mod restarted;
 mod shell;
 mod tutorial;

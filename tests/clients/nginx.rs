@@ -4,20 +4,31 @@ use anyhow::{Context, Result, ensure};
 use headwater_harness::nginx::Nginx;
 use headwater_harness::receiver::Certificate;
 use headwater_harness::sse::Events;
-use headwater_harness::{Cluster, Receiver, ports, run};
+use headwater_harness::{Client, Receiver, ports, run};
 use serde_json::json;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
 use tokio::process::Command;
 
+/// Starts nginx before these ports, and returns those of [`configuration`].
+pub async fn documented_nginx(dir: &Path, upstreams: [u16; 3]) -> Result<(Nginx, [u16; 3])> {
+    Certificate::make(dir)?;
+    let ports = [(); 3].map(|()| ports::reserve());
+    Ok((Nginx::start(dir, &configuration(upstreams, ports)?, ports[2]).await?, ports))
+}
+
 /// The documented server on `tls` and `plain`, and on `chain` one with defaults that appends to the scheme.
-fn configuration(cluster: &Cluster, [tls, plain, chain]: [u16; 3]) -> Result<String> {
+fn configuration(upstreams: [u16; 3], [tls, plain, chain]: [u16; 3]) -> Result<String> {
     let page = include_str!("../../docs/proxies.md");
     let block =
         page.split("```").find_map(|block| block.strip_prefix("nginx")).context("no nginx example")?;
     let mut config =
         block.replace("listen 443", &format!("listen 127.0.0.1:{plain}; listen 127.0.0.1:{tls}"));
-    for node in cluster.nodes() {
-        config = config
-            .replace(&format!("node{}:4437", node.id()), &format!("127.0.0.1:{}", node.settings().port));
+    for (node, port) in (1..).zip(upstreams) {
+        config = config.replace(&format!("node{node}:4437"), &format!("127.0.0.1:{port}"));
     }
     Ok(format!(
         "{config} server {{ listen 127.0.0.1:{chain}; location / {{
@@ -42,8 +53,9 @@ fn streams_and_webhooks_work_behind_nginx() {
         let cluster = headwater_harness::cluster!().slow_eviction().arg("--routing", "forward");
         let cluster = cluster.env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1").start().await?;
         let (client, certificate) = (cluster.client(), Certificate::make(cluster.dir())?);
+        let upstreams = [1, 2, 3].map(|node| cluster.node(node).settings().port);
         let ports @ [tls, plain, chain] = [(); 3].map(|()| ports::reserve());
-        let _nginx = Nginx::start(cluster.dir(), &configuration(&cluster, ports)?, chain).await?;
+        let _nginx = Nginx::start(cluster.dir(), &configuration(upstreams, ports)?, chain).await?;
 
         let receiver = Receiver::start(json!({ "done": true })).await?;
         let webhook = json!({ "type": "webhook", "pattern": "*", "webhook": { "url": receiver.url() } });
@@ -78,6 +90,36 @@ fn streams_and_webhooks_work_behind_nginx() {
         // A compressing proxy weakens the tag, and a cache lists all that it has.
         let tags = format!("\"other\", W/{}", read.header("etag").context("no ETag")?);
         client.get(&url).header("if-none-match", &tags).send().await?.expect(304)?;
+        Ok(())
+    });
+}
+
+/// Every node reads the request, and dies without a response.
+#[test]
+fn nginx_retries_only_the_appends_of_producers_that_do_not_retry() {
+    run(async {
+        let (dir, attempts) = (tempfile::tempdir()?, Arc::new(AtomicUsize::new(0)));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let upstreams = [listener.local_addr()?.port(); 3];
+        let counted = attempts.clone();
+        tokio::spawn(async move {
+            while let Ok((mut connection, _)) = listener.accept().await {
+                let _ = connection.read(&mut [0; 4096]).await;
+                counted.fetch_add(1, SeqCst);
+            }
+        });
+        let (_nginx, [_, port, _]) = documented_nginx(dir.path(), upstreams).await?;
+        let client = Client::new();
+        for (headers, expected) in [
+            (&[("user-agent", "node")][..], 1),
+            (&[("user-agent", "node"), ("producer-id", "0")][..], 3),
+            (&[("user-agent", "headwater/0.1.1"), ("producer-id", "p")][..], 1),
+        ] {
+            let request = client.post(format!("http://127.0.0.1:{port}/s")).body("x");
+            let request = headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+            request.send().await?.expect(502)?;
+            assert_eq!(attempts.swap(0, SeqCst), expected, "{headers:?}");
+        }
         Ok(())
     });
 }

@@ -377,6 +377,10 @@ fn client_responses_are_documented_and_allow_cors() {
         coverage.request(owner, 201, "PUT", "/full/a", &[BYTES], "").await?;
         coverage.request(owner, 403, "PUT", "/full/b", &[BYTES], "").await?;
         coverage.request(owner, 429, "GET", "/full/a?offset=now&live=long-poll", &[], "").await?;
+        coverage.request(owner, 201, "PUT", "/filled", &[BYTES], "x").await?;
+        owner.command(&["quota", "set", "/filled", "--bytes", "1"]).await?;
+        let producer = [BYTES, ("producer-id", "p"), ("producer-epoch", "0"), ("producer-seq", "0")];
+        coverage.request(owner, 507, "POST", "/filled", &producer, "x").await?;
         cover_subscriptions(&mut coverage, redirects).await?;
         cover_bodies(&mut coverage, owner, stream).await?;
         cover_forwarding(&mut coverage, forwards).await?;

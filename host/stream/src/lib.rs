@@ -120,7 +120,6 @@ struct Inner {
     signal: Arc<CommitSignal>,
     counters: Arc<Counters>,
     load_sample: Mutex<LoadSample>,
-    /// The last stream visited by the current retention pass.
     trim_pass: Mutex<maintenance::trim::TrimPass>,
     /// Set when the session ends. All further requests fail.
     ended: watch::Sender<bool>,

@@ -209,6 +209,17 @@ fn a_quota_counts_each_reader_and_byte_on_the_node_of_its_client() {
             assert_eq!(json!(fields), json!(["quota-exceeded", "/t/", "bytes", 6, 6]));
         }
 
+        // Only a token that covers the prefix learns its usage.
+        admin(cluster, "/admin/quotas", json!({ "prefix": "/t/", "bytes": 4, "live_readers": 2 })).await?;
+        let narrow = Tenant::new(cluster, "/t/s", None).await?;
+        sleep_ms(1_000).await;
+        for (tenant, usage) in [(&tenant, 6), (&narrow, 4)] {
+            let append = tenant.client.post(url(ENTRY, "/t/s")).content_type("text/plain").body("x");
+            let problem = append.send().await?.expect(403)?.json()?;
+            let detail = problem["detail"].as_str().unwrap_or_default();
+            ensure!(problem["usage"] == usage && detail.contains(&format!("{usage} of 4")), "{problem}");
+        }
+
         let target = "/t/s?offset=-1&tail=1&live=sse";
         let forwarded = tenant.read_greedily(cluster, ENTRY, target, 429).await?;
         let served = tenant.read_greedily(cluster, OWNER, target, 429).await?;

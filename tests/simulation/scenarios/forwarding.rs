@@ -153,7 +153,7 @@ fn responses_are_the_same_in_a_batch_and_alone() {
 }
 
 #[test]
-fn appends_in_flight_to_an_owner_that_dies_are_not_sent_again() {
+fn plain_appends_in_flight_to_an_owner_that_dies_are_not_sent_again() {
     scenario(async |cluster| {
         start(cluster, 3).await?;
         let (point, records) = ("stream.append.submitted", ["A", "B", "C", "D"]);
@@ -168,12 +168,58 @@ fn appends_in_flight_to_an_owner_that_dies_are_not_sent_again() {
             let response = response?;
             ensure!(is_unknown(&response), "{}", response.describe());
         }
-        let unsent = post(cluster, "/s", &[], "U").await?;
-        ensure!(is_retryable(&unsent), "{}", unsent.describe());
-        cluster.append_with_retry(ENTRY, "/s", "Z").await?;
+        // It waits for the next owner.
+        post(cluster, "/s", &[], "Z").await?.expect(204)?;
         let content = cluster.read_text(ENTRY, "/s").await?;
         ensure!(records.iter().all(|it| content.matches(it).count() <= 1), "{content}");
-        ensure!(!content.contains('U') && content.ends_with('Z'), "{content}");
+        ensure!(content.ends_with('Z'), "{content}");
+        Ok(())
+    });
+}
+
+/// The owner crashes with an append that is durable, but not acknowledged.
+#[test]
+fn a_resend_that_finds_its_own_attempt_is_not_reported_as_a_duplicate() {
+    for size in [1, 4 << 20] {
+        scenario(async |cluster| {
+            start(cluster, 3).await?;
+            cluster.fail_point(OWNER, "store.wal.after_put", "exit");
+            let body = "x".repeat(size);
+            post(cluster, "/s", &producer("0", "0"), &body).await?.expect(200)?;
+            cluster.wait_for_crash(OWNER).await;
+            ensure!(cluster.metric_sum(&[THIRD], "headwater_stream_duplicates_total").await? == 1.0);
+            post(cluster, "/s", &producer("0", "0"), &body).await?.expect(204)?;
+            ensure!(cluster.read_text(THIRD, "/s").await? == format!("first,{body}"));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_body_that_was_not_kept_is_not_sent_again() {
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        cluster.fail_point(OWNER, "store.wal.before_put", "exit");
+        let headers = [&producer("0", "0")[..], &[("stream-closed", "true")]].concat();
+        let response = post(cluster, "/s", &headers, &"x".repeat((4 << 20) + 1)).await?;
+        ensure!(is_unknown(&response), "{}", response.describe());
+        cluster.wait_for_crash(OWNER).await;
+        post(cluster, "/s", &[], "open").await?.expect(204)?;
+        cluster.expect_content("/s", "first,open").await
+    });
+}
+
+#[test]
+fn a_resend_does_not_hide_a_reused_epoch_from_the_rust_client() {
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        for seq in ["0", "1"] {
+            post(cluster, "/s", &producer("0", seq), seq).await?.expect(200)?;
+        }
+        cluster.fail_point(OWNER, "http.batch.received", "exit");
+        let headers = [&producer("0", "0")[..], &[("user-agent", "headwater/0.1.1")]].concat();
+        post(cluster, "/s", &headers, "again").await?.expect(204)?;
+        ensure!(cluster.hits(ENTRY, "http.resend") > 0);
         Ok(())
     });
 }
@@ -214,15 +260,14 @@ fn a_silent_owner_is_given_up() {
 }
 
 #[test]
-fn a_transfer_or_a_shutdown_leaves_no_outcome_unknown() {
+fn a_transfer_or_a_shutdown_causes_no_error() {
     scenario(async |cluster| {
         start(cluster, 30).await?;
         cluster.fail_point(THIRD, "store.wal.before_put", "sleep:20");
         let (client, appended, is_done) = (cluster.client(), Cell::new(0), Cell::new(false));
         let write = async || {
             while !is_done.get() {
-                // Retries only on `Retry-After`.
-                client.append(url(ENTRY, "/s"), "x").await?;
+                client.append_once(url(ENTRY, "/s"), "x").await?;
                 appended.set(appended.get() + 1);
                 sleep_ms(10).await;
             }

@@ -138,7 +138,7 @@ fn writers_on_all_nodes_overshoot_by_less_than_five_seconds() {
         ensure!((LIMIT - RECORD..LIMIT + 5 * 30 * RECORD).contains(&written), "{written} bytes");
 
         produce("0").await?.expect(204)?;
-        produce("1").await?.expect(403)?;
+        produce("1").await?.expect(507)?;
         client.put(url(2, "/t/a/new")).follow().await?.expect(403)?;
         append(cluster, 1, "/t/b/1", RECORD).await?.expect(204)?;
         let mut stored = 0;

@@ -8,7 +8,7 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use super::chaos::{Options, Report, simulate, wal_of};
-use super::{any_node, availability, constraints, disaster, wrong_store};
+use super::{any_node, availability, constraints, disaster, no_retry, wrong_store};
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -29,6 +29,7 @@ pub struct Workload {
 
 pub const CHAOS: Workload = Workload { simulate, test: "a_few_seeds_pass" };
 pub const ANY_NODE: Workload = Workload { simulate: any_node::simulate, test: "a_few_any_node_seeds_pass" };
+pub const NO_RETRY: Workload = Workload { simulate: no_retry::simulate, test: "a_few_no_retry_seeds_pass" };
 pub const AVAILABILITY: Workload =
     Workload { simulate: availability::simulate, test: "a_few_availability_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
@@ -78,6 +79,11 @@ fn a_few_seeds_pass() {
 #[test]
 fn a_few_any_node_seeds_pass() {
     run_here(ANY_NODE, seeds(1, 4));
+}
+
+#[test]
+fn a_few_no_retry_seeds_pass() {
+    run_here(NO_RETRY, seeds(3, 3));
 }
 
 #[test]
@@ -138,6 +144,12 @@ fn many_seeds_pass() {
 #[ignore = "long"]
 fn many_any_node_seeds_pass() {
     run_in_parallel(ANY_NODE, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_no_retry_seeds_pass() {
+    run_in_parallel(NO_RETRY, seeds(1, 300));
 }
 
 #[test]
