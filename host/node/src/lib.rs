@@ -1,39 +1,36 @@
 //! The public Rust API of a Headwater node.
 //!
 //! This crate holds no logic. It gives stable paths to items of the internal `headwater-node-*` crates,
-//! whose own paths may change in any release.
+//! whose own paths may change in any release. It names each item, so that none becomes public by accident.
 
+pub mod cli;
 mod compat;
+pub mod config;
+pub mod http;
+pub mod limits;
 pub mod node;
+pub mod stream;
 
 pub use compat::control;
 pub use headwater_node_api::Exit;
-pub use headwater_node_cli as cli;
-pub use headwater_node_protocol::limits;
-pub use headwater_node_server::config;
-pub use headwater_node_stream as stream;
 
 /// The admin API.
 pub mod admin {
     pub use headwater_node_admin::{Admin, Body, Problem};
 }
 
-/// The client frontend and the protocol's parsers.
-pub mod http {
-    pub use crate::compat::{Horizon, Relayed};
-    pub use headwater_node_http::compat::{Options, Parts, connection, refusal};
-    pub use headwater_node_http::{
-        Body, BoxError, CounterSnapshot, Counters, Frontend, listen, not_yet, starting,
-    };
-    pub use headwater_node_peer::Peers;
-    pub use headwater_node_protocol::{headers, name, offset, query, time};
-}
-
 /// Subscriptions: client requests and background wake delivery.
 pub mod subscriptions {
-    pub use headwater_node_subscriptions::compat::{Parts, Refused, Said, shown};
+    pub use headwater_node_subscriptions::compat::{Parts, Refused, Said};
     pub use headwater_node_subscriptions::{
         AckRequest, BadToken, Claimed, CounterSnapshot, Counters, Forbidden, RequestError, Subscriptions,
         ends,
     };
+
+    /// The representation of a subscription for clients and workers.
+    pub mod shown {
+        pub use headwater_node_subscriptions::compat::shown::{
+            Shown, StreamStatus, action_url, base, in_a_wake, keys_url, link_type, streams, wake_id,
+        };
+    }
 }

@@ -6,7 +6,7 @@ use headwater_node_server::compat::{Parts, controller};
 use headwater_node_stream::Streams;
 use std::sync::Arc;
 
-pub use headwater_node_control::{Action, Facts, Movement, Rebalance, assignment, plan};
+pub use headwater_node_control::{Action, Facts, Movement, Rebalance, plan};
 
 /// Runs the control loops of a session.
 pub async fn run(parts: Arc<Parts>, streams: Streams, me: Session) {
@@ -74,4 +74,9 @@ pub mod rebalance {
     pub fn start(parts: &Arc<Parts>, moves: Vec<Move>) -> bool {
         control::rebalance::start(&controller(parts), moves.into_iter().map(Into::into).collect())
     }
+}
+
+/// The transfers of drains and rebalances, and the streams that a drain has yet to move.
+pub mod assignment {
+    pub use headwater_node_control::assignment::{Left, Move, Remaining, away, left, rebalance};
 }
