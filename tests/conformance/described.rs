@@ -419,6 +419,8 @@ fn client_responses_are_documented_and_allow_cors() {
             "__ds/streams",
             "__ds/usage",
             "__ds/signed-urls",
+            // For an append whose owner crashed after storing it.
+            " headwater-resent",
             // For an offset of lost data.
             "__ds/trim 410 headwater-earliest-offset",
         ];

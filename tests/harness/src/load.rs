@@ -255,6 +255,9 @@ impl Worker {
         let why = match request.follow().await {
             // A producer gets 204 if the record was already stored.
             Ok(response) if producer && response.status == 204 => return Outcome::Repeated,
+            Ok(response) if producer && response.header("headwater-resent").is_some() => {
+                return Outcome::Repeated;
+            }
             Ok(response) if response.status.is_success() => match response.next_offset() {
                 Some(next) => return Outcome::Acked { next: next.to_owned(), by: response.url },
                 None => response.describe(),

@@ -185,7 +185,8 @@ fn a_resend_that_finds_its_own_attempt_is_not_reported_as_a_duplicate() {
             start(cluster, 3).await?;
             cluster.fail_point(OWNER, "store.wal.after_put", "exit");
             let body = "x".repeat(size);
-            post(cluster, "/s", &producer("0", "0"), &body).await?.expect(200)?;
+            let response = post(cluster, "/s", &producer("0", "0"), &body).await?.expect(200)?;
+            ensure!(response.header("headwater-resent") == Some("true"), "{}", response.describe());
             cluster.wait_for_crash(OWNER).await;
             ensure!(cluster.metric_sum(&[THIRD], "headwater_stream_duplicates_total").await? == 1.0);
             post(cluster, "/s", &producer("0", "0"), &body).await?.expect(204)?;
@@ -193,6 +194,19 @@ fn a_resend_that_finds_its_own_attempt_is_not_reported_as_a_duplicate() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_resent_conditional_append_is_reported_as_a_duplicate() {
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        let first = post(cluster, "/s", &[], "a").await?.expect(204)?;
+        let condition = [("stream-expected-offset", first.next_offset().unwrap_or_default())];
+        cluster.fail_point(OWNER, "store.wal.after_put", "exit");
+        post(cluster, "/s", &[&producer("0", "0")[..], &condition].concat(), "b").await?.expect(204)?;
+        cluster.wait_for_crash(OWNER).await;
+        cluster.expect_content("/s", "first,ab").await
+    });
 }
 
 #[test]

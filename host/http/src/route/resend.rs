@@ -5,15 +5,18 @@ use crate::body::Body;
 use crate::clients;
 use crate::error::Problem;
 use crate::request::Sender;
+use crate::response;
 use crate::shared::Shared;
 use crate::upload::Upload;
 use headwater_env::count;
 use headwater_node_protocol::headers::{self, names};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request};
 use std::time::Duration;
 
 /// Tells a forwarding node the [`Setback`] of an error response. That node removes it.
 const SETBACK: HeaderName = HeaderName::from_static("headwater-setback");
+/// Marks a 200 that stands for a duplicate, and so has the stream's tail instead of the end of the append.
+const RESENT: &str = "headwater-resent";
 /// An attempt with less time would probably end with an unknown outcome.
 const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
 /// How often an append is sent again for being early. The owner holds each attempt for 200 ms.
@@ -126,8 +129,16 @@ impl Resends {
             || Problem::outcome_unknown("the stream's owner failed; the append may still be stored");
         match outcome {
             Ok(mut response) if response.status() == StatusCode::NO_CONTENT => {
-                if !upload.is_empty() && !is_reused_epoch(&head.headers, response.headers()) {
+                // A conditional writer would expect this offset next, and overlook the appends before it.
+                let is_conditional = head.headers.contains_key(names::EXPECTED_OFFSET);
+                if !upload.is_empty()
+                    && !is_conditional
+                    && !is_reused_epoch(&head.headers, response.headers())
+                {
                     *response.status_mut() = StatusCode::OK;
+                    let headers = response.headers_mut();
+                    headers.insert(RESENT, response::TRUE);
+                    headers.append(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(RESENT));
                 }
                 Ok(response)
             }
