@@ -5,6 +5,7 @@ use crate::segment::{Head, Segment};
 use headwater_metadata::snapshot::{self, DecodeError};
 use headwater_metadata::{LogPoint, State};
 use headwater_raft::ClusterId;
+use headwater_store::internal::Listing;
 use headwater_store::{Store, layout};
 use object_store::path::Path;
 
@@ -53,16 +54,54 @@ impl Archive {
     /// The numbers in a directory, ascending. The listing may be stale.
     pub(crate) async fn list(&self, directory: &str) -> Result<Vec<u64>, ArchiveError> {
         let keys = self.store.list_objects(&self.path(directory)).await?;
-        let parse =
-            |key: &Path| key.filename()?.parse().ok().filter(|number| self.key(directory, *number) == *key);
-        Ok(keys.iter().filter_map(parse).collect())
+        Ok(self.numbers(directory, &keys).collect())
+    }
+
+    fn numbers<'a>(&'a self, directory: &'a str, keys: &'a [Path]) -> impl Iterator<Item = u64> {
+        let parse = move |key: &Path| {
+            key.filename()?.parse().ok().filter(|number| self.key(directory, *number) == *key)
+        };
+        keys.iter().filter_map(parse)
+    }
+
+    /// The highest segment number in a listing, or `from` if that is higher.
+    async fn last_listed(&self, from: u64) -> Result<u64, ArchiveError> {
+        let list_after = |number: u64| {
+            let after = (number > 0).then(|| self.key(LOG, number));
+            self.store.listing(self.path(LOG), after)
+        };
+        let (mut listing, mut last, mut has_skipped) = (list_after(from), from, false);
+        while let Some(page) = listing.next_page().await? {
+            last = self.numbers(LOG, &page).fold(last, u64::max);
+            // A new leader acknowledges no change until it has the head, so it must not list a long log.
+            if page.len() == Listing::PAGE_KEYS && !has_skipped {
+                last = self.skip_segments(last).await?;
+                (listing, has_skipped) = (list_after(last), true);
+            }
+        }
+        Ok(last)
+    }
+
+    /// Advances from an existing segment to one within a page of the last.
+    async fn skip_segments(&self, mut number: u64) -> Result<u64, ArchiveError> {
+        let (mut step, mut is_bounded) = (Listing::PAGE_KEYS as u64, false);
+        while step >= Listing::PAGE_KEYS as u64 {
+            let next = number.saturating_add(step);
+            if next > number && self.store.read_object(&self.key(LOG, next)).await?.is_some() {
+                number = next;
+            } else {
+                is_bounded = true;
+            }
+            step = if is_bounded { step / 2 } else { step.saturating_mul(2) };
+        }
+        Ok(number)
     }
 
     /// Finds the last segment with a number of at least `from`. The listing only saves requests.
     pub(crate) async fn find_head(&self, from: u64) -> Result<Option<Head>, ArchiveError> {
         /// Ends the pursuit of an active writer.
         const MAX_PROBES: u64 = 64;
-        let first = self.list(LOG).await?.last().map_or(from, |listed| from.max(*listed));
+        let first = self.last_listed(from).await?;
         let mut head = None;
         for number in first..first.saturating_add(MAX_PROBES) {
             let Some((found, _)) = self.read_segment(number).await? else { break };

@@ -2,6 +2,7 @@
 //!
 //! They are records of the session's WAL, so its seal fences them and its trim deletes them.
 
+use crate::replay::Replay;
 use crate::segment::Segment;
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
@@ -61,7 +62,7 @@ impl Archive {
                     chain.push((key.clone(), segment));
                 }
             }
-            Ok(Extended { state: crate::replay::replay(state, &chain)?, has_gap: reached < last })
+            Ok(Extended { state: Replay::new(state).apply(&chain)?.finish()?, has_gap: reached < last })
         };
         self.store.env().blocking(extend).await
     }

@@ -9,7 +9,7 @@ use headwater_raft::ClusterId;
 use headwater_store::Store;
 use object_store::path::Path;
 
-/// Segments read concurrently.
+/// Segments that are read, and held in memory, at a time.
 const READ_AHEAD: usize = 16;
 
 /// The contents of an archive.
@@ -51,63 +51,105 @@ impl Archive {
         if head.last.index < watermark {
             return Err(ArchiveError::Missing(self.key(LOG, head.number + 1)));
         }
-        let segments = match self.segments_after(base, head).await {
+        let first = match self.first_segment_after(base, head).await {
             Err(ArchiveError::Missing(key)) if base == 0 && key.prefix_matches(&self.path(LOG)) => {
                 return Err(ArchiveError::Missing(self.path(SNAPSHOTS)));
             }
-            segments => segments?,
+            first => first?,
         };
-        let state = self.read_snapshot(base).await?;
-        let state = self.store.env().blocking(move || replay(state, &segments)).await?;
-        Ok(Loaded { state, sealed: head.is_seal })
+        let mut replay = Replay::new(self.read_snapshot(base).await?);
+        let reads = stream::iter(first..=head.number).map(|number| self.require_segment(number));
+        let mut batches = reads.buffered(READ_AHEAD).chunks(READ_AHEAD);
+        while let Some(batch) = batches.next().await {
+            let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
+            self.check_connected(replay.state.index(), &batch)?;
+            replay = self.store.env().blocking(move || replay.apply(&batch)).await?;
+        }
+        Ok(Loaded { state: replay.finish()?, sealed: head.is_seal })
     }
 
-    /// Reads backwards from `head` until the segments connect with the snapshot at `base`. Returns them in order.
-    async fn segments_after(&self, base: u64, head: Head) -> Result<Vec<(Path, Segment)>, ArchiveError> {
-        let read = |number| async move { (number, self.read_segment(number).await) };
-        let mut reads = stream::iter((0..=head.number).rev()).map(read).buffered(READ_AHEAD);
-        let (mut segments, mut needed) = (Vec::new(), head.last.index);
-        while needed > base {
-            let Some((number, read)) = reads.next().await else { break };
-            let (_, segment) = read?.ok_or_else(|| ArchiveError::Missing(self.key(LOG, number)))?;
-            if segment.index < needed {
-                break;
+    /// The number of the first segment with entries after the snapshot at `base`, or the one after `head`.
+    async fn first_segment_after(&self, base: u64, head: Head) -> Result<u64, ArchiveError> {
+        if head.last.index <= base {
+            return Ok(head.number + 1);
+        }
+        let (mut low, mut high) = (0, head.number);
+        while low < high {
+            let middle = low.midpoint(high);
+            // Earlier segments may be pruned, or damaged without harm.
+            match self.read_segment(middle).await {
+                Ok(Some((_, segment))) if segment.index > base => high = middle,
+                Ok(_) | Err(ArchiveError::Damaged { .. }) => low = middle + 1,
+                Err(error) => return Err(error),
             }
-            needed = segment.after;
-            segments.push((self.key(LOG, number), segment));
         }
-        // A writer stores a snapshot before it leaves a gap.
-        if needed > base {
-            return Err(ArchiveError::Missing(self.key(SNAPSHOTS, needed)));
+        let first = self.require_segment(low).await?;
+        if first.1.after > base && low > 0 {
+            // This fails if the search has passed a segment that is needed.
+            self.require_segment(low - 1).await?;
         }
-        segments.reverse();
-        Ok(segments)
+        self.check_connected(base, &[first]).map(|()| low)
+    }
+
+    async fn require_segment(&self, number: u64) -> Result<(Path, Segment), ArchiveError> {
+        let key = self.key(LOG, number);
+        match self.read_segment(number).await? {
+            Some((_, segment)) => Ok((key, segment)),
+            None => Err(ArchiveError::Missing(key)),
+        }
+    }
+
+    /// Fails unless the segments continue the log from `index`. A writer stores a snapshot before it leaves a gap.
+    fn check_connected(&self, mut index: u64, segments: &[(Path, Segment)]) -> Result<(), ArchiveError> {
+        for (_, segment) in segments {
+            if segment.after > index {
+                return Err(ArchiveError::Missing(self.key(SNAPSHOTS, segment.after)));
+            }
+            index = index.max(segment.index);
+        }
+        Ok(())
     }
 }
 
-/// Applies consecutive segments, which may overlap.
-pub(crate) fn replay(mut state: State, segments: &[(Path, Segment)]) -> Result<State, ArchiveError> {
-    let mut mismatch = None;
-    for (key, segment) in segments {
-        for (index, entry) in &segment.entries {
-            if let Entry::Upgrade(found) = **entry
-                && !version::is_supported(found)
-            {
-                return Err(ArchiveError::unsupported(key, format!("cluster version {found}")));
-            }
-            if *index > state.index() {
-                state.apply(*index, entry, &NativePlacement);
-            }
-        }
-        state.advance(segment.index);
-        // The last digest decides: an earlier one may come from a node that had diverged.
-        if let Some(digest) = segment.digest {
-            mismatch = (digest != state.digests().fencing).then_some(key);
-        }
+/// A state to which segments are applied.
+pub(crate) struct Replay {
+    state: State,
+    /// The last segment with a digest, if the state did not match it.
+    mismatch: Option<Path>,
+}
+
+impl Replay {
+    pub fn new(state: State) -> Replay {
+        Replay { state, mismatch: None }
     }
-    match mismatch {
-        Some(key) => Err(ArchiveError::damaged(key, "the replayed state does not match its digest")),
-        None => Ok(state),
+
+    /// Applies consecutive segments, which may overlap.
+    pub fn apply(mut self, segments: &[(Path, Segment)]) -> Result<Replay, ArchiveError> {
+        for (key, segment) in segments {
+            for (index, entry) in &segment.entries {
+                if let Entry::Upgrade(found) = **entry
+                    && !version::is_supported(found)
+                {
+                    return Err(ArchiveError::unsupported(key, format!("cluster version {found}")));
+                }
+                if *index > self.state.index() {
+                    self.state.apply(*index, entry, &NativePlacement);
+                }
+            }
+            self.state.advance(segment.index);
+            // The last digest decides: an earlier one may come from a node that had diverged.
+            if let Some(digest) = segment.digest {
+                self.mismatch = (digest != self.state.digests().fencing).then(|| key.clone());
+            }
+        }
+        Ok(self)
+    }
+
+    pub fn finish(self) -> Result<State, ArchiveError> {
+        match self.mismatch {
+            Some(key) => Err(ArchiveError::damaged(&key, "the replayed state does not match its digest")),
+            None => Ok(self.state),
+        }
     }
 }
 

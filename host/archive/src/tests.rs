@@ -109,3 +109,25 @@ async fn sealing_is_idempotent_and_takes_the_next_number() {
     );
     assert_eq!(archive.list(LOG).await.unwrap(), [0, 1, 2, 3, 4]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_head_of_a_long_log_takes_few_requests() {
+    let archive = archive().await;
+    for number in 4..=9_500 {
+        archive.write_segment(number, &segment(number * 10, number * 10 + 10)).await.unwrap();
+    }
+    let before = archive.store.counters().snapshot();
+    assert_eq!(archive.find_head(0).await.unwrap().unwrap().number, 9_500);
+    let after = archive.store.counters().snapshot();
+    assert_eq!((after.lists - before.lists, after.gets - before.gets), (2, 7 + 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_damage_after_the_snapshot_matters() {
+    let archive = archive().await;
+    archive.store.delete_objects(&[archive.key(LOG, 1)]).await.unwrap();
+    archive.store.create_object(&archive.key(LOG, 1), "spoiled".into()).await.unwrap();
+    assert!(matches!(archive.load().await, Err(ArchiveError::Damaged { .. })));
+    archive.write_snapshot(&state_at(20)).await.unwrap();
+    assert_eq!(archive.load().await.unwrap().state.index(), 40);
+}

@@ -36,6 +36,7 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
     let mut views = controller.metadata.views();
     let mut background = JoinSet::new();
     background.spawn(critical("gc", gc::run(controller.clone())));
+    background.spawn(critical("orphans", crate::orphans::run(controller.clone())));
     background.spawn(critical("seal-watch", recovery::watch_for_seal(controller.clone(), streams.clone())));
     background.spawn(critical("prune", prune::run(controller.clone())));
     background.spawn(critical("relocation", gc::relocate(controller.clone(), streams.clone())));

@@ -7,7 +7,7 @@
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
 //! - `preview`, `simulation`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
-//! - `gc`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
+//! - `gc`, `orphans`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `erasure`: removes deleted data from the stores by a deadline
 //! - `prune`: drops recovered sessions from the metadata
 //! - `store_monitor`, `report`: store health and load reports
@@ -25,6 +25,7 @@ pub mod figures;
 mod gc;
 mod maintenance;
 pub mod movement;
+mod orphans;
 mod pins;
 mod plan;
 pub mod planner;
@@ -43,8 +44,8 @@ mod violations;
 
 pub use evaluate::EvaluateError;
 pub use execute::run;
-pub use gc::after as collect_after;
 pub use movement::Movement;
+pub use orphans::after as collect_after;
 pub use plan::{Action, Facts, plan};
 pub use rebalance::Rebalance;
 pub use report::{first as report_first, memory};

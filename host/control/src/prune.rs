@@ -1,7 +1,7 @@
 //! Drops the records of recovered sessions from the metadata, and deletes data that they upload afterwards.
 
 use crate::Controller;
-use crate::gc::delete_orphans;
+use crate::orphans::delete_orphans;
 use headwater_metadata::version::V15;
 use headwater_metadata::{Command, NodeId, Session};
 use headwater_store::collect;

@@ -1,6 +1,6 @@
 //! The two sides of a takeover: one node recovers a retired session, and that session finds out.
 
-use crate::{Controller, gc};
+use crate::Controller;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use headwater_metadata::Session;
@@ -33,7 +33,7 @@ pub async fn run(controller: &Controller, streams: &Streams, session: Session) -
     controller.metadata.archive(controller.metadata.view().index()).now_or_never();
     match streams.recover(session).await {
         Ok(_) => {
-            gc::delete_orphans(controller, session).await;
+            crate::orphans::delete_orphans(controller, session).await;
             true
         }
         Err(why) => {

@@ -50,6 +50,11 @@ impl Backend {
         matches!(self, Backend::Bucket { .. } | Backend::Postgres(_))
     }
 
+    /// Whether listings are sorted by key.
+    pub(crate) fn lists_in_order(&self) -> bool {
+        !matches!(self, Backend::Directory(_) | Backend::Bucket { is_express: true, .. })
+    }
+
     pub(crate) fn files(&self) -> Option<&LocalFiles> {
         match self {
             Backend::Directory(files) => files.as_deref(),

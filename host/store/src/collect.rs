@@ -44,9 +44,24 @@ pub async fn orphans(
     session: Session,
     referenced: impl Fn(ObjectKey) -> bool + Send,
 ) -> Result<Vec<ObjectKey>, StoreError> {
-    let listed = store.list(layout::data_of(session)).await?;
-    let keys = listed.iter().filter_map(layout::parse_data).filter(|key| key.session == session);
-    Ok(keys.filter(|key| !referenced(*key)).collect())
+    orphans_after(store, session, None, referenced).await
+}
+
+/// Like [`orphans`], but only among the objects with a higher number than `after`.
+#[doc(hidden)]
+pub async fn orphans_after(
+    store: &Store,
+    session: Session,
+    after: Option<u64>,
+    referenced: impl Fn(ObjectKey) -> bool + Send,
+) -> Result<Vec<ObjectKey>, StoreError> {
+    let after = after.map(|number| layout::data(ObjectKey { session, number }));
+    let (mut listing, mut orphans) = (store.listing(layout::data_of(session), after), BTreeSet::new());
+    while let Some(page) = listing.next_page().await? {
+        let keys = page.iter().filter_map(layout::parse_data);
+        orphans.extend(keys.filter(|key| key.session == session && !referenced(*key)));
+    }
+    Ok(Vec::from_iter(orphans))
 }
 
 /// Lists the node's sessions that have data objects, without listing the objects. Does not retry.

@@ -7,7 +7,7 @@
 //! - `backend`: what depends on the type of store
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
 //! - `postgres`: a table in PostgreSQL as an object store
-//! - `request`, `objects`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: timeouts, retries and errors
+//! - `request`, `objects`, `listing`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `stores`: the main store together with separate stores for WALs
@@ -35,6 +35,7 @@ mod health;
 mod hedge;
 mod identity;
 pub mod layout;
+mod listing;
 mod local;
 mod loss;
 mod memory;
@@ -73,6 +74,7 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 pub mod internal {
     pub use crate::budget::Budget;
     pub use crate::health::time_write;
+    pub use crate::listing::Listing;
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};

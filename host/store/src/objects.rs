@@ -71,7 +71,7 @@ impl Store {
         self.retry(|| self.flush(path)).await.map(drop).map_err(|reason| failed("sync", path, reason))
     }
 
-    /// Lists a prefix in key order. The result may be stale.
+    /// Lists a prefix with few keys, in order. The result may be stale.
     pub async fn list_objects(&self, prefix: &Path) -> Result<Vec<Path>, StoreError> {
         self.list(prefix.clone()).await
     }

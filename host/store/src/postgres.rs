@@ -104,6 +104,21 @@ impl Postgres {
         let rows = self.table.list(from, below.as_deref()).await.map_err(|error| self.error(error))?;
         rows.into_iter().map(|(key, size)| Ok(meta(Path::parse(key)?, size))).collect()
     }
+
+    /// All objects under `prefix` whose keys are at least `from`.
+    fn list_from(&self, prefix: Option<&Path>, from: String) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (this, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
+        let pages = stream::try_unfold(Some(start_of(&prefix).max(from)), move |from| {
+            let (this, prefix) = (this.clone(), prefix.clone());
+            async move {
+                let Some(from) = from else { return Ok::<_, Error>(None) };
+                let page = this.page(&prefix, &from).await?;
+                let next = page.get(PAGE_KEYS - 1).map(|last| after(&last.location));
+                Ok(Some((stream::iter(page).map(Ok), next)))
+            }
+        });
+        pages.try_flatten().boxed()
+    }
 }
 
 /// The lower bound of the keys under a prefix.
@@ -199,17 +214,15 @@ impl ObjectStore for Postgres {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (this, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
-        let pages = stream::try_unfold(Some(start_of(&prefix)), move |from| {
-            let (this, prefix) = (this.clone(), prefix.clone());
-            async move {
-                let Some(from) = from else { return Ok::<_, Error>(None) };
-                let page = this.page(&prefix, &from).await?;
-                let next = page.get(PAGE_KEYS - 1).map(|last| after(&last.location));
-                Ok(Some((stream::iter(page).map(Ok), next)))
-            }
-        });
-        pages.try_flatten().boxed()
+        self.list_from(prefix, String::new())
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.list_from(prefix, after(offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {

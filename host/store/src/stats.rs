@@ -21,7 +21,7 @@ pub(crate) enum Method {
 const METHODS: [(Method, &str); 4] =
     [(Method::Put, "put"), (Method::Get, "get"), (Method::List, "list"), (Method::Delete, "delete")];
 
-/// The finished requests of one method. A hedged read, a paged listing and a bulk delete each count once.
+/// The finished requests of one method. A hedged read, a page of a listing and a bulk delete each count once.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestStats {
     /// `put`, `get`, `list` or `delete`.

@@ -16,7 +16,6 @@ use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
-use futures_util::stream::TryStreamExt;
 use headwater_env::{BoxFuture, Env, Folder, add};
 use headwater_metadata::{NodeId, Session, WalFormat};
 use object_store::memory::InMemory;
@@ -323,8 +322,8 @@ impl Store {
             let why = "an existing object was overwritten; conditional puts (If-None-Match) are required";
             return Err(StoreError::CannotFence(why.into()));
         }
-        let listed = self.retry(|| self.list_once(layout::probes())).await.map_err(probe_failed("list"))?;
-        if !listed.unwrap_or_default().contains(&path) {
+        let listed = self.try_list(layout::probes()).await.map_err(probe_failed("list"))?;
+        if !listed.contains(&path) {
             // Listings may lag, and correctness does not depend on them. The permission is confirmed.
             tracing::warn!("store listing is stale: the probe object is missing from it");
         }
@@ -441,9 +440,9 @@ impl Store {
     /// The peer addresses that nodes have published.
     pub async fn peers(&self) -> Result<Vec<(NodeId, String)>, StoreError> {
         let failed = |reason: Reason| reason.failed("read the peer addresses");
-        let listed = self.retry(|| self.list_once(self.scoped(layout::peers()))).await.map_err(failed)?;
+        let listed = self.try_list(self.scoped(layout::peers())).await.map_err(failed)?;
         let mut peers = Vec::new();
-        for path in listed.unwrap_or_default() {
+        for path in listed {
             let Some(node) = self.unscoped(&path).as_ref().and_then(layout::parse_peer) else { continue };
             let found = self.retry(|| self.get_once(&path, None)).await.map_err(failed)?;
             if let Some(Ok(address)) = found.map(|bytes| String::from_utf8(bytes.to_vec())) {
@@ -491,36 +490,6 @@ impl Store {
     /// The file system path of a key, if this store supports file WALs.
     pub(crate) fn file_path(&self, path: &Path) -> Option<PathBuf> {
         self.inner.wal_folders.as_ref().map(|folders| folders.path(path))
-    }
-
-    /// One attempt to list all pages under a prefix.
-    pub(crate) async fn list_once(&self, prefix: Path) -> Result<Vec<Path>, Failure> {
-        self.wait_for_throttle().await;
-        add(&self.counters().lists, 1);
-        let pages = self.objects().list(Some(&prefix)).map_ok(|meta| meta.location).try_collect::<Vec<_>>();
-        let started = self.now();
-        let response = self.env().timeout(Duration::from_secs(60), pages).await;
-        self.record_response(Method::List, started, 0, response.as_ref());
-        match response {
-            Some(Ok(mut paths)) => {
-                // Pages may repeat, and a gateway may ignore segment boundaries when matching prefixes.
-                paths.retain(|path| path.prefix_matches(&prefix));
-                paths.sort();
-                paths.dedup();
-                Ok(paths)
-            }
-            Some(Err(error)) => {
-                self.record_failure(Some(&error));
-                Err(Failure::Transient(self.diagnose(&error)))
-            }
-            None => Err(self.timed_out(|| format!("timed out listing {prefix}"))),
-        }
-    }
-
-    /// Lists a prefix. The result may be incomplete, so it never proves that an object is missing.
-    pub(crate) async fn list(&self, prefix: Path) -> Result<Vec<Path>, StoreError> {
-        let listed = self.retry(|| self.list_once(prefix.clone())).await;
-        listed.map(Option::unwrap_or_default).map_err(|reason| reason.failed(format!("list {prefix}")))
     }
 
     /// Makes an existing object durable, in the backends that can show it earlier: files and PostgreSQL.

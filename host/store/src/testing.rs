@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// A kind of request.
@@ -109,6 +110,8 @@ struct Plan {
     delete_requests: u64,
     rules: Vec<Rule>,
     hidden: Option<Hidden>,
+    /// The keys in each page of a listing, and the time that it takes.
+    pages: Option<(usize, Duration)>,
     asked: BTreeMap<Op, u64>,
     failed: u64,
 }
@@ -149,6 +152,12 @@ impl Faults {
         self.0.lock().hidden = Some(Box::new(hidden));
     }
 
+    /// Makes each `keys` keys of a listing a request of its own, which takes `latency`.
+    #[doc(hidden)]
+    pub fn paginate(&self, keys: usize, latency: Duration) {
+        self.0.lock().pages = Some((keys, latency));
+    }
+
     /// How many requests of a kind there were.
     pub fn asked(&self, op: Op) -> u64 {
         self.0.lock().asked.get(&op).copied().unwrap_or_default()
@@ -178,6 +187,32 @@ impl Faults {
 struct Faulty {
     inner: Arc<dyn ObjectStore>,
     faults: Faults,
+}
+
+type Listed = BoxStream<'static, Result<ObjectMeta>>;
+
+impl Faulty {
+    fn listing(&self, prefix: Option<&Path>, objects: Listed) -> Listed {
+        let faults = self.faults.clone();
+        let objects = objects.filter(move |meta| {
+            let plan = faults.0.lock();
+            let hidden = plan.hidden.as_ref().zip(meta.as_ref().ok());
+            std::future::ready(!hidden.is_some_and(|(hidden, meta)| hidden(&meta.location)))
+        });
+        let (faults, prefix) = (self.faults.clone(), prefix.cloned().unwrap_or_default());
+        let respond = move |page: Listed| match faults.next(Op::List, &prefix) {
+            Some(_) => stream::iter([Err(generic("503 Slow Down"))]).boxed(),
+            None => page,
+        };
+        let paging = self.faults.0.lock().pages;
+        let Some((keys, latency)) = paging else { return respond(objects.boxed()) };
+        let pages = objects.chunks(keys).then(move |page| async move {
+            #[allow(clippy::disallowed_methods, reason = "tests pause the clock of tokio")]
+            tokio::time::sleep(latency).await;
+            stream::iter(page).boxed()
+        });
+        pages.flat_map(respond).boxed()
+    }
 }
 
 fn generic(text: &'static str) -> Error {
@@ -277,19 +312,12 @@ impl ObjectStore for Faulty {
         deleted.boxed()
     }
 
-    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let fault = self.faults.next(Op::List, prefix.unwrap_or(&Path::default()));
-        if fault.is_some() {
-            return stream::iter([Err(generic("503 Slow Down"))]).boxed();
-        }
-        let faults = self.faults.clone();
-        let seen = move |meta: &Result<ObjectMeta>| {
-            let plan = faults.0.lock();
-            let hidden = plan.hidden.as_ref().zip(meta.as_ref().ok());
-            let hidden = hidden.is_some_and(|(hidden, meta)| hidden(&meta.location));
-            std::future::ready(!hidden)
-        };
-        self.inner.list(prefix).filter(seen).boxed()
+    fn list(&self, prefix: Option<&Path>) -> Listed {
+        self.listing(prefix, self.inner.list(prefix))
+    }
+
+    fn list_with_offset(&self, prefix: Option<&Path>, offset: &Path) -> Listed {
+        self.listing(prefix, self.inner.list_with_offset(prefix, offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {

@@ -3,9 +3,9 @@
 use super::executor::ProcessState;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
-use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use headwater_env::sim::World;
 use headwater_harness::chaos::Random;
 use object_store::path::Path;
@@ -69,14 +69,34 @@ impl RemoteStore {
         self.main_runtime.spawn(exchange).await?
     }
 
-    /// Sends a request whose response is a stream.
+    /// Sends a request whose response is a stream. The items that are ready together form one response.
     fn stream<T: Send + 'static>(
         &self,
         name: String,
         items: BoxStream<'static, Result<T>>,
     ) -> BoxStream<'static, Result<T>> {
-        let response = self.clone().send(name, Bytes::new(), items.collect::<Vec<_>>().map(Ok));
-        response.map_ok(stream::iter).try_flatten_stream().boxed()
+        let this = self.clone();
+        let responses = stream::try_unfold(Some(items.fuse()), move |items| {
+            let request =
+                items.map(|items| this.clone().send(name.clone(), Bytes::new(), ready_items(items).map(Ok)));
+            async move {
+                let response = OptionFuture::from(request).await.transpose()?;
+                Ok::<_, object_store::Error>(response.map(|(ready, rest)| (stream::iter(ready), rest)))
+            }
+        });
+        responses.try_flatten().boxed()
+    }
+}
+
+/// Waits for an item, and returns it with all others that are ready. Also returns the stream unless it has ended.
+async fn ready_items<S: Stream + Unpin>(mut items: S) -> (Vec<S::Item>, Option<S>) {
+    let mut ready = Vec::from_iter(items.next().await);
+    loop {
+        match items.next().now_or_never() {
+            Some(Some(item)) => ready.push(item),
+            Some(None) => return (ready, None),
+            None => return (ready, Some(items)),
+        }
     }
 }
 
@@ -103,6 +123,14 @@ impl ObjectStore for RemoteStore {
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         self.stream(format!("list {}", prefix.map_or("", Path::as_ref)), self.inner.list(prefix))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.stream(format!("list after {offset}"), self.inner.list_with_offset(prefix, offset))
     }
 
     async fn put_multipart_opts(

@@ -2,6 +2,7 @@
 //!
 //! A step that fails adds a blocker, and the later steps still run: one kept WAL must not keep all deleted data.
 
+use crate::orphans::delete_orphans;
 use crate::{Controller, gc};
 use futures_util::future::join_all;
 use headwater_metadata::{Retired, Session, View};
@@ -101,8 +102,7 @@ async fn erase_ended_sessions(controller: &Controller) -> Vec<String> {
     }
     for session in sessions {
         // Only a call that finds no orphan succeeds.
-        let is_clean =
-            gc::delete_orphans(controller, session).await || gc::delete_orphans(controller, session).await;
+        let is_clean = delete_orphans(controller, session).await || delete_orphans(controller, session).await;
         if !is_clean && !view.retired(session).is_some_and(|ended| view.keeps_log(ended)) {
             blockers.push(format!(
                 "cannot delete the WAL and unused objects of session {session}; check the stores with `headwater doctor`"
@@ -147,10 +147,5 @@ async fn delete_unlinked(controller: &Controller) -> bool {
     }
     let view = metadata.view();
     objects.retain(|object| view.accounts_for(*object));
-    for batch in objects.chunks(gc::BATCH_SIZE) {
-        if gc::delete_unlinked(controller, batch).await.len() < batch.len() {
-            return false;
-        }
-    }
-    true
+    gc::delete_unlinked(controller, &objects).await
 }

@@ -15,8 +15,10 @@ pub struct Inventory {
 
 impl Inventory {
     pub async fn list(store: &Store) -> Result<Inventory> {
-        let objects =
-            store.list_objects(&layout::all_data()).await?.iter().filter_map(layout::parse_data).collect();
+        let (mut listing, mut objects) = (store.listing(layout::all_data(), None), BTreeSet::new());
+        while let Some(page) = listing.next_page().await? {
+            objects.extend(page.iter().filter_map(layout::parse_data));
+        }
         Ok(Inventory { objects, states: store.list_objects(&layout::backup_states()).await? })
     }
 

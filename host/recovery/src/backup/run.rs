@@ -258,8 +258,10 @@ async fn next_start(destination: &Store, cluster: u128) -> Result<Entry> {
         Some(last) if last.event == Event::Sealed => bail!("a restore has started in it; {REMEDY}"),
         Some(last) => last.next(Event::Started),
         None => {
-            let objects = destination.list_objects(&layout::all_data()).await?;
-            ensure!(objects.is_empty(), "it holds data that is not part of a backup; {REMEDY}");
+            let mut listing = destination.listing(layout::all_data(), None);
+            while let Some(page) = listing.next_page().await? {
+                ensure!(page.is_empty(), "it holds data that is not part of a backup; {REMEDY}");
+            }
             Entry::first(cluster)
         }
     };

@@ -1,0 +1,157 @@
+//! Deletes what ended sessions have left in the stores: their WALs, objects that no command references, and stale
+//! probes. Live sessions collect their own orphans.
+//!
+//! Finding them takes listings, which can be long. So this runs apart from the deletion of unlinked objects.
+
+use crate::Controller;
+use crate::gc::note_reached;
+use headwater_metadata::{Retired, Session, View, WalStore};
+use headwater_store::{collect as store, recover};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A probe object older than this is abandoned.
+const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
+/// A failing WAL store delays the work in the main store by at most this.
+const WAL_STORE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Collects while this node is the leader, until cancelled.
+pub async fn run(controller: Arc<Controller>) {
+    let mut sessions = Sessions::default();
+    let (mut probes, mut wal_probes, mut probed) = (BTreeSet::new(), BTreeSet::new(), Duration::ZERO);
+    loop {
+        controller.env.clock.sleep(INTERVAL).await;
+        if !controller.metadata.status().is_leader {
+            continue;
+        }
+        // One session per round: the remains of interrupted recoveries and late uploads are not urgent.
+        if let Some(session) = sessions.next_in(&controller.metadata.view())
+            && delete_orphans(&controller, session).await
+        {
+            sessions.clean.insert(session);
+        }
+        let now = controller.env.clock.monotonic();
+        if now >= probed + PROBE_MAX_AGE {
+            probed = now;
+            store::delete_probes(&controller.stores.main, &mut probes).await;
+            if let Some((_, wal_store)) = controller.stores.separate() {
+                let delete = store::delete_probes(wal_store, &mut wal_probes);
+                controller.env.timeout(WAL_STORE_TIMEOUT, delete).await;
+            }
+        }
+    }
+}
+
+/// Waits until an earlier session of this process is recovered, then deletes its orphans. An upload delayed
+/// by a process pause may land after other nodes found the session clean.
+pub async fn after(controller: Arc<Controller>, session: Session) {
+    controller.metadata.wait_for(|view| is_recovered(view, session)).await;
+    controller.env.clock.sleep(INTERVAL).await;
+    delete_orphans(&controller, session).await;
+}
+
+fn is_recovered(view: &View, session: Session) -> bool {
+    view.is_pruned(session) || view.retired(session).is_some_and(|ended| ended.recovered)
+}
+
+/// Visits retired sessions round-robin until each is clean.
+#[derive(Default)]
+struct Sessions {
+    clean: BTreeSet<Session>,
+    last: Option<Session>,
+}
+
+impl Sessions {
+    fn next_in(&mut self, view: &View) -> Option<Session> {
+        self.clean.retain(|session| view.retired(*session).is_some());
+        self.next(view.all_retired().filter(|ended| ended.recovered).map(|ended| ended.session))
+    }
+
+    /// Returns the next session after the last one visited, so that a stuck session does not block others.
+    fn next(&mut self, ended: impl Iterator<Item = Session>) -> Option<Session> {
+        let dirty: Vec<Session> = ended.filter(|session| !self.clean.contains(session)).collect();
+        let behind = dirty.iter().find(|session| Some(**session) > self.last);
+        self.last = behind.or(dirty.first()).copied();
+        self.last
+    }
+}
+
+/// Deletes the unreferenced objects of a recovered session. Returns true if there were none. Its commands can
+/// no longer apply, so no new references can appear.
+pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
+    if controller.metadata.barrier().await.is_err() {
+        return false;
+    }
+    let view = controller.metadata.view();
+    if !is_recovered(&view, session) || !note_reached(controller).await {
+        return false;
+    }
+    store::delete_unfinished(&controller.stores.main, session).await;
+    let log = match view.retired(session) {
+        Some(ended) => delete_log(controller, &view, ended).await,
+        // Without a record there is no proof that a WAL was replayed.
+        None => true,
+    };
+    match store::orphans(&controller.stores.main, session, |object| view.accounts_for(object)).await {
+        Ok(orphans) if orphans.is_empty() => log,
+        Ok(orphans) => {
+            let deleted = store::delete(&controller.stores.main, &orphans).await.len();
+            tracing::info!(%session, deleted, found = orphans.len(), "deleted orphan objects of a retired session");
+            false
+        }
+        Err(why) => {
+            tracing::warn!(%session, %why, "failed to list orphan objects of a retired session");
+            false
+        }
+    }
+}
+
+/// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
+/// work remains.
+async fn delete_log(controller: &Controller, view: &View, ended: &Retired) -> bool {
+    match view.keeps_log(ended) {
+        true => ended.unexplained,
+        false => match view.wal_store(ended.session) {
+            None => recover::delete_rest(&controller.stores.main, ended.session, ended.wal).await,
+            Some(location) => delete_separate_log(controller, view, ended, location).await,
+        },
+    }
+}
+
+/// Tries only once in a WAL store that no node uses any more, because it may have been switched off.
+async fn delete_separate_log(
+    controller: &Controller,
+    view: &View,
+    ended: &Retired,
+    location: &WalStore,
+) -> bool {
+    let delete = async {
+        let Ok(wal_store) = controller.stores.find_wal(Some(location)).await else { return false };
+        store::delete_unfinished(&wal_store, ended.session).await;
+        recover::delete_rest(&wal_store, ended.session, ended.wal).await
+    };
+    let is_deleted = controller.env.timeout(WAL_STORE_TIMEOUT, delete).await == Some(true);
+    let mut in_use = view.sessions().filter_map(|live| view.wal_store(live.session));
+    is_deleted || !in_use.any(|it| it.id == location.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_metadata::{Epoch, NodeId};
+
+    #[test]
+    fn failing_session_blocks_no_other_cleanup() {
+        let all = [1, 2, 3].map(|node| Session { node: NodeId(node), epoch: Epoch(1) });
+        let mut sessions = Sessions::default();
+        let mut turns = |clean: &[Session]| {
+            sessions.clean.extend(clean);
+            sessions.next(all.into_iter())
+        };
+        assert_eq!([turns(&[]), turns(&[]), turns(&[])], all.map(Some));
+        assert_eq!([turns(&all[1..2]), turns(&[]), turns(&[])], [all[0], all[2], all[0]].map(Some));
+        assert_eq!(turns(&all), None);
+    }
+}
