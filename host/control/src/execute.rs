@@ -41,7 +41,7 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
     background.spawn(critical("prune", prune::run(controller.clone())));
     background.spawn(critical("relocation", gc::relocate(controller.clone(), streams.clone())));
     background.spawn(critical("erasure", crate::erasure::run(controller.clone(), streams.clone())));
-    for work in [Job::Sweep, Job::Trim] {
+    for work in [Job::Sweep, Job::Trim, Job::DropRuns] {
         background.spawn(critical("maintenance", work.run(controller.clone(), streams.clone())));
     }
     background.spawn(critical("pin-expiry", crate::pins::expire(controller.clone())));

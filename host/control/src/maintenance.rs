@@ -16,6 +16,8 @@ pub enum Job {
     Sweep,
     /// Trims streams to their retention limits.
     Trim,
+    /// Drops the runs that large trims and deletions have left.
+    DropRuns,
 }
 
 impl Job {
@@ -23,7 +25,7 @@ impl Job {
     fn interval(self) -> Duration {
         match self {
             Job::Sweep => Duration::from_secs(1),
-            Job::Trim => Duration::from_secs(2),
+            Job::Trim | Job::DropRuns => Duration::from_secs(2),
         }
     }
 
@@ -39,6 +41,7 @@ impl Job {
             let result = match self {
                 Job::Sweep => streams.sweep().await,
                 Job::Trim => streams.trim_overdue().await,
+                Job::DropRuns => streams.drop_runs().await.map(usize::from),
             };
             match result {
                 Ok(0) => {}

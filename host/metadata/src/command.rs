@@ -442,6 +442,11 @@ pub enum Command {
         /// The new quota.
         quota: Option<crate::tenant::Quota>,
     },
+    /// Drops the next runs that a trim or a deletion has left, because it had too many for one command.
+    DropRuns {
+        /// The stream, which may no longer exist.
+        stream: StreamId,
+    },
 }
 
 impl Command {

@@ -140,9 +140,10 @@ impl<K: Ord + Clone, V: Clone + EntryHash<K>> Table<K, V> {
 
     /// Inserts or replaces an entry.
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        self.remove(&key);
         self.sums.add(value.hash_entry(&key));
-        self.map.insert(key, value);
+        if let Some(old) = self.map.insert(key.clone(), value) {
+            self.sums.sub(old.hash_entry(&key));
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {

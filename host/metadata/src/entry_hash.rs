@@ -49,14 +49,6 @@ impl EntryHash<StreamId> for Stream {
     }
 }
 
-/// A stream's own entry and those of its runs.
-pub(crate) fn hash_with_runs(stream: &Stream) -> Sums {
-    let mut sums = stream.hash_entry(&stream.id);
-    stream.runs.iter().for_each(|run| sums.add(hash_run(stream.id, run)));
-    sums
-}
-
-/// Each run is hashed separately, so that a commit hashes only the runs that it adds.
 pub(crate) fn hash_run(stream: StreamId, run: &Run) -> Sums {
     Sums::fencing(hash("run", &(stream, run)))
 }

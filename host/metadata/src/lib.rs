@@ -5,6 +5,7 @@
 //!
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
+//! - `contents.rs`, `objects.rs`: runs and checkpoints, and the data objects that hold them
 //! - `packed/`: compact storage for streams and their names
 //! - `canonical.rs`, `names.rs`: equivalent spellings of names and prefixes
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
@@ -29,6 +30,7 @@ mod canonical;
 pub mod codec;
 pub mod command;
 mod compat;
+mod contents;
 #[doc(hidden)]
 pub mod decision;
 mod defaults;
@@ -39,6 +41,8 @@ pub mod health;
 pub mod least_ratio;
 pub mod model;
 mod names;
+#[doc(hidden)]
+pub mod objects;
 mod packed;
 mod pin;
 pub mod placement;

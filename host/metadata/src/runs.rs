@@ -10,7 +10,11 @@ use std::sync::Arc;
 
 /// Runs in position order, contiguous.
 #[derive(Clone, Debug, Default)]
-pub struct Runs(List);
+pub struct Runs {
+    list: List,
+    /// The sum of their sizes. It wraps, because a corrupt snapshot may contain any values.
+    bytes: u64,
+}
 
 #[derive(Clone, Debug)]
 enum List {
@@ -21,6 +25,12 @@ enum List {
 /// Maximum runs stored in a slice. The persistent vector allocates and copies chunks of this size.
 const FEW: usize = 64;
 
+#[cfg(test)]
+thread_local! {
+    /// The runs that this thread has looked up.
+    pub(crate) static LOOKUPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 impl Default for List {
     fn default() -> Self {
         List::Few(Arc::default())
@@ -30,7 +40,7 @@ impl Default for List {
 impl Runs {
     /// The number of runs.
     pub fn len(&self) -> usize {
-        match &self.0 {
+        match &self.list {
             List::Few(runs) => runs.len(),
             List::Many(runs) => runs.len(),
         }
@@ -43,7 +53,9 @@ impl Runs {
 
     /// The run with this index.
     pub fn get(&self, index: usize) -> Option<&Run> {
-        match &self.0 {
+        #[cfg(test)]
+        LOOKUPS.set(LOOKUPS.get() + 1);
+        match &self.list {
             List::Few(runs) => runs.get(index),
             List::Many(runs) => runs.get(index),
         }
@@ -61,74 +73,87 @@ impl Runs {
 
     /// The index of the run that contains `position`, or the number of runs if none does.
     pub fn index_of(&self, position: Position) -> usize {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.get(middle) {
-                Some(run) if run.end <= position => low = middle + 1,
-                _ => high = middle,
-            }
-        }
-        match self.get(low) {
-            Some(run) if run.start <= position => low,
-            _ => self.len(),
-        }
+        let index = self.partition_point(|run| run.end <= position);
+        if self.get(index).is_some_and(|run| run.start <= position) { index } else { self.len() }
     }
 
     /// The runs from the one that contains `position` to the last.
     pub fn from(&self, position: Position) -> impl Iterator<Item = &Run> + '_ {
-        // Avoids `iter().skip(..)`, which would look up every skipped run.
-        (self.index_of(position)..self.len()).filter_map(|index| self.get(index))
+        self.range(self.index_of(position)..self.len())
+    }
+
+    /// The runs that end after `position`. Unlike [`Runs::from`], it may be in a gap.
+    #[doc(hidden)]
+    pub fn after(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
+        self.range(self.partition_point(|run| run.end <= position)..self.len()).copied()
+    }
+
+    /// The runs that end at or before `position`, last first.
+    #[doc(hidden)]
+    pub fn before(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
+        self.range(0..self.partition_point(|run| run.end <= position)).rev().copied()
+    }
+
+    /// The total size.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Avoids `iter().skip(..)`, which would look up every skipped run.
+    fn range(&self, indexes: Range<usize>) -> impl DoubleEndedIterator<Item = &Run> {
+        indexes.filter_map(|index| self.get(index))
+    }
+
+    /// The number of leading runs that satisfy `is_before`.
+    fn partition_point(&self, is_before: impl Fn(&Run) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.get(middle).is_some_and(&is_before) { low = middle + 1 } else { high = middle }
+        }
+        low
     }
 
     pub(crate) fn push(&mut self, run: Run) {
-        match &mut self.0 {
+        self.bytes = self.bytes.wrapping_add(run.bytes());
+        match &mut self.list {
             List::Few(runs) if runs.len() < FEW => {
-                self.0 = List::Few(runs.iter().copied().chain([run]).collect());
+                self.list = List::Few(runs.iter().copied().chain([run]).collect());
             }
             List::Few(runs) => {
-                self.0 = List::Many(Box::new(runs.iter().copied().chain([run]).collect()));
+                self.list = List::Many(Box::new(runs.iter().copied().chain([run]).collect()));
             }
             List::Many(runs) => runs.push_back(run),
         }
     }
 
-    /// Removes and returns those of the first `count` runs that are not needed.
-    pub(crate) fn drop_first(&mut self, count: usize, is_needed: impl Fn(&Run) -> bool) -> Vec<Run> {
-        let (needed, dropped): (Vec<Run>, Vec<Run>) = self.iter().take(count).copied().partition(is_needed);
-        if !dropped.is_empty() {
-            *self = match &mut self.0 {
-                List::Many(runs) if runs.len() - dropped.len() > FEW => {
-                    let mut kept: imbl::Vector<Run> = needed.into_iter().collect();
-                    kept.append(runs.split_off(count));
-                    Runs(List::Many(Box::new(kept)))
-                }
-                _ => needed.into_iter().chain(self.iter().skip(count).copied()).collect(),
-            };
+    /// Replaces the runs that lie within `span` with `new`, and returns them. It removes at most `limit`.
+    pub(crate) fn splice(&mut self, span: Range<Position>, limit: usize, new: &[Run]) -> Vec<Run> {
+        let first = self.partition_point(|run| run.start < span.start);
+        let within = self.range(first..self.len()).take_while(|run| run.end <= span.end);
+        let old: Vec<Run> = within.take(limit).copied().collect();
+        let (end, len) = (first + old.len(), self.len() - old.len() + new.len());
+        if old.is_empty() && new.is_empty() {
+            return old;
         }
-        dropped
+        self.bytes = self.bytes.wrapping_sub(total_bytes(&old)).wrapping_add(total_bytes(new));
+        match &mut self.list {
+            List::Many(runs) if len > FEW => {
+                let after = runs.split_off(end);
+                runs.truncate(first);
+                runs.extend(new.iter().copied());
+                runs.append(after);
+            }
+            _ => {
+                *self = self.range(0..first).chain(new).chain(self.range(end..self.len())).copied().collect()
+            }
+        }
+        old
     }
+}
 
-    /// Replaces the runs in `range`, which must exist, with one run.
-    pub(crate) fn replace(&mut self, range: Range<usize>, run: Run) {
-        let rest = self.len() - range.len() + 1;
-        if rest <= FEW {
-            let before = self.iter().take(range.start).copied();
-            let after = self.iter().skip(range.end).copied();
-            let all: Vec<Run> = before.chain([run]).chain(after).collect();
-            self.0 = List::Few(all.into());
-        } else if let List::Many(runs) = &mut self.0 {
-            let mut after = runs.split_off(range.start);
-            runs.push_back(run);
-            runs.append(after.split_off(range.len()));
-        } else {
-            let mut runs: imbl::Vector<Run> = self.iter().copied().collect();
-            let mut after = runs.split_off(range.start);
-            runs.push_back(run);
-            runs.append(after.split_off(range.len()));
-            self.0 = List::Many(Box::new(runs));
-        }
-    }
+fn total_bytes(runs: &[Run]) -> u64 {
+    runs.iter().map(Run::bytes).fold(0, u64::wrapping_add)
 }
 
 impl PartialEq for Runs {
@@ -142,13 +167,13 @@ impl Eq for Runs {}
 impl FromIterator<Run> for Runs {
     fn from_iter<I: IntoIterator<Item = Run>>(runs: I) -> Self {
         let all: Vec<Run> = runs.into_iter().collect();
-        if all.is_empty() {
-            Runs::default()
-        } else if all.len() <= FEW {
-            Runs(List::Few(all.into()))
-        } else {
-            Runs(List::Many(Box::new(all.into_iter().collect())))
-        }
+        let bytes = total_bytes(&all);
+        let list = match all.len() {
+            0 => List::default(),
+            1..=FEW => List::Few(all.into()),
+            _ => List::Many(Box::new(all.into_iter().collect())),
+        };
+        Runs { list, bytes }
     }
 }
 
@@ -195,16 +220,17 @@ mod tests {
     #[test]
     fn dropping_matches_a_plain_vector() {
         for len in [0u64, 1, 64, 65, 140] {
-            for count in 0..=len {
-                for every in 1..4 {
-                    let is_needed = |run: &Run| run.start.0 % every == 1;
-                    let mut runs: Runs = (0..len).map(|n| run(n, n + 1)).collect();
-                    let plain = runs.iter().copied().collect::<Vec<Run>>();
-                    let (first, rest) = plain.split_at(count as usize);
-                    let (needed, dropped): (Vec<Run>, Vec<Run>) =
-                        first.iter().partition(|run| is_needed(run));
-                    assert_eq!(runs.drop_first(count as usize, is_needed), dropped);
-                    assert_eq!(runs, needed.into_iter().chain(rest.iter().copied()).collect());
+            for (from, to) in (0..=len).flat_map(|to| [(0, to), (to / 2, to)]) {
+                for limit in [1, 70, usize::MAX] {
+                    let mut runs: Runs = (0..len).map(|n| run(2 * n, 2 * n + 2)).collect();
+                    let mut plain = runs.iter().copied().collect::<Vec<Run>>();
+                    let count = ((to - from) as usize).min(limit);
+                    let dropped: Vec<Run> = plain.drain(from as usize..from as usize + count).collect();
+                    // The span reaches into the neighbours, which must stay.
+                    let span = Position((2 * from).saturating_sub(1))..Position(2 * to + 1);
+                    assert_eq!(runs.splice(span, limit, &[]), dropped);
+                    assert_eq!(runs.bytes(), 2 * plain.len() as u64);
+                    assert_eq!(runs, plain.into_iter().collect());
                 }
             }
         }
@@ -217,7 +243,7 @@ mod tests {
                 for to in from + 1..=len {
                     let mut runs: Runs = (0..len).map(|n| run(n, n + 1)).collect();
                     let mut plain: Vec<Run> = runs.iter().copied().collect();
-                    runs.replace(from as usize..to as usize, run(from, to));
+                    runs.splice(Position(from)..Position(to), usize::MAX, &[run(from, to)]);
                     plain.splice(from as usize..to as usize, [run(from, to)]);
                     assert_eq!(runs, plain.into_iter().collect());
                 }

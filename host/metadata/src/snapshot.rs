@@ -9,6 +9,7 @@ use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::{self, Encoding};
+use crate::contents::Dropping;
 use crate::decision::{Deployment, Event, Member};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::Digests;
@@ -18,6 +19,7 @@ use crate::model::*;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
+use crate::runs::Runs;
 use crate::salt::OffsetSalt;
 use crate::state::State;
 use crate::subscription::model::{SigningKey, Subscription};
@@ -101,6 +103,8 @@ pub fn encode(state: &State) -> Vec<u8> {
             lease_bounds: state.lease_bounds.map().clone().into_iter().collect(),
             doubts: state.doubts.map().clone().into_iter().collect(),
             quotas: state.quotas.map().clone().into_iter().collect(),
+            discarded: state.discarded.map().clone().into_iter().collect(),
+            dropping: state.dropping.map().keys().copied().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -217,6 +221,11 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state.quotas = image.added.quotas.into_iter().collect();
+    for (id, runs) in image.added.discarded {
+        state.restore_runs(id, &runs);
+        state.discarded.insert(id, runs);
+    }
+    state.dropping = image.added.dropping.into_iter().map(|id| (id, Dropping)).collect();
     state
 }
 
@@ -291,6 +300,8 @@ extension! {
         28 => health: Vec<(NodeId, Health)>,
         29 => lease_bounds: Vec<(Session, LeaseBound)>,
         30 => quotas: Vec<(String, Quotas)>,
+        31 => discarded: Vec<(StreamId, Runs)>,
+        32 => dropping: Vec<StreamId>,
     }
 }
 

@@ -1,24 +1,27 @@
 //! Cluster state in persistent maps, so that clones are cheap and independent.
 //!
-//! The mutators here keep derived data in sync: ownership indexes, names, object references and digests. The
-//! rules are in `apply/` and the queries in `view.rs`.
+//! The mutators here keep derived data in sync: ownership indexes, names and digests. Those for runs and
+//! checkpoints are in `contents.rs`, the rules in `apply/` and the queries in `view.rs`.
 
 use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
-use crate::command::StreamRun;
+use crate::command::Piece;
+use crate::contents::{Dropping, RunTotals};
 use crate::decision::{Deployment, Groups, History};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sums, Table};
-use crate::entry_hash::{hash_run, hash_scalars};
+use crate::entry_hash::hash_scalars;
 use crate::health::{Health, LeaseBound};
 use crate::model::*;
 use crate::names::Names;
+use crate::objects::References;
 use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
+use crate::runs::Runs;
 use crate::salt::OffsetSalt;
 use crate::subscription::follow::Following;
 use crate::subscription::model::{SigningKey, Subscription};
@@ -27,7 +30,6 @@ use crate::version::V14;
 use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
 use imbl::{OrdMap, OrdSet};
-use std::ops::Range;
 use std::sync::Arc;
 
 /// The result of applying the metadata log.
@@ -46,6 +48,9 @@ pub struct State {
     pub(crate) history: History,
     pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
+    /// The runs of removed streams that have yet to be dropped.
+    pub(crate) discarded: Table<StreamId, Runs>,
+    pub(crate) dropping: Table<StreamId, Dropping>,
     pub(crate) ambiguous: Table<StreamId, ()>,
     pub(crate) nodes: Table<NodeId, Node>,
     pub(crate) live: Table<Session, Progress>,
@@ -95,6 +100,7 @@ pub(crate) struct Derived {
     /// Pending transfers by source and by target.
     pub(crate) leaving: OrdSet<(NodeId, StreamId)>,
     pub(crate) coming: OrdSet<(NodeId, StreamId)>,
+    pub(crate) runs: RunTotals,
     pub(crate) references: OrdMap<ObjectKey, References>,
     pub(crate) unrecovered: OrdSet<Session>,
     pub(crate) engines: OrdMap<Digest, u32>,
@@ -104,14 +110,6 @@ pub(crate) struct Derived {
     /// Streams that have an expiry and are not open, by expiry time.
     pub(crate) expiring: OrdSet<(u64, StreamId)>,
     pub(crate) following: Following,
-}
-
-/// The references from streams to one object.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct References {
-    /// Runs and checkpoints.
-    pub(crate) count: u32,
-    pub(crate) bytes: u64,
 }
 
 /// The number of streams in each ownership state, excluding deleted streams.
@@ -164,6 +162,8 @@ impl State {
             history: History::new(),
             groups: Groups::new(),
             streams: StreamTable::default(),
+            discarded: Table::new(),
+            dropping: Table::new(),
             ambiguous: Table::new(),
             nodes: Table::new(),
             live: Table::new(),
@@ -206,6 +206,9 @@ impl State {
     pub(crate) fn sums(&self) -> Sums {
         let mut sums = hash_scalars(self);
         sums.add(self.streams.sums());
+        sums.add(self.derived.runs.sums);
+        sums.add(self.discarded.sums());
+        sums.add(self.dropping.sums());
         sums.add(self.approvals.sums());
         sums.add(self.history.events.sums());
         sums.add(self.groups.members.sums());
@@ -282,13 +285,17 @@ impl State {
         }
         derived.transferring(id, None, stream.transfer);
         derived.expiring(id, None, expires_at(&stream));
-        stream.runs.iter().for_each(|run| derived.link(run.object, run.bytes()));
-        stream.checkpoint.iter().for_each(|it| derived.link(it.object, it.len.into()));
+        self.restore_runs(id, &stream.runs);
+        stream.checkpoint.into_iter().for_each(|it| self.link(Piece::Checkpoint(it)));
         self.streams.insert(stream);
     }
 
     /// Changes a stream and updates the usage of its prefixes.
-    fn modify_stream<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
+    pub(crate) fn modify_stream<R>(
+        &mut self,
+        id: StreamId,
+        change: impl FnOnce(&mut Stream) -> R,
+    ) -> Option<R> {
         self.streams.modify(id, |stream| {
             let old = Usage::of(stream);
             let result = change(stream);
@@ -388,64 +395,10 @@ impl State {
             self.derived.forks.remove(&(fork.source, id));
         }
         self.derived.forget_content_type(&stream.content_type);
-        stream.runs.iter().for_each(|run| self.unlink(run.object, run.bytes()));
-        stream.checkpoint.iter().for_each(|it| self.unlink(it.object, it.len.into()));
+        self.discard_contents(&stream);
         self.notify_followers(&stream, true);
         // Last, because finding the followers resolves the name.
         self.remove_name(&stream.name);
-    }
-
-    /// Commits a validated run, with its checkpoint and end-of-file mark.
-    pub(crate) fn add_run(&mut self, commit: &StreamRun) {
-        let StreamRun { stream: id, run, checkpoint, eof, .. } = *commit;
-        if run.is_none() && checkpoint.is_none() && !eof {
-            return;
-        }
-        // One change, because each hashes the stream twice.
-        let replaced = self.modify_stream(id, |stream| {
-            if let Some(run) = run {
-                stream.runs.push(run);
-                stream.end = run.end;
-            }
-            stream.eof |= eof;
-            checkpoint.and_then(|new| stream.checkpoint.replace(new))
-        });
-        if let Some(run) = run {
-            self.streams.adjust(Sums::default(), hash_run(id, &run));
-            self.derived.link(run.object, run.bytes());
-            self.notify_followers_of(id);
-        }
-        self.relink_checkpoint(replaced.flatten(), checkpoint);
-    }
-
-    /// Replaces the runs in `range` with one run.
-    pub(crate) fn replace_runs(&mut self, id: StreamId, range: Range<usize>, run: Run) {
-        let replaced = self.modify_stream(id, |stream| {
-            let old: Vec<Run> = stream.runs.iter().take(range.end).skip(range.start).copied().collect();
-            stream.runs.replace(range, run);
-            old
-        });
-        let mut less = Sums::default();
-        self.derived.link(run.object, run.bytes());
-        for old in replaced.unwrap_or_default() {
-            less.add(hash_run(id, &old));
-            self.unlink(old.object, old.bytes());
-        }
-        self.streams.adjust(less, hash_run(id, &run));
-    }
-
-    /// Removes the runs before the first retained position that are not otherwise needed.
-    pub(crate) fn drop_runs(&mut self, id: StreamId, is_needed: impl Fn(&Run) -> bool) {
-        let dropped = self.modify_stream(id, |stream| {
-            let before = stream.runs.iter().take_while(|run| run.end <= stream.start).count();
-            stream.runs.drop_first(before, is_needed)
-        });
-        let mut less = Sums::default();
-        for run in dropped.unwrap_or_default() {
-            less.add(hash_run(id, &run));
-            self.unlink(run.object, run.bytes());
-        }
-        self.streams.adjust(less, Sums::default());
     }
 
     /// Sets a stream's retention limits.
@@ -453,31 +406,6 @@ impl State {
         self.retentions.remove(&id);
         if retention != Retention::default() {
             self.retentions.insert(id, retention);
-        }
-    }
-
-    /// Sets the checkpoint of a stream.
-    pub(crate) fn set_checkpoint(&mut self, id: StreamId, checkpoint: Option<Checkpoint>) {
-        let old = self.modify_stream(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
-        self.relink_checkpoint(old.flatten(), checkpoint);
-    }
-
-    fn relink_checkpoint(&mut self, old: Option<Checkpoint>, new: Option<Checkpoint>) {
-        if let Some(new) = new {
-            self.derived.link(new.object, new.len.into());
-        }
-        if let Some(old) = old {
-            self.unlink(old.object, old.len.into());
-        }
-    }
-
-    fn unlink(&mut self, object: ObjectKey, bytes: u64) {
-        if self.derived.unlink(object, bytes) {
-            self.dead.remove(&object);
-            self.unlinked.insert(object, ());
-        } else {
-            let before = self.dead.get(&object).copied().unwrap_or_default();
-            self.dead.insert(object, before.saturating_add(bytes));
         }
     }
 }
@@ -531,28 +459,6 @@ impl Derived {
         }
         if let Some(at) = new {
             self.expiring.insert((at, id));
-        }
-    }
-
-    fn link(&mut self, object: ObjectKey, bytes: u64) {
-        let references = self.references.entry(object).or_default();
-        references.count += 1;
-        references.bytes = references.bytes.saturating_add(bytes);
-    }
-
-    /// Removes a reference, and returns whether it was the last.
-    fn unlink(&mut self, object: ObjectKey, bytes: u64) -> bool {
-        match self.references.get_mut(&object) {
-            Some(references) if references.count > 1 => {
-                references.count -= 1;
-                references.bytes = references.bytes.saturating_sub(bytes);
-                false
-            }
-            Some(_) => {
-                self.references.remove(&object);
-                true
-            }
-            None => false,
         }
     }
 

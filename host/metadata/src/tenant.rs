@@ -140,10 +140,11 @@ impl Stream {
     /// The committed bytes that are stored for this stream. Data that a fork inherits counts for its source, also
     /// after the source has trimmed or deleted it.
     pub fn retained_bytes(&self) -> u64 {
+        if self.forks > 0 {
+            return self.runs.bytes();
+        }
         let first = self.fork.map_or(Position(0), |fork| fork.at).max(self.start);
-        let for_forks = self.runs.iter().take_while(|run| self.forks > 0 && run.start < first);
-        let for_forks = for_forks.map(|run| run.end.min(first).0.saturating_sub(run.start.0));
-        for_forks.fold(self.end.0.saturating_sub(first.0), u64::saturating_add)
+        self.end.0.saturating_sub(first.0)
     }
 }
 

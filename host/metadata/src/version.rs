@@ -14,8 +14,10 @@ pub const V15: u32 = 15;
 pub const V16: u32 = 16;
 /// Adds offsets that differ between clusters, and notices a change of database under a WAL.
 pub const V17: u32 = 17;
+/// Bounds the work of each command, and of background work, however much the cluster stores.
+pub const V18: u32 = 18;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V17;
+pub const LATEST: u32 = V18;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {
@@ -105,6 +107,7 @@ impl Command {
             SetDefaults { .. } => V16,
             SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
             ActivateOnProbation { .. } | EndProbation { .. } | SetQuota { .. } => V17,
+            DropRuns { .. } => V18,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! `effective` resolves ownership for routing. It alone resolves the streams of ended sessions, lazily, which
 //! keeps eviction cheap.
 
-use crate::command::{Piece, SessionState};
+use crate::command::SessionState;
 use crate::model::*;
 use crate::placement::Candidate;
 use crate::records::*;
@@ -243,54 +243,6 @@ impl State {
     /// A stream's retention limits.
     pub fn retention(&self, stream: StreamId) -> Retention {
         self.retentions.get(&stream).copied().unwrap_or_default()
-    }
-
-    /// Unreferenced objects that are awaiting deletion from the store.
-    pub fn unlinked(&self) -> impl Iterator<Item = ObjectKey> {
-        self.unlinked.map().keys().copied()
-    }
-
-    /// Objects in which at most one byte in `times` is live, each with its number of dead bytes.
-    pub fn sparse(&self, times: u64) -> impl Iterator<Item = (ObjectKey, u64)> {
-        self.dead.map().iter().filter_map(move |(object, dead)| {
-            let needed = self.derived.references.get(object)?.bytes;
-            (needed.saturating_mul(times) <= needed.saturating_add(*dead)).then_some((*object, *dead))
-        })
-    }
-
-    /// The runs and checkpoints in the selected objects, including those of deleted streams that are kept for
-    /// their forks. Scans every run.
-    pub fn pieces_in(
-        &self,
-        wanted: impl Fn(ObjectKey) -> bool,
-    ) -> impl Iterator<Item = (&Arc<Stream>, Piece)> {
-        self.streams.scan().flat_map(move |stream| {
-            let runs = stream.runs.iter().filter(|run| wanted(run.object)).map(|run| Piece::Run(*run));
-            let checkpoint = stream.checkpoint.filter(|it| wanted(it.object)).map(Piece::Checkpoint);
-            // Most streams have no pieces in these objects.
-            runs.chain(checkpoint)
-                .filter_map(|piece| Some((self.stream(stream.id)?, piece)))
-                .collect::<Vec<_>>()
-        })
-    }
-
-    /// Whether a stream's run or checkpoint is in this object. Streams that are deleted and kept for their
-    /// forks count.
-    pub fn refers_to(&self, object: ObjectKey) -> bool {
-        self.derived.references.contains_key(&object)
-    }
-
-    /// The newest object of each node that a stream refers to. Scans all objects.
-    #[doc(hidden)]
-    pub fn newest_objects(&self) -> impl Iterator<Item = ObjectKey> {
-        // The keys are ordered, so the last one of a node wins.
-        let by_node = self.derived.references.keys().map(|key| (key.session.node, *key));
-        by_node.collect::<std::collections::BTreeMap<_, _>>().into_values()
-    }
-
-    /// Whether the state tracks this object: it is referenced by a stream or awaiting deletion.
-    pub fn accounts_for(&self, object: ObjectKey) -> bool {
-        self.refers_to(object) || self.unlinked.get(&object).is_some()
     }
 
     /// The active policy.

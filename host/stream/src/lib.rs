@@ -328,6 +328,12 @@ impl Streams {
         Box::pin(self.inner.sweep())
     }
 
+    /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.
+    #[doc(hidden)]
+    pub fn drop_runs(&self) -> BoxFuture<'_, Result<bool, StreamError>> {
+        Box::pin(self.inner.drop_runs())
+    }
+
     /// Trims one batch of streams to their retention limits. Returns the batch size, or 0 at the end of a
     /// pass. One node suffices, but concurrent passes are safe.
     pub fn trim_overdue(&self) -> BoxFuture<'_, Result<usize, StreamError>> {

@@ -13,16 +13,14 @@ const MIN_ID_GAP: u64 = 1 << 40;
 
 #[doc(hidden)]
 impl State {
-    /// The approximate size of a referenced object, including its dead bytes.
-    pub fn object_bytes(&self, object: ObjectKey) -> u64 {
-        let live = self.derived.references.get(&object).map_or(0, |references| references.bytes);
-        live.saturating_add(self.dead.get(&object).copied().unwrap_or_default())
-    }
-
     /// Commits `tails` and removes all sessions, so that the state depends on no WAL. Each run must start at
     /// the end of its stream.
     pub fn detach(&mut self, tails: &[StreamRun], now_ms: u64) {
         tails.iter().for_each(|tail| self.add_run(tail));
+        // A backup copies only the objects of existing streams.
+        for id in Vec::from_iter(self.discarded.map().keys().copied()) {
+            self.drop_discarded(id, usize::MAX);
+        }
         for session in Vec::from_iter(self.live.map().keys().copied()) {
             // Evicting a registered session cannot fail.
             let _ = sessions::evict(self, self.index, session, RetiredBy::Evicted);

@@ -79,36 +79,55 @@ impl Apply<'_> {
 
     /// Compaction: replaces the runs that `run` covers exactly.
     pub(super) fn replace(&mut self, id: StreamId, epoch: StreamEpoch, run: &Run) -> CommandResult {
+        let replaced = self.replace_covered(id, epoch, run)?;
+        Ok(self.unlink_replaced(replaced))
+    }
+
+    /// Returns the replaced runs, which the caller must unlink. There are none if `run` is in place already.
+    fn replace_covered(
+        &mut self,
+        id: StreamId,
+        epoch: StreamEpoch,
+        run: &Run,
+    ) -> Result<Vec<Piece>, Rejection> {
         let stream = self.opened(id, epoch)?;
         self.check_run(run)?;
-        let first = stream.runs.index_of(run.start);
-        let last = stream.runs.index_of(Position(run.end.0 - 1));
-        let (Some(from), Some(to)) = (stream.runs.get(first), stream.runs.get(last)) else {
-            return Err(Rejection::NotCovering);
-        };
-        if from == run {
-            return Ok(Done::Redundant(Answer::Done));
+        let mut end = run.start;
+        for old in stream.runs.after(run.start) {
+            if old == *run {
+                return Ok(Vec::new());
+            }
+            // There may be gaps between the ranges that forks need.
+            if old.start != end || end >= run.end {
+                break;
+            }
+            end = old.end;
         }
-        let covered = stream.runs.iter().skip(first).take(last + 1 - first).map(Run::bytes);
-        // A smaller sum means a gap: runs were dropped between the ranges that forks need.
-        if from.start != run.start || to.end != run.end || covered.sum::<u64>() != run.bytes() {
+        if end != run.end {
             return Err(Rejection::NotCovering);
         }
-        self.state.replace_runs(id, first..last + 1, *run);
-        Ok(Done::Applied(Answer::Done))
+        Ok(self.state.replace_runs(id, run.start..run.end, &[*run]))
+    }
+
+    fn unlink_replaced(&mut self, replaced: Vec<Piece>) -> Done {
+        if replaced.is_empty() {
+            return Done::Redundant(Answer::Done);
+        }
+        self.state.unlink(replaced);
+        Done::Applied(Answer::Done)
     }
 
     /// A merged run never replaces a single one. Otherwise a late retry could undo a relocation and
     /// reference a deleted object.
     pub(super) fn merge(&mut self, runs: &[(StreamId, StreamEpoch, Run)]) -> CommandResult {
-        let mut applied = false;
+        let mut replaced = Vec::new();
         for (id, epoch, run) in runs {
-            let first = self.state.stream(*id).and_then(|stream| stream.runs.from(run.start).next());
+            let first = self.state.stream(*id).and_then(|stream| stream.runs.after(run.start).next());
             if first.is_some_and(|first| first.end < run.end) {
-                applied |= self.replace(*id, *epoch, run).is_ok();
+                replaced.extend(self.replace_covered(*id, *epoch, run).unwrap_or_default());
             }
         }
-        Ok(if applied { Done::Applied(Answer::Done) } else { Done::Redundant(Answer::Done) })
+        Ok(self.unlink_replaced(replaced))
     }
 
     /// Points runs and checkpoints at copies of their bytes in other objects.
@@ -130,12 +149,12 @@ impl Apply<'_> {
         let Some(stream) = self.state.stream(*id) else { return false };
         match (from, to) {
             (Piece::Run(from), Piece::Run(to)) => {
-                let index = stream.runs.index_of(from.start);
                 let same = Run { object: from.object, offset: from.offset, ..*to } == *from;
-                if !same || stream.runs.get(index) != Some(from) {
+                if !same || stream.runs.after(from.start).next() != Some(*from) {
                     return false;
                 }
-                self.state.replace_runs(*id, index..index + 1, *to);
+                let replaced = self.state.replace_runs(*id, from.start..from.end, &[*to]);
+                self.state.unlink(replaced);
             }
             (Piece::Checkpoint(from), Piece::Checkpoint(to)) => {
                 let same = Checkpoint { object: from.object, offset: from.offset, ..*to } == *from;
@@ -154,7 +173,6 @@ impl Apply<'_> {
     fn cut(&mut self, parts: &[Moved]) -> bool {
         let Moved { stream: id, from: Piece::Run(from), .. } = parts[0] else { return false };
         let Some(stream) = self.state.stream(id) else { return false };
-        let index = stream.runs.index_of(from.start);
         let mut copies = Vec::new();
         for part in parts {
             match part.to {
@@ -172,14 +190,14 @@ impl Apply<'_> {
         let is_complete = needed.all(|it| copies.iter().any(|to| to.start <= it.start && it.end <= to.end));
         let is_smaller = copies.iter().map(Run::bytes).fold(0, u64::saturating_add) < from.bytes();
         let is_valid = copies.iter().all(is_inside) && is_ordered && is_complete && is_smaller;
-        if stream.runs.get(index) != Some(&from) || !is_valid {
+        if stream.runs.after(from.start).next() != Some(from) || !is_valid {
             return false;
-        }
-        for (n, copy) in copies.iter().enumerate() {
-            self.state.replace_runs(id, index + n..index + n.max(1), *copy);
         }
         if copies.is_empty() {
             self.release(id);
+        } else {
+            let replaced = self.state.replace_runs(id, from.start..from.end, &copies);
+            self.state.unlink(replaced);
         }
         true
     }

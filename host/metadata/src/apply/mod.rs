@@ -246,6 +246,7 @@ impl Apply<'_> {
             Merge { runs } => self.merge(runs),
             Relocate { moved } => self.relocate(moved),
             Trim { stream, start } => self.trim(*stream, *start),
+            DropRuns { stream } => self.drop_runs(*stream),
             SetDefaults { prefix, defaults } => self.set_defaults(prefix, *defaults),
             SetQuota { prefix, each, quota } => self.set_quota(prefix, *each, *quota),
             SetRetention { stream, retention } => self.set_retention(*stream, *retention),

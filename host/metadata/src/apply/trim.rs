@@ -1,4 +1,4 @@
-//! Prefix truncation: `Trim`, `SetRetention`.
+//! Prefix truncation: `Trim`, `DropRuns`, `SetRetention`.
 //!
 //! Positions never change. Ranges that a fork inherits are retained until the fork is deleted, however far
 //! the source is trimmed; the gaps between them are dropped.
@@ -8,7 +8,6 @@ use crate::command::{Answer, Rejection};
 use crate::model::*;
 use crate::state::State;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// Fork count from which cleanup is amortized. A power of two, so that skipped work runs at this count at the
 /// latest.
@@ -61,16 +60,28 @@ impl Apply<'_> {
 
     /// Drops the runs before a stream's first retained position that no fork needs.
     pub(super) fn release(&mut self, id: StreamId) {
-        let over = |stream: &Arc<Stream>| stream.runs.get(0).is_some_and(|first| first.end <= stream.start);
-        if !self.state.stream(id).is_some_and(over) {
+        self.state.dropping.remove(&id);
+        let Some(stream) = self.state.stream(id) else { return };
+        let start = stream.start;
+        if stream.runs.before(start).next().is_none() {
             return;
         }
-        let needed = self.state.needed_by_forks(id);
-        let is_needed = |run: &Run| {
-            let next = needed.partition_point(|(_, to)| *to <= run.start);
-            needed.get(next).is_some_and(|(from, _)| *from < run.end)
-        };
-        self.state.drop_runs(id, is_needed);
+        let (mut unneeded, mut from) = (Vec::new(), Position(0));
+        for (needed_from, needed_to) in self.state.needed_by_forks(id) {
+            unneeded.push(from..needed_from.min(start));
+            from = needed_to;
+        }
+        unneeded.push(from..start);
+        self.state.drop_runs_within(id, unneeded);
+    }
+
+    pub(super) fn drop_runs(&mut self, id: StreamId) -> CommandResult {
+        if self.state.dropping.get(&id).is_some() {
+            self.release(id);
+        } else if !self.state.drop_discarded(id, self.state.max_dropped_runs()) {
+            return Ok(Done::Redundant(Answer::Done));
+        }
+        Ok(Done::Applied(Answer::Done))
     }
 }
 

@@ -1,11 +1,10 @@
-//! A persistent map of streams by id, with the sums of their hashes.
+//! A persistent map of streams by id, with the sums of their hashes. Those of the runs are kept apart.
 //!
 //! A `Stream` takes about 350 bytes, so one that is not open is stored as a [`row`]. A lookup decodes the row
 //! and caches the result beside it. The cache affects no query, digest or snapshot.
 
 use super::{List, row};
 use crate::digest::{EntryHash, Sums};
-use crate::entry_hash::hash_with_runs;
 use crate::model::{Ownership, Stream, StreamId};
 use crate::state::State;
 use imbl::OrdMap;
@@ -136,7 +135,7 @@ impl StreamTable {
     pub(crate) fn insert(&mut self, stream: Stream) {
         let id = stream.id;
         self.remove(id);
-        self.sums.add(hash_with_runs(&stream));
+        self.sums.add(stream.hash_entry(&id));
         let page = Arc::make_mut(self.pages.entry(page_number(id)).or_default());
         let index = page.index(id);
         page.present |= bit(id);
@@ -152,11 +151,11 @@ impl StreamTable {
         if page.present == 0 {
             self.pages.remove(&page_number(id));
         }
-        self.sums.sub(hash_with_runs(&stream));
+        self.sums.sub(stream.hash_entry(&id));
         Some(stream)
     }
 
-    /// Changes a stream. Changing its runs also requires [`StreamTable::adjust`].
+    /// Changes a stream.
     pub(crate) fn modify<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
         let (page, index) = self.find_mut(id)?;
         let owned = page.rows.values[index].stream.take().map(Arc::unwrap_or_clone);
@@ -165,14 +164,9 @@ impl StreamTable {
         let result = change(&mut stream);
         let new = stream.hash_entry(&id);
         page.write(index, stream);
-        self.adjust(old, new);
+        self.sums.sub(old);
+        self.sums.add(new);
         Some(result)
-    }
-
-    /// Accounts for the hashes of removed and added runs.
-    pub(crate) fn adjust(&mut self, removed: Sums, added: Sums) {
-        self.sums.sub(removed);
-        self.sums.add(added);
     }
 
     /// The sums, computed from scratch.
@@ -180,7 +174,7 @@ impl StreamTable {
     pub(crate) fn recomputed(&self) -> Sums {
         let mut sums = Sums::default();
         for stream in self.scan() {
-            sums.add(hash_with_runs(&stream));
+            sums.add(stream.hash_entry(&stream.id));
         }
         sums
     }

@@ -1,7 +1,7 @@
 //! Invariants of every state and every transition.
 
 use crate::digest::Sums;
-use crate::entry_hash::hash_scalars;
+use crate::entry_hash::{hash_run, hash_scalars};
 use crate::*;
 use std::collections::BTreeSet;
 
@@ -9,6 +9,12 @@ use std::collections::BTreeSet;
 pub(crate) fn check(state: &State) {
     let mut sums: Sums = hash_scalars(state);
     sums.add(state.streams.recomputed());
+    let streams = state.streams.scan().map(|stream| (stream.id, stream.runs.clone()));
+    for (id, runs) in streams.chain(state.discarded.map().clone()) {
+        runs.iter().for_each(|run| sums.add(hash_run(id, run)));
+    }
+    sums.add(state.discarded.recomputed());
+    sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
     sums.add(state.history.events.recomputed());
     sums.add(state.groups.members.recomputed());

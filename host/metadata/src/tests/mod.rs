@@ -13,6 +13,7 @@ mod encoding;
 mod groups;
 mod health;
 mod invariants;
+mod long_streams;
 mod merges;
 mod names;
 mod nodes_sessions;

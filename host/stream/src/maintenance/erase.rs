@@ -113,6 +113,8 @@ impl Eraser<'_> {
     pub fn rewrite(&mut self) -> BoxFuture<'_, Result<(), EraseError>> {
         Box::pin(async {
             let (mut lost, mut skipped, mut idle_rounds) = (BTreeSet::new(), BTreeSet::new(), 0);
+            // Otherwise these runs would look like live data.
+            while self.inner.drop_runs().await? {}
             loop {
                 let view = self.inner.log.view();
                 let checked = self.check(&view).await;

@@ -49,4 +49,13 @@ impl Inner {
         add(&self.counters.deletes, deleted);
         failed.map_or(Ok(proposed), Err)
     }
+
+    /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.
+    pub(crate) async fn drop_runs(&self) -> Result<bool, StreamError> {
+        let Some(stream) = self.log.view().with_runs_to_drop().next() else { return Ok(false) };
+        match self.propose(Command::DropRuns { stream }).await? {
+            Outcome::Rejected(_) => Err(StreamError::Fenced),
+            Outcome::Applied(_) | Outcome::Redundant(_) => Ok(true),
+        }
+    }
 }

@@ -1,0 +1,157 @@
+//! Changes the runs and checkpoints of streams, together with their hashes and their references to objects.
+
+use crate::command::{Piece, StreamRun};
+use crate::digest::{EntryHash, Sums, hash};
+use crate::entry_hash::hash_run;
+use crate::model::{Checkpoint, Position, Run, Stream, StreamId};
+use crate::runs::Runs;
+use crate::state::State;
+use crate::version::V18;
+use std::ops::Range;
+
+/// From cluster version 18, one command drops at most this many runs of a stream. `DropRuns` drops the rest.
+pub(crate) const MAX_DROPPED_RUNS: usize = if cfg!(test) { 2 } else { 1_000 };
+
+/// The runs of all streams. Each is hashed separately, so that a commit hashes only the runs that it adds.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct RunTotals {
+    pub(crate) sums: Sums,
+    pub(crate) count: u64,
+}
+
+impl RunTotals {
+    pub(crate) fn add(&mut self, stream: StreamId, run: &Run) {
+        self.sums.add(hash_run(stream, run));
+        self.count += 1;
+    }
+
+    fn remove(&mut self, stream: StreamId, run: &Run) {
+        self.sums.sub(hash_run(stream, run));
+        self.count -= 1;
+    }
+}
+
+/// Marks a stream that has trimmed runs left to drop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dropping;
+
+impl EntryHash<StreamId> for Dropping {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("dropping", stream))
+    }
+}
+
+/// The remaining runs of a removed stream. [`RunTotals`] has their hashes.
+impl EntryHash<StreamId> for Runs {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("discarded", stream))
+    }
+}
+
+impl State {
+    /// The streams for which `DropRuns` has work.
+    #[doc(hidden)]
+    pub fn with_runs_to_drop(&self) -> impl Iterator<Item = StreamId> {
+        self.discarded.map().keys().chain(self.dropping.map().keys()).copied()
+    }
+
+    pub(crate) fn max_dropped_runs(&self) -> usize {
+        if self.version >= V18 { MAX_DROPPED_RUNS } else { usize::MAX }
+    }
+
+    /// Accounts for runs that are loaded from a snapshot.
+    pub(crate) fn restore_runs(&mut self, id: StreamId, runs: &Runs) {
+        runs.iter().for_each(|run| self.link_run(id, run));
+    }
+
+    /// Commits a validated run, with its checkpoint and end-of-file mark.
+    pub(crate) fn add_run(&mut self, commit: &StreamRun) {
+        let StreamRun { stream: id, run, checkpoint, eof, .. } = *commit;
+        if run.is_none() && checkpoint.is_none() && !eof {
+            return;
+        }
+        // One change, because each hashes the stream twice.
+        let replaced = self.modify_stream(id, |stream| {
+            if let Some(run) = run {
+                stream.runs.push(run);
+                stream.end = run.end;
+            }
+            stream.eof |= eof;
+            checkpoint.and_then(|new| stream.checkpoint.replace(new))
+        });
+        if let Some(run) = run {
+            self.link_run(id, &run);
+            self.notify_followers_of(id);
+        }
+        self.relink_checkpoint(replaced.flatten(), checkpoint);
+    }
+
+    /// Replaces the runs within `span`. The caller must [`unlink`](State::unlink) the result.
+    #[must_use]
+    pub(crate) fn replace_runs(&mut self, id: StreamId, span: Range<Position>, new: &[Run]) -> Vec<Piece> {
+        let old = self.modify_stream(id, |stream| stream.runs.splice(span, usize::MAX, new));
+        new.iter().for_each(|run| self.link_run(id, run));
+        self.forget_runs(id, old.unwrap_or_default())
+    }
+
+    /// Drops the runs that lie within any of the spans, as far as one command may.
+    pub(crate) fn drop_runs_within(&mut self, id: StreamId, spans: Vec<Range<Position>>) {
+        let (limit, mut dropped) = (self.max_dropped_runs(), Vec::new());
+        self.modify_stream(id, |stream| {
+            for span in spans {
+                dropped.extend(stream.runs.splice(span, limit - dropped.len(), &[]));
+            }
+        });
+        if dropped.len() == limit {
+            self.dropping.insert(id, Dropping);
+        }
+        let pieces = self.forget_runs(id, dropped);
+        self.unlink(pieces);
+    }
+
+    /// Releases what a removed stream references, as far as one command may.
+    pub(crate) fn discard_contents(&mut self, stream: &Stream) {
+        self.dropping.remove(&stream.id);
+        self.drop_first(stream.id, stream.runs.clone(), self.max_dropped_runs());
+        self.relink_checkpoint(stream.checkpoint, None);
+    }
+
+    /// Drops up to `limit` runs of a removed stream. Returns false if it has none.
+    pub(crate) fn drop_discarded(&mut self, id: StreamId, limit: usize) -> bool {
+        let Some(runs) = self.discarded.remove(&id) else { return false };
+        self.drop_first(id, runs, limit);
+        true
+    }
+
+    fn drop_first(&mut self, id: StreamId, mut runs: Runs, limit: usize) {
+        let dropped = runs.splice(Position(0)..Position(u64::MAX), limit, &[]);
+        if !runs.is_empty() {
+            self.discarded.insert(id, runs);
+        }
+        let pieces = self.forget_runs(id, dropped);
+        self.unlink(pieces);
+    }
+
+    fn link_run(&mut self, id: StreamId, run: &Run) {
+        self.derived.runs.add(id, run);
+        self.link(Piece::Run(*run));
+    }
+
+    fn forget_runs(&mut self, id: StreamId, runs: Vec<Run>) -> Vec<Piece> {
+        runs.iter().for_each(|run| self.derived.runs.remove(id, run));
+        runs.into_iter().map(Piece::Run).collect()
+    }
+
+    /// Sets the checkpoint of a stream.
+    pub(crate) fn set_checkpoint(&mut self, id: StreamId, checkpoint: Option<Checkpoint>) {
+        let old = self.modify_stream(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
+        self.relink_checkpoint(old.flatten(), checkpoint);
+    }
+
+    fn relink_checkpoint(&mut self, old: Option<Checkpoint>, new: Option<Checkpoint>) {
+        if let Some(new) = new {
+            self.link(Piece::Checkpoint(new));
+        }
+        self.unlink(old.map(Piece::Checkpoint));
+    }
+}

@@ -1,0 +1,157 @@
+//! Which data objects the streams reference, and how much of each is still needed.
+
+use crate::command::Piece;
+use crate::model::{ObjectKey, Session, Stream};
+use crate::state::State;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The references from streams to one object.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct References {
+    /// Runs and checkpoints.
+    pub count: u32,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+impl References {
+    pub(crate) fn add(&mut self, bytes: u64) {
+        self.count += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+}
+
+/// The objects of one session from `first` up to and including the number `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub struct ObjectRange {
+    /// The first object.
+    pub first: ObjectKey,
+    /// The number of the last object.
+    pub last: u64,
+}
+
+impl ObjectRange {
+    /// All objects of a session.
+    pub fn of_session(session: Session) -> ObjectRange {
+        ObjectRange { first: ObjectKey { session, number: 0 }, last: u64::MAX }
+    }
+
+    /// The last object.
+    pub fn last_key(self) -> ObjectKey {
+        ObjectKey { number: self.last, ..self.first }
+    }
+}
+
+impl State {
+    /// Adds a reference.
+    pub(crate) fn link(&mut self, piece: Piece) {
+        self.derived.references.entry(piece.object()).or_default().add(piece.bytes());
+    }
+
+    /// Removes references. Objects that become unreferenced are queued for deletion.
+    pub(crate) fn unlink(&mut self, pieces: impl IntoIterator<Item = Piece>) {
+        // A compaction removes thousands of references to each object.
+        let mut by_object = BTreeMap::<ObjectKey, References>::new();
+        for piece in pieces {
+            by_object.entry(piece.object()).or_default().add(piece.bytes());
+        }
+        for (object, removed) in by_object {
+            match self.derived.references.get_mut(&object) {
+                Some(references) if references.count > removed.count => {
+                    references.count -= removed.count;
+                    references.bytes = references.bytes.saturating_sub(removed.bytes);
+                    self.dead.insert(object, self.dead_bytes(object).saturating_add(removed.bytes));
+                }
+                _ => {
+                    self.derived.references.remove(&object);
+                    self.dead.remove(&object);
+                    self.unlinked.insert(object, ());
+                }
+            }
+        }
+    }
+
+    /// Unreferenced objects that are awaiting deletion from the store.
+    pub fn unlinked(&self) -> impl Iterator<Item = ObjectKey> {
+        self.unlinked.map().keys().copied()
+    }
+
+    /// Objects in which at most one byte in `times` is live, each with its number of dead bytes.
+    pub fn sparse(&self, times: u64) -> impl Iterator<Item = (ObjectKey, u64)> {
+        self.dead.map().iter().filter_map(move |(object, dead)| {
+            let needed = self.derived.references.get(object)?.bytes;
+            (needed.saturating_mul(times) <= needed.saturating_add(*dead)).then_some((*object, *dead))
+        })
+    }
+
+    /// The runs and checkpoints in the selected objects, including those of deleted streams that are kept for
+    /// their forks. Scans every run.
+    pub fn pieces_in(
+        &self,
+        wanted: impl Fn(ObjectKey) -> bool,
+    ) -> impl Iterator<Item = (&Arc<Stream>, Piece)> {
+        self.streams.scan().flat_map(move |stream| {
+            let runs = stream.runs.iter().filter(|run| wanted(run.object)).map(|run| Piece::Run(*run));
+            let checkpoint = stream.checkpoint.filter(|it| wanted(it.object)).map(Piece::Checkpoint);
+            // Most streams have no pieces in these objects.
+            runs.chain(checkpoint)
+                .filter_map(|piece| Some((self.stream(stream.id)?, piece)))
+                .collect::<Vec<_>>()
+        })
+    }
+
+    /// Whether a stream's run or checkpoint is in this object. Streams that are deleted and kept for their
+    /// forks count.
+    pub fn refers_to(&self, object: ObjectKey) -> bool {
+        self.derived.references.contains_key(&object)
+    }
+
+    /// Whether the state tracks this object: it is referenced by a stream or awaiting deletion.
+    pub fn accounts_for(&self, object: ObjectKey) -> bool {
+        self.refers_to(object) || self.unlinked.get(&object).is_some()
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    /// The references to an object.
+    pub fn references(&self, object: ObjectKey) -> References {
+        self.derived.references.get(&object).copied().unwrap_or_default()
+    }
+
+    /// The bytes of a referenced object that are known not to be needed.
+    pub fn dead_bytes(&self, object: ObjectKey) -> u64 {
+        self.dead.get(&object).copied().unwrap_or_default()
+    }
+
+    /// The approximate size of a referenced object, including its dead bytes.
+    pub fn object_bytes(&self, object: ObjectKey) -> u64 {
+        self.references(object).bytes.saturating_add(self.dead_bytes(object))
+    }
+
+    /// The referenced objects in a range.
+    pub fn objects_in(&self, range: ObjectRange) -> impl DoubleEndedIterator<Item = ObjectKey> {
+        self.derived.references.range(range.first..=range.last_key()).map(|(object, _)| *object)
+    }
+
+    /// For each session, the range of its referenced objects.
+    pub fn object_ranges(&self) -> impl Iterator<Item = ObjectRange> {
+        let mut from = Bound::Unbounded;
+        std::iter::from_fn(move || {
+            let (&first, _) =
+                self.derived.references.range::<_, ObjectKey>((from, Bound::Unbounded)).next()?;
+            let last = self.objects_in(ObjectRange::of_session(first.session)).next_back()?;
+            from = Bound::Excluded(last);
+            Some(ObjectRange { first, last: last.number })
+        })
+    }
+
+    /// The newest object of each node that a stream refers to.
+    pub fn newest_objects(&self) -> impl Iterator<Item = ObjectKey> {
+        // The ranges are ordered, so the last one of a node wins.
+        let by_node = self.object_ranges().map(|range| (range.first.session.node, range.last_key()));
+        by_node.collect::<BTreeMap<_, _>>().into_values()
+    }
+}
