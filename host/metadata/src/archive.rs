@@ -23,7 +23,7 @@ impl Command {
         use Command::*;
         match self {
             RecoverSession { streams, .. } => streams.iter().any(|stream| stream.damaged),
-            SetHealth { .. } | BoundLease { .. } | DropRuns { .. } => false,
+            SetHealth { .. } | BoundLease { .. } | DropRuns { .. } | CommitLayered { .. } => false,
             Evict { .. } | Disown { .. } | Leave | Report { .. } | KeepLog { .. } => false,
             Place { .. } | PlaceFirst { .. } | Open { .. } | Close { .. } => false,
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,

@@ -447,6 +447,15 @@ pub enum Command {
         /// The stream, which may no longer exist.
         stream: StreamId,
     },
+    /// `Commit` in which some checkpoints hold only the changes since earlier ones.
+    CommitLayered {
+        /// The new runs, per stream.
+        runs: Vec<StreamRun>,
+        /// As in `Commit`.
+        trim: WalSeq,
+        /// For those streams, how many of their oldest checkpoints stay below the new one.
+        kept: BTreeMap<StreamId, u8>,
+    },
 }
 
 impl Command {

@@ -8,6 +8,7 @@ use crate::runs::Runs;
 use crate::state::State;
 use crate::version::V18;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// From cluster version 18, one command drops at most this many runs of a stream. `DropRuns` drops the rest.
 pub(crate) const MAX_DROPPED_RUNS: usize = if cfg!(test) { 2 } else { 1_000 };
@@ -48,6 +49,12 @@ impl EntryHash<StreamId> for Runs {
     }
 }
 
+impl EntryHash<StreamId> for Arc<[Checkpoint]> {
+    fn hash_entry(&self, stream: &StreamId) -> Sums {
+        Sums::fencing(hash("earlier checkpoints", &(stream, self)))
+    }
+}
+
 impl State {
     /// The streams for which `DropRuns` has work.
     #[doc(hidden)]
@@ -66,6 +73,11 @@ impl State {
 
     /// Commits a validated run, with its checkpoint and end-of-file mark.
     pub(crate) fn add_run(&mut self, commit: &StreamRun) {
+        self.add_layered_run(commit, 0);
+    }
+
+    /// Like [`State::add_run`], but the `kept` oldest checkpoints stay below the new one.
+    pub(crate) fn add_layered_run(&mut self, commit: &StreamRun, kept: usize) {
         let StreamRun { stream: id, run, checkpoint, eof, .. } = *commit;
         if run.is_none() && checkpoint.is_none() && !eof {
             return;
@@ -83,7 +95,11 @@ impl State {
             self.link_run(id, &run);
             self.notify_followers_of(id);
         }
-        self.relink_checkpoint(replaced.flatten(), checkpoint);
+        if let Some(checkpoint) = checkpoint {
+            let old = self.layers(id, replaced.flatten());
+            let new = Vec::from_iter(old.iter().copied().take(kept).chain([checkpoint]));
+            self.relink_checkpoints(id, &old, &new);
+        }
     }
 
     /// Replaces the runs within `span`. The caller must [`unlink`](State::unlink) the result.
@@ -113,7 +129,7 @@ impl State {
     pub(crate) fn discard_contents(&mut self, stream: &Stream) {
         self.dropping.remove(&stream.id);
         self.drop_first(stream.id, stream.runs.clone(), self.max_dropped_runs());
-        self.relink_checkpoint(stream.checkpoint, None);
+        self.relink_checkpoints(stream.id, &self.checkpoints(stream), &[]);
     }
 
     /// Drops up to `limit` runs of a removed stream. Returns false if it has none.
@@ -142,16 +158,40 @@ impl State {
         runs.into_iter().map(Piece::Run).collect()
     }
 
-    /// Sets the checkpoint of a stream.
-    pub(crate) fn set_checkpoint(&mut self, id: StreamId, checkpoint: Option<Checkpoint>) {
-        let old = self.modify_stream(id, |stream| std::mem::replace(&mut stream.checkpoint, checkpoint));
-        self.relink_checkpoint(old.flatten(), checkpoint);
+    /// The checkpoints that make up a stream's producer state, oldest first. The first is complete, and each
+    /// later one has the changes since the one before it.
+    #[doc(hidden)]
+    pub fn checkpoints(&self, stream: &Stream) -> Vec<Checkpoint> {
+        self.layers(stream.id, stream.checkpoint)
     }
 
-    fn relink_checkpoint(&mut self, old: Option<Checkpoint>, new: Option<Checkpoint>) {
-        if let Some(new) = new {
-            self.link(Piece::Checkpoint(new));
+    fn layers(&self, id: StreamId, newest: Option<Checkpoint>) -> Vec<Checkpoint> {
+        let earlier = self.earlier_checkpoints.get(&id).into_iter().flat_map(|earlier| earlier.iter());
+        earlier.copied().chain(newest).collect()
+    }
+
+    /// Replaces all checkpoints of a stream.
+    pub(crate) fn set_checkpoints(&mut self, id: StreamId, new: &[Checkpoint]) {
+        let newest = new.last().copied();
+        let replaced = self.modify_stream(id, |stream| std::mem::replace(&mut stream.checkpoint, newest));
+        self.relink_checkpoints(id, &self.layers(id, replaced.flatten()), new);
+    }
+
+    /// Updates everything but the stream itself.
+    fn relink_checkpoints(&mut self, id: StreamId, old: &[Checkpoint], new: &[Checkpoint]) {
+        match new {
+            [earlier @ .., _] if !earlier.is_empty() => self.earlier_checkpoints.insert(id, earlier.into()),
+            _ if old.len() > 1 => drop(self.earlier_checkpoints.remove(&id)),
+            _ => {}
         }
-        self.unlink(old.map(Piece::Checkpoint));
+        // A retried commit can repeat a single checkpoint. Earlier versions count that as dead bytes.
+        let is_layered = old.len().max(new.len()) > 1;
+        let changed = |layers: &[Checkpoint]| {
+            let stays = |index: &usize| is_layered && old.get(*index) == new.get(*index);
+            let indexes = (0..layers.len()).filter(|index| !stays(index));
+            Vec::from_iter(indexes.map(|index| Piece::Checkpoint(layers[index])))
+        };
+        changed(new).into_iter().for_each(|piece| self.link(piece));
+        self.unlink(changed(old));
     }
 }

@@ -242,7 +242,7 @@ pub struct Stream {
     /// Committed runs, contiguous from `start` (or from the fork point) to `end`. Runs before `start` remain
     /// while forks need them.
     pub runs: Runs,
-    /// The checkpoint as of `end`.
+    /// The checkpoint as of `end`. From cluster version 18, it may hold only the changes since earlier ones.
     pub checkpoint: Option<Checkpoint>,
     /// Recovery found a gap: readable up to `end`, with no appends until an operator accepts the loss.
     pub damaged: bool,

@@ -94,9 +94,9 @@ impl State {
     ) -> impl Iterator<Item = (&Arc<Stream>, Piece)> {
         self.streams.scan().flat_map(move |stream| {
             let runs = stream.runs.iter().filter(|run| wanted(run.object)).map(|run| Piece::Run(*run));
-            let checkpoint = stream.checkpoint.filter(|it| wanted(it.object)).map(Piece::Checkpoint);
+            let checkpoints = self.checkpoints(&stream).into_iter().filter(|it| wanted(it.object));
             // Most streams have no pieces in these objects.
-            runs.chain(checkpoint)
+            runs.chain(checkpoints.map(Piece::Checkpoint))
                 .filter_map(|piece| Some((self.stream(stream.id)?, piece)))
                 .collect::<Vec<_>>()
         })

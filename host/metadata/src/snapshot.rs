@@ -9,6 +9,7 @@ use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::{self, Encoding};
+use crate::command::Piece;
 use crate::contents::Dropping;
 use crate::decision::{Deployment, Event, Member};
 use crate::defaults::{DefaultTtl, Defaults};
@@ -105,6 +106,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             quotas: state.quotas.map().clone().into_iter().collect(),
             discarded: state.discarded.map().clone().into_iter().collect(),
             dropping: state.dropping.map().keys().copied().collect(),
+            earlier_checkpoints: state.earlier_checkpoints.map().clone().into_iter().collect(),
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -226,6 +228,10 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
         state.discarded.insert(id, runs);
     }
     state.dropping = image.added.dropping.into_iter().map(|id| (id, Dropping)).collect();
+    for (id, earlier) in image.added.earlier_checkpoints {
+        earlier.iter().for_each(|checkpoint| state.link(Piece::Checkpoint(*checkpoint)));
+        state.earlier_checkpoints.insert(id, earlier);
+    }
     state
 }
 
@@ -302,6 +308,7 @@ extension! {
         30 => quotas: Vec<(String, Quotas)>,
         31 => discarded: Vec<(StreamId, Runs)>,
         32 => dropping: Vec<StreamId>,
+        33 => earlier_checkpoints: Vec<(StreamId, Arc<[Checkpoint]>)>,
     }
 }
 

@@ -48,6 +48,8 @@ pub struct State {
     pub(crate) history: History,
     pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
+    /// The checkpoints below the one in the stream, oldest first.
+    pub(crate) earlier_checkpoints: Table<StreamId, Arc<[Checkpoint]>>,
     /// The runs of removed streams that have yet to be dropped.
     pub(crate) discarded: Table<StreamId, Runs>,
     pub(crate) dropping: Table<StreamId, Dropping>,
@@ -162,6 +164,7 @@ impl State {
             history: History::new(),
             groups: Groups::new(),
             streams: StreamTable::default(),
+            earlier_checkpoints: Table::new(),
             discarded: Table::new(),
             dropping: Table::new(),
             ambiguous: Table::new(),
@@ -207,6 +210,7 @@ impl State {
         let mut sums = hash_scalars(self);
         sums.add(self.streams.sums());
         sums.add(self.derived.runs.sums);
+        sums.add(self.earlier_checkpoints.sums());
         sums.add(self.discarded.sums());
         sums.add(self.dropping.sums());
         sums.add(self.approvals.sums());

@@ -168,7 +168,7 @@ fn key(id: StreamId, piece: &Piece) -> Key {
 /// Whether a request for the stream can still reach the piece.
 fn is_needed(view: &View, id: StreamId, piece: &Piece) -> bool {
     match piece {
-        Piece::Checkpoint(it) => view.stream(id).is_some_and(|stream| stream.checkpoint == Some(*it)),
+        Piece::Checkpoint(it) => view.stream(id).is_some_and(|stream| view.checkpoints(stream).contains(it)),
         Piece::Run(run) => needed_until(view, id, run).is_some(),
     }
 }

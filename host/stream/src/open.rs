@@ -15,6 +15,7 @@ use crate::usage::Usage;
 use crate::write::append::APPEND_LIMIT;
 use crate::write::checkpoint::{RecordMeta, Writers};
 use crate::write::commit::MAX_RUNS;
+use crate::write::layers::Layers;
 use crate::write::tail::{Admission, Admitted, Tail};
 use crate::{Now, seconds};
 use bytes::Bytes;
@@ -108,6 +109,7 @@ struct State {
     durable: usize,
     /// The producer state as of the committed end.
     base: Writers,
+    layers: Layers,
     accounts: CachedAccounts,
 }
 
@@ -168,7 +170,7 @@ impl OpenStream {
     pub fn new(
         stream: &Stream,
         epoch: StreamEpoch,
-        writers: Writers,
+        (writers, layers): (Writers, Layers),
         budget: &Arc<TailBudget>,
         now: Now,
     ) -> OpenStream {
@@ -199,6 +201,7 @@ impl OpenStream {
                 pending: VecDeque::new(),
                 durable: 0,
                 base: writers,
+                layers,
                 accounts: CachedAccounts::default(),
             }),
             published: watch::Sender::new(published),
@@ -344,6 +347,17 @@ impl OpenStream {
             p.committed = p.committed.max(end);
             p.committed_eof |= eof;
         });
+    }
+
+    /// Takes the stored layers of the producer state. Until [`OpenStream::set_layers`], checkpoints are whole,
+    /// so a commit with an unknown outcome does no harm.
+    pub fn take_layers(&self) -> Layers {
+        std::mem::take(&mut self.state.lock().layers)
+    }
+
+    /// Records the layers after a commit.
+    pub fn set_layers(&self, layers: Layers) {
+        self.state.lock().layers = layers;
     }
 
     /// Forgets the records that are not durable, once the WAL can no longer report any.

@@ -1,4 +1,4 @@
-//! Data object commands: `Commit`, `Replace`, `Merge`, `Relocate`, `Forget`.
+//! Data object commands: `Commit`, `CommitLayered`, `Replace`, `Merge`, `Relocate`, `Forget`.
 //!
 //! Recovery seals and replays from the trim point, so it may pass a record only when the record is committed
 //! or its stream is deleted.
@@ -10,13 +10,18 @@ use crate::version::V17;
 use std::collections::BTreeMap;
 
 impl Apply<'_> {
-    pub(super) fn commit(&mut self, runs: &[StreamRun], trim: WalSeq) -> CommandResult {
+    pub(super) fn commit(
+        &mut self,
+        runs: &[StreamRun],
+        trim: WalSeq,
+        kept: &BTreeMap<StreamId, u8>,
+    ) -> CommandResult {
         let (mut rejected, mut reasons) = (Vec::new(), BTreeMap::new());
         for run in runs {
             // After a rejected run, the stream's later runs would be at the wrong position.
             let result = match reasons.get(&run.stream).cloned() {
                 Some(why) => Err(why),
-                None => self.commit_run(run),
+                None => self.commit_run(run, kept.get(&run.stream).map_or(0, |kept| usize::from(*kept))),
             };
             if let Err(why) = result {
                 reasons.insert(run.stream, why.clone());
@@ -33,10 +38,13 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Refused(rejected)))
     }
 
-    fn commit_run(&mut self, commit: &StreamRun) -> Result<(), Rejection> {
+    fn commit_run(&mut self, commit: &StreamRun, kept: usize) -> Result<(), Rejection> {
         let stream = self.opened(commit.stream, commit.epoch)?;
         self.check_commit(stream, commit)?;
-        self.state.add_run(commit);
+        if kept > 0 && kept > self.state.checkpoints(stream).len() {
+            return Err(Rejection::MalformedRun);
+        }
+        self.state.add_layered_run(commit, kept);
         Ok(())
     }
 
@@ -158,10 +166,12 @@ impl Apply<'_> {
             }
             (Piece::Checkpoint(from), Piece::Checkpoint(to)) => {
                 let same = Checkpoint { object: from.object, offset: from.offset, ..*to } == *from;
-                if !same || stream.checkpoint != Some(*from) {
+                let mut layers = self.state.checkpoints(stream);
+                let Some(layer) = layers.iter_mut().find(|layer| same && *layer == from) else {
                     return false;
-                }
-                self.state.set_checkpoint(*id, Some(*to));
+                };
+                *layer = *to;
+                self.state.set_checkpoints(*id, &layers);
             }
             _ => return false,
         }

@@ -36,7 +36,7 @@ use crate::model::*;
 use crate::placement::Placement;
 use crate::records::*;
 use crate::state::State;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use policies::{MAX_COMPONENT, MAX_POLICIES};
@@ -227,7 +227,8 @@ impl Apply<'_> {
             Open { stream, epoch } => self.open(*stream, *epoch, None),
             OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),
             Close { stream, epoch, end, touched_ms } => self.close(*stream, *epoch, *end, *touched_ms),
-            Commit { runs, trim } => self.commit(runs, *trim),
+            Commit { runs, trim } => self.commit(runs, *trim, &BTreeMap::new()),
+            CommitLayered { runs, trim, kept } => self.commit(runs, *trim, kept),
             Transfer { stream, epoch, target } => {
                 self.transfer(*stream, *epoch, *target, Trigger::Manual, "", &DecisionExtension::default())
             }

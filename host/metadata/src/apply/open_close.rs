@@ -75,7 +75,7 @@ impl Apply<'_> {
             release_ownership(stream, Ownership::Closed(node));
             stream.damaged = true;
         });
-        self.state.set_checkpoint(id, None);
+        self.state.set_checkpoints(id, &[]);
         Ok(Done::Applied(Answer::Done))
     }
 }

@@ -114,7 +114,7 @@ impl Apply<'_> {
                 stream.ownership = Ownership::Unplaced;
                 stream.start = stream.end;
             });
-            self.state.set_checkpoint(id, None);
+            self.state.set_checkpoints(id, &[]);
             self.release(id);
             self.release_for_fork(fork, start);
             return Ok(Done::Applied(Answer::Done));

@@ -13,6 +13,7 @@ pub(crate) fn check(state: &State) {
     for (id, runs) in streams.chain(state.discarded.map().clone()) {
         runs.iter().for_each(|run| sums.add(hash_run(id, run)));
     }
+    sums.add(state.earlier_checkpoints.recomputed());
     sums.add(state.discarded.recomputed());
     sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
@@ -87,6 +88,9 @@ pub(crate) fn check(state: &State) {
     }
     for (object, _) in state.dead.map() {
         assert!(state.refers_to(*object), "only referenced objects have dead bytes");
+    }
+    for id in state.earlier_checkpoints.map().keys() {
+        assert!(state.stream(*id).is_some_and(|it| it.checkpoint.is_some()), "layers need a newest one");
     }
     check_followers(state);
 }

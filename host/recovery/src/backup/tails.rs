@@ -86,10 +86,11 @@ async fn checkpoint_after(source: &Store, tail: &WalTail) -> Result<Option<Bytes
     if tail.metas.iter().all(|meta| meta.producer.is_none() && meta.seq.is_none()) {
         return Ok(None);
     }
-    let mut writers = match &tail.stream.checkpoint {
-        Some(checkpoint) => Writers::decode(&object::read_checkpoint(source, checkpoint).await?)?,
-        None => Writers::default(),
-    };
+    let mut stored = Vec::new();
+    for checkpoint in &tail.checkpoints {
+        stored.push(object::read_checkpoint(source, checkpoint).await?);
+    }
+    let mut writers = Writers::decode_layers(&stored)?;
     tail.metas.iter().for_each(|meta| writers.apply(meta));
     Ok(Some(writers.encode().into()))
 }

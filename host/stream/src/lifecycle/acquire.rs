@@ -8,10 +8,10 @@ use crate::lifecycle::expiry::recorded_touch;
 use crate::lifecycle::step::{Step, next};
 use crate::open::{Ended, OpenStream, Phase};
 use crate::usage::InUse;
-use crate::write::checkpoint::Writers;
+use crate::write::layers::Layers;
 use crate::{Inner, log};
 use bytes::Bytes;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join, try_join_all};
 use headwater_env::{BoxFuture, count, fail_point};
 use headwater_metadata::decision::Cause;
 use headwater_metadata::version::V16;
@@ -251,10 +251,10 @@ impl Inner {
         let Some(stream) = view.stream(id).filter(|s| s.epoch == epoch) else {
             return Err(StreamError::unavailable("stream ownership has changed"));
         };
-        let (checkpoint, archived) = tokio::join!(self.checkpoint(stream), self.archive_open(&view, stream));
+        let (checkpoint, archived) =
+            tokio::join!(self.read_checkpoints(&view, stream), self.archive_open(&view, stream));
         let writers = match checkpoint {
-            Ok(None) => Ok(Writers::default()),
-            Ok(Some(stored)) => Writers::decode(&stored)
+            Ok(stored) => Layers::decode(&stored)
                 .map_err(|error| StreamError::Store(format!("cannot decode the checkpoint: {error}").into())),
             Err(error @ ReadError::Unavailable { .. }) => Err(store_error(error)),
             Err(error) => {
@@ -301,27 +301,32 @@ impl Inner {
         std::future::pending().await
     }
 
-    /// The stored checkpoint of a stream, if it has one.
-    pub(crate) async fn checkpoint(&self, stream: &Stream) -> Result<Option<Bytes>, ReadError> {
-        let mut place = stream.checkpoint;
-        while let Some(current) = place {
-            let read = self.checkpoints.read(&current).await;
-            let Err(error) = read.as_ref().map_err(ReadError::clone) else { return read.map(Some) };
-            if !error.is_loss() {
-                return Err(error);
-            }
-            // The checkpoint may have been relocated.
+    /// The stored checkpoints of a stream, oldest first.
+    pub(crate) async fn read_checkpoints(
+        &self,
+        view: &View,
+        stream: &Stream,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let mut locations = view.checkpoints(stream);
+        while let Some(first) = locations.first() {
+            let reads = Vec::from_iter(locations.iter().map(|location| self.checkpoints.read(location)));
+            let error = match try_join_all(reads).await {
+                Err(error) if error.is_loss() => error,
+                result => return result,
+            };
+            // A checkpoint may have been relocated.
             if let Err(why) = self.barrier().await {
-                let object = layout::data(current.object).to_string();
+                let object = layout::data(first.object).to_string();
                 return Err(ReadError::Unavailable { object, reason: why.to_string() });
             }
-            let now = self.log.view().stream(stream.id).and_then(|stream| stream.checkpoint);
-            if now == place {
+            let view = self.log.view();
+            let current = view.stream(stream.id).map(|stream| view.checkpoints(stream)).unwrap_or_default();
+            if current == locations {
                 return Err(error);
             }
-            place = now;
+            locations = current;
         }
-        Ok(None)
+        Ok(Vec::new())
     }
 
     fn may_release_unloadable(&self) -> bool {

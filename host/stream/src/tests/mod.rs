@@ -13,6 +13,7 @@ mod life;
 mod long_reads;
 mod losses;
 mod ownership;
+mod producers;
 mod real;
 mod recoveries;
 mod since;

@@ -121,12 +121,18 @@ impl Writers {
 
     /// Encodes to the stored format.
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(VERSION, self)
     }
 
     /// Decodes the stored format.
     pub fn decode(bytes: &[u8]) -> Result<Writers, DecodeError> {
-        decode(bytes)
+        decode(VERSION, bytes)
+    }
+
+    /// Decodes all checkpoints of a stream, oldest first.
+    #[doc(hidden)]
+    pub fn decode_layers(checkpoints: &[Bytes]) -> Result<Writers, DecodeError> {
+        super::layers::Layers::decode(checkpoints).map(|(writers, _)| writers)
     }
 }
 
@@ -142,7 +148,7 @@ impl RecordMeta {
 
     /// Encodes to the stored format.
     pub fn encode(&self) -> Vec<u8> {
-        encode(self)
+        encode(VERSION, self)
     }
 
     /// Like [`RecordMeta::encode`], with one allocation unless the names are long.
@@ -156,21 +162,21 @@ impl RecordMeta {
 
     /// Decodes the stored format.
     pub fn decode(bytes: &[u8]) -> Result<RecordMeta, DecodeError> {
-        decode(bytes)
+        decode(VERSION, bytes)
     }
 }
 
-fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("serializing to memory cannot fail")
+pub(super) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+    postcard::to_extend(value, vec![version]).expect("serializing to memory cannot fail")
 }
 
-fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(super) fn decode<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
+        Some((&found, rest)) if found == version => match postcard::take_from_bytes(rest) {
             Ok((value, [])) => Ok(value),
             _ => Err(DecodeError::Malformed),
         },
-        Some((&version, _)) => Err(DecodeError::Version(version)),
+        Some((&found, _)) => Err(DecodeError::Version(found)),
         None => Err(DecodeError::Malformed),
     }
 }

@@ -9,10 +9,11 @@ use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::log::note_reached;
 use crate::open::{Ended, OpenStream, UncommittedRun};
+use crate::write::layers::{Layers, NewLayer};
 use crate::{Inner, Now, seconds};
-use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_env::{add, count, fail_point};
+use headwater_metadata::version::V18;
 use headwater_metadata::{
     Answer, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
 };
@@ -31,14 +32,21 @@ const MIN_ROUND_BYTES: u64 = 2 << 20;
 /// Rounds are cheap on a disk, and small ones reuse their buffers.
 const FILE_ROUND_BYTES: u64 = 8 << 20;
 
-/// The end position and EOF flag that a round commits for each stream.
-type Covered = BTreeMap<StreamId, (Arc<OpenStream>, Position, bool)>;
+type Covered = BTreeMap<StreamId, CoveredStream>;
+
+/// What a round commits for one stream.
+struct CoveredStream {
+    stream: Arc<OpenStream>,
+    end: Position,
+    eof: bool,
+    checkpoint: Option<NewLayer>,
+}
 
 /// One stream's part of a round.
 struct Part {
     stream: Arc<OpenStream>,
     runs: Vec<UncommittedRun>,
-    checkpoint: Option<Bytes>,
+    checkpoint: Option<NewLayer>,
 }
 
 impl Inner {
@@ -84,7 +92,7 @@ impl Inner {
         *dirty = rest;
         let _guard = self.guard_objects(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
-        for (stream, ..) in covered.values() {
+        for CoveredStream { stream, .. } in covered.values() {
             if stream.has_uncommitted() {
                 self.registry.mark_dirty(stream);
             }
@@ -115,15 +123,16 @@ impl Inner {
             let Some(part) = stream.uncommitted(self.settings.run_bytes, 2 * limit - bytes, by_time) else {
                 continue;
             };
+            let layers = || if view.version() >= V18 { stream.take_layers() } else { Layers::default() };
             #[allow(unused_mut, reason = "only the fail point changes it")]
-            let mut checkpoint = part.writers.as_ref().map(|writers| Bytes::from(writers.encode()));
+            let mut checkpoint = part.writers.as_ref().map(|writers| layers().next(writers));
             // Planted bug: see tests/simulation/workloads/planted.rs.
             headwater_env::fail_point_blocking!("bug.drop_producers", {
                 if self.log.view().stream(stream.id).is_some_and(|it| it.transfer.is_some()) {
-                    checkpoint = Some(crate::checkpoint::Writers::default().encode().into());
+                    checkpoint = Some(Layers::default().next(&crate::checkpoint::Writers::default()));
                 }
             });
-            bytes += checkpoint.as_ref().map_or(0, Bytes::len) as u64;
+            bytes += checkpoint.as_ref().map_or(0, |it| it.bytes.len()) as u64;
             bytes += part.runs.iter().map(|run| run.end.0 - run.start.0).sum::<u64>();
             runs += part.runs.len();
             parts.push(Part { stream, runs: part.runs, checkpoint });
@@ -138,11 +147,12 @@ impl Inner {
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
         let stores_times = stores_times(&self.log.view());
         let (mut objects, mut covered, mut writer) = (Vec::new(), Covered::new(), Writer::new(0));
-        for Part { stream, runs, mut checkpoint } in parts {
-            let last = runs.len() - 1;
+        for Part { stream, runs, checkpoint } in parts {
+            let (last, mut bytes) = (runs.len() - 1, checkpoint.as_ref().map(|it| it.bytes.clone()));
+            let UncommittedRun { end, eof, .. } = runs[last];
+            covered.insert(stream.id, CoveredStream { stream: stream.clone(), end, eof, checkpoint });
             for (i, run) in runs.into_iter().enumerate() {
-                let checkpoint = if i == last { checkpoint.take() } else { None };
-                covered.insert(stream.id, (stream.clone(), run.end, run.eof));
+                let checkpoint = bytes.take_if(|_| i == last);
                 // A late commit, as after a quorum loss, must not make the records younger.
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
                 writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
@@ -179,7 +189,7 @@ impl Inner {
             return Ok(false);
         }
         let (objects, runs_len) = (objects.len() as u64, runs.len() as u64);
-        let outcome = self.settle(Command::Commit { runs, trim }).await?;
+        let outcome = self.settle(commit_command(runs, trim, covered)).await?;
         fail_point!("commit.proposed");
         match &outcome {
             Outcome::Applied(Answer::Refused(refused)) if !refused.is_empty() => {
@@ -192,8 +202,7 @@ impl Inner {
         count(&self.counters.commits);
         add(&self.counters.commit_runs, runs_len);
         add(&self.counters.commit_objects, objects);
-        let stuck =
-            covered.values().filter(|(stream, end, eof)| !self.apply_commit(stream, *end, *eof)).count();
+        let stuck = covered.values().filter(|covered| !self.apply_commit(covered)).count();
         if stuck > 0 {
             return Err(StreamError::unavailable("the metadata log rejected a commit"));
         }
@@ -236,8 +245,8 @@ impl Inner {
     fn covered_end(&self, covered: &Covered, id: StreamId) -> Option<(StreamEpoch, Position, bool)> {
         let stream = self.registry.get(id)?;
         let published = stream.published();
-        let about_to = covered.get(&id).filter(|(current, ..)| Arc::ptr_eq(current, &stream));
-        let (end, eof) = about_to.map_or((Position(0), false), |(_, end, eof)| (*end, *eof));
+        let about_to = covered.get(&id).filter(|it| Arc::ptr_eq(&it.stream, &stream));
+        let (end, eof) = about_to.map_or((Position(0), false), |it| (it.end, it.eof));
         Some((stream.epoch, end.max(published.committed), eof || published.committed_eof))
     }
 
@@ -260,7 +269,7 @@ impl Inner {
     }
 
     /// Updates a stream from the local view after a commit. Returns false if the view still lacks the runs.
-    fn apply_commit(&self, stream: &Arc<OpenStream>, end: Position, eof: bool) -> bool {
+    fn apply_commit(&self, CoveredStream { stream, end, eof, checkpoint }: &CoveredStream) -> bool {
         let view = self.log.view();
         match view.stream(stream.id) {
             Some(s)
@@ -269,7 +278,13 @@ impl Inner {
                     && !s.deleted =>
             {
                 stream.set_committed(s.end, s.eof);
-                s.end >= end && (s.eof || !eof)
+                let is_committed = s.end >= *end && (s.eof || !eof);
+                // An earlier attempt may have committed the same records with other layers.
+                let is_stored = |it: &&NewLayer| view.checkpoints(s).len() == usize::from(it.kept) + 1;
+                if let Some(checkpoint) = checkpoint.as_ref().filter(|it| is_committed && is_stored(it)) {
+                    stream.set_layers(checkpoint.layers.clone());
+                }
+                is_committed
             }
             Some(s) if !s.deleted => {
                 tracing::error!(stream = %stream.id, "this session no longer owns the stream");
@@ -284,4 +299,10 @@ impl Inner {
             }
         }
     }
+}
+
+fn commit_command(runs: Vec<StreamRun>, trim: WalSeq, covered: &Covered) -> Command {
+    let kept = covered.iter().filter_map(|(id, it)| Some((*id, it.checkpoint.as_ref()?.kept)));
+    let kept: BTreeMap<StreamId, u8> = kept.filter(|(_, kept)| *kept > 0).collect();
+    if kept.is_empty() { Command::Commit { runs, trim } } else { Command::CommitLayered { runs, trim, kept } }
 }

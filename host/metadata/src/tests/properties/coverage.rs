@@ -22,7 +22,7 @@ kinds! {
     SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
     CreateStream DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
     Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
-    Commit Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
+    Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;

@@ -109,8 +109,21 @@ impl Writer {
             16..=21 => {
                 let streams = [Some(stream), Some(mine).filter(|_| y % 3 == 0)];
                 let streams = streams.into_iter().flatten().filter_map(|id| state.stream(id));
-                let runs = streams.map(|stream| self.run(by, stream, x, y)).collect();
-                Command::Commit { runs, trim: WalSeq(u64::from(x) * u64::from(y % 4)) }
+                let mut runs: Vec<_> = streams.map(|stream| self.run(by, stream, x, y)).collect();
+                // More runs than one command drops.
+                if let Some(open) =
+                    state.stream(mine).filter(|_| state.version() >= version::V18 && x % 3 == 0)
+                {
+                    let object = self.object();
+                    let next =
+                        |start| stream_run(mine, open.epoch.0, Some(run(by, object, start, start + 1)));
+                    runs = (open.end.0..open.end.0 + 5).map(next).collect();
+                }
+                let trim = WalSeq(u64::from(x) * u64::from(y % 4));
+                match state.version() >= version::V18 && which % 3 > 0 {
+                    true => Command::CommitLayered { runs, trim, kept: [(stream, which % 3)].into() },
+                    false => Command::Commit { runs, trim },
+                }
             }
             22..=24 => Command::Transfer { stream, epoch, target: node },
             25 if active.policy != Digest::BUILTIN => {
@@ -244,6 +257,10 @@ impl Writer {
         let mut commands = vec![first];
         if x % 4 == 0 {
             commands.push(self.command(cluster, by, (y, who, x, kind, y.wrapping_mul(7))));
+        }
+        // The invariants compare whole entries, so they cannot tell that such a session was recovered first.
+        if let [Command::RecoverSession { .. }, Command::PruneSessions { .. }] = commands[..] {
+            commands.pop();
         }
         if kind % 3 == 0 {
             commands.push(Command::Subscribe(subscriptions::any(&cluster.state, step)));

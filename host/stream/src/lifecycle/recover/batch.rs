@@ -77,16 +77,16 @@ impl<'a> Batch<'a> {
 
     /// Uploads the remaining records and the checkpoints.
     pub async fn prepare(mut self, mut found: ReplayedStreams) -> Result<PreparedBatch<'a>, RecoverError> {
-        let (inner, view) = (self.inner, self.inner.log.view());
-        let streams = self.open_streams(&view);
-        let now_ms = inner.recovery_time_ms(&view, &streams).await?;
+        let (inner, view) = (self.inner, &*self.inner.log.view());
+        let streams = self.open_streams(view);
+        let now_ms = inner.recovery_time_ms(view, &streams).await?;
         let mut reads = Vec::new();
         for stream in streams {
             let mut tail = found.remove(&stream.id).unwrap_or_default();
             // Taken before any read starts, so that each page is fetched once.
             let page = stream.checkpoint.and_then(|checkpoint| inner.checkpoints.page(&checkpoint));
             reads.push(async move {
-                let checkpoint = Box::pin(inner.checkpoint_after(stream, &mut tail)).await;
+                let checkpoint = Box::pin(inner.checkpoint_after(view, stream, &mut tail)).await;
                 drop(page);
                 (stream, tail, checkpoint)
             });
@@ -96,7 +96,7 @@ impl<'a> Batch<'a> {
         while let Some((stream, mut tail, checkpoint)) = reads.next().await {
             match checkpoint {
                 Ok(checkpoint) => {
-                    self.write(&view, stream, &mut tail, checkpoint, now_ms).await?;
+                    self.write(view, stream, &mut tail, checkpoint, now_ms).await?;
                     inner.record_progress(self.retired);
                     released.push((stream, tail.eof, tail.damaged));
                 }
@@ -203,15 +203,15 @@ impl Inner {
     /// Returns the checkpoint after the replayed records, if they changed the producer state.
     async fn checkpoint_after(
         &self,
+        view: &View,
         stream: &Stream,
         found: &mut ReplayedStream,
     ) -> Result<Option<Bytes>, RecoverError> {
         if found.metas.iter().all(|meta| meta.producer.is_none() && meta.seq.is_none()) {
             return Ok(None);
         }
-        let mut writers = match self.checkpoint(stream).await {
-            Ok(None) => Writers::default(),
-            Ok(Some(bytes)) => match Writers::decode(&bytes) {
+        let mut writers = match self.read_checkpoints(view, stream).await {
+            Ok(stored) => match Writers::decode_layers(&stored) {
                 Ok(writers) => writers,
                 Err(why @ DecodeError::Version(_)) => {
                     return Err(RecoverError::OtherBuild { stream: stream.id, why });

@@ -5,7 +5,7 @@ use super::replay::Replay;
 use crate::Settings;
 use crate::write::checkpoint::RecordMeta;
 use bytes::Bytes;
-use headwater_metadata::{Position, Session, Stream, View};
+use headwater_metadata::{Checkpoint, Position, Session, Stream, View};
 use headwater_store::object::Times;
 use headwater_store::recover::Replayed;
 use std::sync::Arc;
@@ -17,6 +17,8 @@ pub struct TailReplay<'a>(Replay<'a>);
 pub struct WalTail {
     /// The stream.
     pub stream: Arc<Stream>,
+    /// Its checkpoints, oldest first.
+    pub checkpoints: Vec<Checkpoint>,
     /// The start, the records and the times of each run.
     pub runs: Vec<(Position, Vec<Bytes>, Times)>,
     /// The metadata of each record.
@@ -43,8 +45,10 @@ impl<'a> TailReplay<'a> {
         let view = self.0.view;
         let run_bytes = Settings::default().run_bytes;
         let tails = self.0.finish().into_iter().filter_map(|(id, mut found)| {
+            let stream = view.stream(id)?;
             Some(WalTail {
-                stream: view.stream(id)?.clone(),
+                stream: stream.clone(),
+                checkpoints: view.checkpoints(stream),
                 runs: found.take_runs(run_bytes),
                 metas: found.metas,
                 eof: found.eof,
