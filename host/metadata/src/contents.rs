@@ -82,6 +82,9 @@ impl State {
         if run.is_none() && checkpoint.is_none() && !eof {
             return;
         }
+        if run.is_some() {
+            self.fix_cursors(id);
+        }
         // One change, because each hashes the stream twice.
         let replaced = self.modify_stream(id, |stream| {
             if let Some(run) = run {

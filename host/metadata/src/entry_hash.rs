@@ -175,8 +175,12 @@ impl EntryHash<SubscriptionId> for Arc<Subscription> {
             cursors,
         } = &**self;
         let configuration = (name, interest, delivery, lease_ms, description, declared, origin, created_ms);
-        let cursors = cursors.0.sums().digests().fencing;
-        Sums::fencing(hash("subscription", &(id, configuration, generation, wake, retry, cursors)))
+        let table = cursors.table.sums().digests().fencing;
+        let mut sum = hash("subscription", &(id, configuration, generation, wake, retry, table));
+        if !is_default(&cursors.first_new) {
+            sum.add(hash("first new stream", &(id, cursors.first_new)));
+        }
+        Sums::fencing(sum)
     }
 }
 

@@ -30,6 +30,7 @@ use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams::{RestoredStreams, Streams};
 
@@ -106,6 +107,11 @@ pub fn encode(state: &State) -> Vec<u8> {
             quotas: state.quotas.map().clone().into_iter().collect(),
             discarded: state.discarded.map().clone().into_iter().collect(),
             dropping: state.dropping.map().keys().copied().collect(),
+            first_new_streams: state
+                .subscriptions()
+                .map(|it| (it.id, it.cursors.first_new))
+                .filter(|(_, first_new)| !is_default(first_new))
+                .collect(),
             earlier_checkpoints: state.earlier_checkpoints.map().clone().into_iter().collect(),
         },
     };
@@ -201,7 +207,9 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.default_ttls = image.added.default_ttls.into_iter().map(|id| (id, DefaultTtl)).collect();
     state.next_subscription = image.next_subscription;
     state.interests_index = image.interests_index;
-    for subscription in image.subscriptions {
+    for mut subscription in image.subscriptions {
+        let first_new = image.added.first_new_streams.get(&subscription.id);
+        subscription.cursors.first_new = first_new.copied().unwrap_or_default();
         if state.subscriptions.get(&subscription.id).is_none() {
             state.restore_subscription(subscription);
         }
@@ -309,6 +317,7 @@ extension! {
         31 => discarded: Vec<(StreamId, Runs)>,
         32 => dropping: Vec<StreamId>,
         33 => earlier_checkpoints: Vec<(StreamId, Arc<[Checkpoint]>)>,
+        34 => first_new_streams: BTreeMap<SubscriptionId, StreamId>,
     }
 }
 

@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Escapes everything but unreserved characters in a URL path segment.
 const SEGMENT: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
+/// A longer list of unread streams is not walked to find the next turn.
+const MAX_COUNTED: usize = 20_000;
+
 /// A stream of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamStatus {
@@ -36,7 +39,9 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         let end = tails.get(&stream.id).map_or(stream.end, |tail| stream.end.max(*tail));
         let acked = subscription.acked(stream);
         let lineage = Lineage::of(view, stream);
-        let never = subscription.cursors.get(stream.id).is_none() && acked == Position(0);
+        let cursors = &subscription.cursors;
+        let never =
+            cursors.get(stream.id).is_none() && !cursors.is_implicit(stream.id) && acked == Position(0);
         let path = view.worker_path(&subscription.interest, &stream.name).unwrap_or_default();
         StreamStatus {
             id: stream.id,
@@ -53,15 +58,32 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         let reported = rotate(tails.iter(), generation, limit);
         reported.filter_map(|(id, tail)| Some((view.stream(*id)?, *tail)))
     };
-    let unread = rotate(view.unread_ids(subscription.id), generation, limit);
-    let unread = unread.filter_map(|id| view.stream(*id));
+    let unread = unread_in_turn(view, subscription, limit).into_iter().filter_map(|id| view.stream(id));
     let news = reported().filter(|(stream, tail)| *tail > subscription.acked(stream));
     let known = subscription.cursors.iter().filter_map(|(id, _)| view.stream(id));
+    let older = subscription
+        .cursors
+        .is_implicit(StreamId(0))
+        .then(|| view.first_followed(&subscription.interest, limit));
+    let older = older.into_iter().flatten().filter(|stream| subscription.cursors.is_implicit(stream.id));
     let mut seen = BTreeSet::new();
     let mut once = |stream: &&std::sync::Arc<Stream>| !stream.deleted && seen.insert(stream.id);
-    let all = unread.chain(news.chain(reported()).map(|(stream, _)| stream)).chain(known);
+    let all = unread.chain(news.chain(reported()).map(|(stream, _)| stream)).chain(known).chain(older);
     let all = all.filter(|stream| once(stream));
     all.take(limit).map(|stream| show(stream)).collect()
+}
+
+/// Up to `limit` unread streams, which differ from one generation to the next.
+fn unread_in_turn(view: &View, subscription: &Subscription, limit: usize) -> Vec<StreamId> {
+    let unread = |first| view.unread_within(subscription.id, first..=StreamId(u64::MAX));
+    let first: Vec<StreamId> = unread(StreamId(0)).take(MAX_COUNTED + 1).collect();
+    let Some(last) = unread(StreamId(0)).next_back().filter(|_| first.len() > MAX_COUNTED) else {
+        return rotate(first.into_iter(), subscription.generation, limit).take(limit).collect();
+    };
+    // Multiples of the golden ratio spread evenly over the ids.
+    let fraction = u128::from(subscription.generation.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let start = first[0].0 + ((u128::from(last.0 - first[0].0) * fraction) >> u64::BITS) as u64;
+    unread(StreamId(start)).chain(first).take(limit).collect()
 }
 
 /// Rotates a list longer than `limit` by generation, so that busy streams at the front cannot starve the
@@ -149,6 +171,19 @@ mod tests {
         };
         assert_eq!(shown(1), [(new, true)]);
         assert_eq!(shown(9), [(new, true), (read, false)]);
+    }
+
+    #[test]
+    fn streams_that_are_older_than_the_subscription_are_listed_as_acknowledged() {
+        let mut cluster = three();
+        cluster.apply(Entry::Upgrade(version::LATEST));
+        let [idle, busy, _] =
+            ["/jobs/idle", "/jobs/busy", "/other"].map(|name| cluster.open_stream(ME, name));
+        let subscription = woken(&mut cluster, busy);
+        let view = cluster.state.view();
+        let shown = streams(&view, view.subscription(subscription).unwrap(), &vec![(busy, Position(5))], 9);
+        assert_eq!(Vec::from_iter(shown.iter().map(|it| (it.id, it.pending))), [(busy, true), (idle, false)]);
+        assert_eq!(shown[1].acked, shown[1].tail);
     }
 
     #[test]

@@ -15,13 +15,14 @@ use crate::glob;
 use crate::model::*;
 use crate::subscription::command::*;
 use crate::subscription::model::*;
+use crate::version::V18;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of paths that a subscription follows by name.
 pub const MAX_PATHS: usize = 1_000;
-/// Maximum number of existing streams that a new subscription's pattern may match. Following more at once
-/// would delay all other commands.
+/// Before cluster version 18, the maximum number of existing streams that a new subscription's pattern may match.
+/// Following more at once would delay all other commands.
 pub const MAX_FOLLOWED: usize = 100_000;
 /// Maximum streams under a new pattern's literal prefix, for the same reason.
 const MAX_SCANNED: usize = 1_000_000;
@@ -114,7 +115,10 @@ impl Apply<'_> {
             return Err(SubscriptionError::TooLarge(why).into());
         }
         let id = self.state.next_subscription;
-        let cursors = self.cursors_at_end(&new.interest, &new.tails)?;
+        let cursors = match self.state.version >= V18 {
+            true => self.implicit_cursors(&new.interest, &new.tails),
+            false => self.cursors_at_end(&new.interest, &new.tails)?,
+        };
         self.state.next_subscription = SubscriptionId(id.0 + 1);
         self.state.interests_index = self.index;
         self.state.add_subscription(Subscription {
@@ -148,6 +152,20 @@ impl Apply<'_> {
     fn check_capacity(&self) -> Result<(), Rejection> {
         let full = self.state.subscription_bytes() >= MAX_BYTES;
         if full { Err(SubscriptionError::NoRoom.into()) } else { Ok(()) }
+    }
+
+    /// Like [`Apply::cursors_at_end`], but visits only the streams that have uncommitted data.
+    fn implicit_cursors(&self, interest: &Interest, tails: &Tails) -> Cursors {
+        let mut cursors = Cursors { first_new: self.state.next_stream, ..Cursors::default() };
+        let linked: BTreeSet<StreamId> = self.state.linked(interest).map(|stream| stream.id).collect();
+        for (id, tail) in tails {
+            let Some(stream) = self.state.stream(*id) else { continue };
+            let is_ahead = matches!(stream.ownership, Ownership::Opened(_)) && *tail > stream.end;
+            if is_ahead && (linked.contains(id) || self.state.follows(interest, &stream.name)) {
+                cursors.set(*id, *tail);
+            }
+        }
+        cursors
     }
 
     /// Cursors at the current end of every followed stream, so that existing data triggers no wake.

@@ -7,8 +7,10 @@ use crate::canonical::{canonical_name, canonical_prefix};
 use crate::model::*;
 use crate::state::{State, remove_from_set};
 use crate::subscription::model::*;
+use crate::version::V18;
 use imbl::{OrdMap, OrdSet};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Indexes derived from streams and subscriptions.
@@ -77,9 +79,10 @@ impl State {
         self.subscriptions.map().len()
     }
 
-    /// Approximate size of all subscriptions in bytes.
+    /// Approximate size of all subscriptions in bytes. From cluster version 18, a cursor counts as part of its stream.
     pub fn subscription_bytes(&self) -> u64 {
-        self.derived.following.bytes + self.derived.following.cursors * PER_CURSOR
+        let Following { bytes, cursors, .. } = self.derived.following;
+        if self.version >= V18 { bytes } else { bytes + cursors * PER_CURSOR }
     }
 
     /// All subscriptions, by id.
@@ -130,12 +133,7 @@ impl State {
 
     /// The streams that an interest currently follows: linked streams first, then pattern matches by name.
     pub fn followed<'a>(&'a self, interest: &'a Interest) -> impl Iterator<Item = &'a Arc<Stream>> + 'a {
-        let by_name = self.linked(interest).filter(|it| !self.matches_pattern(interest, &it.name));
-        let anchor = interest.anchor().into_iter();
-        let by_pattern = anchor.flat_map(|anchor| self.streams_with_prefix(anchor)).filter(|it| {
-            self.matches_pattern(interest, &it.name) && !self.is_wake_stream(interest, &it.name)
-        });
-        by_name.chain(by_pattern).filter(|it| !it.deleted)
+        self.first_followed(interest, usize::MAX)
     }
 
     /// The streams that a pattern with this anchor may match.
@@ -187,6 +185,33 @@ impl State {
     /// Like `unread`, but returns only ids, because there may be many streams to look up.
     pub fn unread_ids(&self, id: SubscriptionId) -> impl Iterator<Item = &StreamId> + Clone {
         self.derived.following.unread.get(&id).into_iter().flat_map(OrdSet::iter)
+    }
+
+    /// The ids of the unread streams within `ids`.
+    #[doc(hidden)]
+    pub fn unread_within(
+        &self,
+        id: SubscriptionId,
+        ids: RangeInclusive<StreamId>,
+    ) -> impl DoubleEndedIterator<Item = StreamId> {
+        let unread = self.derived.following.unread.get(&id);
+        unread.map(|unread| unread.range(ids)).into_iter().flatten().copied()
+    }
+
+    /// The followed streams among the linked ones and the first `scanned` that a pattern may match.
+    #[doc(hidden)]
+    pub fn first_followed<'a>(
+        &'a self,
+        interest: &'a Interest,
+        scanned: usize,
+    ) -> impl Iterator<Item = &'a Arc<Stream>> {
+        let by_name = self.linked(interest).filter(|it| !self.matches_pattern(interest, &it.name));
+        let anchor = interest.anchor().into_iter();
+        let by_pattern =
+            anchor.flat_map(|anchor| self.streams_with_prefix(anchor)).take(scanned).filter(|it| {
+                self.matches_pattern(interest, &it.name) && !self.is_wake_stream(interest, &it.name)
+            });
+        by_name.chain(by_pattern).filter(|it| !it.deleted)
     }
 
     /// Subscriptions that need processing at `now_ms`: idle with unread data, or with an expired lease.
@@ -272,6 +297,21 @@ impl State {
         remove_from_set(&mut following.names, subscription_key(&old.interest.root, &old.name), id);
         following.unread.remove(&id);
         self.subscriptions.remove(&id);
+    }
+
+    /// Gives the followers that are newer than a stream a cursor at its end, which is about to move.
+    pub(crate) fn fix_cursors(&mut self, id: StreamId) {
+        let is_needed = self.version >= V18 && !self.subscriptions.map().is_empty();
+        let Some(stream) = is_needed.then(|| self.stream(id).cloned()).flatten() else { return };
+        for follower in self.possible_followers(&stream.name) {
+            let lacks_cursor = |it: &Arc<Subscription>| {
+                it.cursors.is_implicit(id) && self.follows(&it.interest, &stream.name)
+            };
+            if self.subscription(follower).is_some_and(lacks_cursor) {
+                self.subscriptions.modify(&follower, |it| Arc::make_mut(it).cursors.set(id, stream.end));
+                self.derived.following.cursors += 1;
+            }
+        }
     }
 
     /// Updates followers after a stream's start or committed end has moved, or the stream was deleted.

@@ -103,9 +103,13 @@ pub struct Subscription {
 impl Subscription {
     /// The position before which a stream is acknowledged. A stream without a cursor is new, so its own data
     /// is unread. Data inherited from a fork's source counts as acknowledged, and so does trimmed data, which
-    /// can no longer be read.
+    /// can no longer be read, and data that is older than the subscription.
     pub fn acked(&self, stream: &Stream) -> Position {
-        let begin = stream.fork.map_or(Position(0), |fork| fork.at);
+        let begin = match stream.fork {
+            _ if self.cursors.is_implicit(stream.id) => stream.end,
+            Some(fork) => fork.at,
+            None => Position(0),
+        };
         self.cursors.get(stream.id).unwrap_or(begin).max(stream.start)
     }
 }
@@ -175,7 +179,12 @@ pub struct SigningKey {
 /// Acknowledged positions by stream. Maintains the sum of its entries' hashes, so that updating the digest
 /// costs only as much as the change.
 #[derive(Clone, Debug)]
-pub struct Cursors(pub(crate) Table<StreamId, Cursor>);
+pub struct Cursors {
+    pub(crate) table: Table<StreamId, Cursor>,
+    /// Streams with lower ids are older than the subscription. Until they get a cursor, which their next commit
+    /// gives them, they are acknowledged up to their end. It is 0 before cluster version 18.
+    pub(crate) first_new: StreamId,
+}
 
 /// A position in a [`Cursors`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,54 +194,60 @@ pub(crate) struct Cursor(pub(crate) Position);
 impl Cursors {
     /// The cursor of a stream.
     pub fn get(&self, stream: StreamId) -> Option<Position> {
-        self.0.get(&stream).map(|cursor| cursor.0)
+        self.table.get(&stream).map(|cursor| cursor.0)
     }
 
     /// Iterates over the cursors by stream id.
     pub fn iter(&self) -> impl Iterator<Item = (StreamId, Position)> + '_ {
-        self.0.map().iter().map(|(stream, cursor)| (*stream, cursor.0))
+        self.table.map().iter().map(|(stream, cursor)| (*stream, cursor.0))
     }
 
     /// The number of cursors.
     pub fn len(&self) -> usize {
-        self.0.map().len()
+        self.table.map().len()
     }
 
     /// Whether there are no cursors.
     pub fn is_empty(&self) -> bool {
-        self.0.map().is_empty()
+        self.table.map().is_empty()
+    }
+
+    /// Whether a stream is older than the subscription and has had no data since, so that it needs no cursor.
+    #[doc(hidden)]
+    pub fn is_implicit(&self, stream: StreamId) -> bool {
+        stream < self.first_new && self.get(stream).is_none()
     }
 
     pub(crate) fn set(&mut self, stream: StreamId, position: Position) {
-        self.0.insert(stream, Cursor(position));
+        self.table.insert(stream, Cursor(position));
     }
 
     pub(crate) fn remove(&mut self, stream: StreamId) {
-        self.0.remove(&stream);
+        self.table.remove(&stream);
     }
 }
 
 impl Default for Cursors {
     fn default() -> Self {
-        Cursors(Table::new())
+        Cursors { table: Table::new(), first_new: StreamId(0) }
     }
 }
 
 impl PartialEq for Cursors {
     fn eq(&self, other: &Self) -> bool {
-        self.0.map() == other.0.map()
+        self.table.map() == other.table.map() && self.first_new == other.first_new
     }
 }
 
 impl Serialize for Cursors {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.map().serialize(serializer)
+        self.table.map().serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Cursors {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = OrdMap::<StreamId, Cursor>::deserialize(deserializer)?;
-        Ok(Cursors(map.into_iter().collect()))
+        Ok(Cursors { table: map.into_iter().collect(), ..Cursors::default() })
     }
 }

@@ -229,7 +229,7 @@ pub(crate) fn check_step(before: &State, after: &State) {
             continue;
         };
         assert!(new.generation >= old.generation, "generations only grow");
-        let streams = old.cursors.0.map().keys().filter_map(|id| after.stream(*id));
+        let streams = old.cursors.table.map().keys().filter_map(|id| after.stream(*id));
         let lost = |stream: &Stream| before.stream(stream.id).is_some_and(|it| it.offsets != stream.offsets);
         for stream in streams.filter(|stream| !stream.deleted && !lost(stream)) {
             let moved = new.cursors.get(stream.id) >= old.cursors.get(stream.id);

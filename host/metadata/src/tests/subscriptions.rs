@@ -486,3 +486,40 @@ fn overlapping_patterns_are_limited() {
     }
     assert!(matches!(subscribe("b/**"), Outcome::Applied(_)), "fewer patterns overlap there");
 }
+
+#[test]
+fn from_version_18_a_pattern_may_match_any_number_of_streams() {
+    for version in [version::V17, version::V18] {
+        let (mut cluster, by) = (Cluster::at_version(version), session(1, 100));
+        let [idle, busy, ahead] = ["/c/idle", "/c/busy", "/c/ahead"].map(|name| cluster.opened(by, name));
+        for (number, stream) in (0..).zip([idle, busy, ahead]) {
+            applied(cluster.commit_one(by, stream, 1, run(by, number, 0, 5)));
+        }
+        // Checking the invariants would visit every stream.
+        let template =
+            Stream { runs: Runs::default(), ownership: Ownership::Unplaced, ..cluster.stream(idle).clone() };
+        let Cluster { mut state, placement, .. } = cluster;
+        for number in 0..MAX_FOLLOWED {
+            state.add_stream(Stream { name: format!("/c/{number}").into(), ..template.clone() });
+        }
+        let mut apply = |command| state.apply_command(9, by, 0, &command, &placement);
+        let tails = vec![(ahead, Position(8))];
+        let created = apply(Command::Subscribe(Subscribe::Create(NewSubscription {
+            tails,
+            ..new("s", Some("c/*"), &[], hook())
+        })));
+        if version == version::V17 {
+            assert!(rejected(created).to_string().contains("more than 100000 streams"));
+            continue;
+        }
+        let Answer::Subscribed(Subscribed::Subscription(id)) = applied(created) else { panic!() };
+        let runs = [busy, ahead].map(|stream| stream_run(stream, 1, Some(run(by, 3, 5, 8)))).into();
+        applied(apply(Command::Commit { runs, trim: WalSeq(0) }));
+
+        let subscription = state.subscription(id).unwrap();
+        assert_eq!(subscription.cursors.len(), 2);
+        let acked = [idle, busy, ahead].map(|stream| subscription.acked(state.stream(stream).unwrap()).0);
+        assert_eq!(acked, [5, 5, 8]);
+        assert_eq!(Vec::from_iter(state.unread_ids(id)), [&busy]);
+    }
+}
