@@ -53,6 +53,11 @@ impl MergeWindows {
         MergeWindows { limit, now: now_ms / 1000 }
     }
 
+    /// Identifies the current window. When it changes, a window has ended and older ones may have grown.
+    pub fn current(self) -> u64 {
+        self.end(u32::try_from(self.now).unwrap_or(u32::MAX))
+    }
+
     /// Groups runs by window, and says for each group whether its window has ended.
     pub fn split(self, runs: &[Run]) -> impl Iterator<Item = (&[Run], bool)> {
         let groups = runs.chunk_by(move |a, b| self.end(a.written) == self.end(b.written));

@@ -45,6 +45,8 @@ pub use load::StreamLoad;
 pub use log::{Log, note_reached};
 #[doc(hidden)]
 pub use losses::LostData;
+#[doc(hidden)]
+pub use maintenance::planner::Planner as CompactionPlanner;
 pub use maintenance::{erase, relocate};
 pub use read::freshness::Lease;
 #[doc(hidden)]

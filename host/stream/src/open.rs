@@ -10,6 +10,7 @@
 use crate::age::COMMIT_SPAN;
 use crate::api::{Append, Info, Producer, StreamError};
 use crate::lifecycle::expiry;
+use crate::maintenance::planner::Planner;
 use crate::quota::{Accounts, CachedAccounts, Enforcement, Ledger, QuotaExceeded};
 use crate::usage::Usage;
 use crate::write::append::APPEND_LIMIT;
@@ -28,7 +29,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
@@ -95,10 +96,8 @@ pub struct OpenStream {
     dirty: AtomicBool,
     /// Whether it is listed in `UncommittedEnds`.
     pub listed: AtomicBool,
-    /// Compaction skips runs up to this position, because one of them is lost.
-    pub lost_until: AtomicU64,
-    /// A run up to this position failed to read in the last compaction. These runs are merged separately.
-    pub failed_until: AtomicU64,
+    /// The progress of compaction.
+    pub compaction: Mutex<Planner>,
 }
 
 struct State {
@@ -209,8 +208,7 @@ impl OpenStream {
             usage: Usage::new(now.monotonic, expiry::recorded_touch(stream)),
             dirty: AtomicBool::new(false),
             listed: AtomicBool::new(false),
-            lost_until: AtomicU64::new(0),
-            failed_until: AtomicU64::new(0),
+            compaction: Mutex::default(),
         }
     }
 

@@ -5,17 +5,14 @@
 //! however many streams it has. One command swaps in the new object, and garbage collection deletes the old ones.
 
 use super::rewrite::{BatchCapacity, Contents};
-use super::tiers::{MIN_RUNS, merge_sets};
 use crate::Inner;
-use crate::age::MergeWindows;
 use crate::open::{OpenStream, Phase};
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count};
 use headwater_metadata::version::V15;
-use headwater_metadata::{Command, Piece, Position, Run, StreamId};
+use headwater_metadata::{Command, Piece, Run, StreamId};
 use headwater_store::object::{Object, ReadError, Times, Writer};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Concurrent uploads at cluster version 14, where each merge needs its own object.
 const CONCURRENCY: usize = 8;
@@ -71,22 +68,13 @@ impl Inner {
         let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         for stream in streams {
             let Some(committed) = view.stream(stream.id) else { continue };
-            if committed.runs.len() < MIN_RUNS || stream.published().phase != Phase::Serving {
+            if stream.published().phase != Phase::Serving {
                 continue;
             }
-            // Skip trimmed runs retained for forks, which may have gaps.
-            let from = committed.start.max(Position(stream.lost_until.load(Relaxed)));
-            let runs: Vec<Run> = committed.runs.iter().filter(|run| run.end > from).copied().collect();
-            // Retry runs that failed to read separately, so that they do not block later runs.
-            let failed = Position(stream.failed_until.swap(0, Relaxed));
-            let (failed, others) = runs.split_at(runs.partition_point(|run| run.end <= failed));
-            let windows = MergeWindows::of(&view, stream.id, now_ms);
-            let groups = windows.split(others).chain(windows.split(failed));
-            for runs in
-                groups.flat_map(|(runs, is_final)| merge_sets(runs, self.settings.run_bytes, is_final))
-            {
-                merges.push(Merge { stream: stream.clone(), runs: runs.to_vec() });
+            let sets = stream.compaction.lock().plan(&view, committed, self.settings.run_bytes, now_ms);
+            for runs in sets {
                 capacity.add(runs.len(), runs.iter().map(Run::bytes).sum());
+                merges.push(Merge { stream: stream.clone(), runs });
                 if capacity.is_full() {
                     return merges;
                 }
@@ -150,8 +138,7 @@ impl Merge {
             }
             Err(error) => {
                 tracing::debug!(stream = %stream.id, %error, "failed to read runs for compaction");
-                let mark = if error.is_loss() { &stream.lost_until } else { &stream.failed_until };
-                mark.fetch_max(self.runs.last()?.end.0, Relaxed);
+                stream.compaction.lock().record_failure(self.runs.last()?.end, error.is_loss());
                 None
             }
         }

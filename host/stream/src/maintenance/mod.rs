@@ -4,6 +4,7 @@ mod compact;
 mod deleted;
 pub mod erase;
 pub(crate) mod orphans;
+pub(crate) mod planner;
 pub mod relocate;
 mod rewrite;
 mod sweep;

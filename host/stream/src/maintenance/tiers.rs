@@ -7,7 +7,7 @@ use std::ops::Range;
 
 /// Minimum number of runs to merge.
 pub const MIN_RUNS: usize = 16;
-/// Minimum for small runs in a window that has ended and so gets no more.
+/// Minimum in a window that has ended and so gets no more.
 const MIN_FINAL_RUNS: usize = 4;
 /// Upper bound of the smallest size class.
 const SMALLEST_CLASS: u64 = 4 << 10;
@@ -16,16 +16,42 @@ const CLASS_RATIO: u64 = 8;
 
 /// Yields disjoint sets to merge, so that a steady supply of small runs cannot starve the larger classes.
 pub fn merge_sets(runs: &[Run], largest: u64, is_final: bool) -> impl Iterator<Item = &[Run]> {
+    // A fast stream would rewrite all of its data to save few runs.
+    let bytes: u64 = runs.iter().map(Run::bytes).sum();
+    let is_slow = runs.len() <= MIN_RUNS || bytes / (runs.len() as u64) < largest / CLASS_RATIO;
     let mut remaining = vec![runs];
     std::iter::from_fn(move || {
         loop {
             let runs = remaining.pop()?;
-            if let Some(chosen) = choose(runs, largest, is_final) {
+            let whole = is_final.then(|| choose_whole(runs, largest)).flatten().filter(|_| is_slow);
+            if let Some(chosen) = whole.or_else(|| choose(runs, largest, is_final)) {
                 remaining.extend([&runs[chosen.end..], &runs[..chosen.start]]);
                 return Some(&runs[chosen]);
             }
         }
     })
+}
+
+/// Picks as many adjacent runs of any size as fit into `largest` bytes. Fewer than [`MIN_FINAL_RUNS`] are merged only
+/// if the result is too large to double again.
+fn choose_whole(runs: &[Run], largest: u64) -> Option<Range<usize>> {
+    let mut from = 0;
+    while from < runs.len() {
+        let (mut count, mut bytes, mut biggest) = (0, 0, 0);
+        for run in &runs[from..] {
+            if bytes + run.bytes() > largest {
+                break;
+            }
+            (count, bytes, biggest) = (count + 1, bytes + run.bytes(), run.bytes().max(biggest));
+        }
+        let is_balanced = 2 * bytes >= 3 * biggest;
+        if is_balanced && (count >= MIN_FINAL_RUNS || bytes > largest / 2) {
+            return Some(from..from + count);
+        }
+        // Without its first run, a set that is too short may reach further.
+        from += if count < MIN_FINAL_RUNS { 1 } else { count };
+    }
+    None
 }
 
 /// Picks adjacent runs up to one size class, totalling at most `largest` bytes. Prefers the smallest class.
@@ -98,6 +124,17 @@ mod tests {
         assert_eq!(chosen(&[]), None);
         assert_eq!(choose(&runs(&[1; 4]), 4 * mb, true), Some(0..4));
         assert_eq!(choose(&runs(&[mb; 4]), 4 * mb, true), None);
+    }
+
+    #[test]
+    fn an_ended_window_is_merged_whole_unless_its_stream_is_fast() {
+        let (kb, mb) = (1 << 10, 1 << 20);
+        let sets = |lens: &[u64]| Vec::from_iter(merge_sets(&runs(lens), 4 * mb, true).map(<[Run]>::len));
+        assert_eq!(sets(&[110 * kb, 110 * kb, 7 * kb, 400]), [4]);
+        assert_eq!(sets(&[300 * kb; 3]), [0; 0], "the next window will hold more");
+        assert_eq!(sets(&[1_300 * kb; 2]), [2]);
+        assert_eq!(sets(&[3 * mb, 9, 9, 9, 9]), [4], "the large run is not rewritten");
+        assert_eq!(sets(&[mb; 100]), [0; 0]);
     }
 
     #[test]
