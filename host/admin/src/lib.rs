@@ -18,6 +18,7 @@ mod policy_settings;
 mod policy_status;
 mod problem;
 mod quorum;
+mod quota_scan;
 mod readiness;
 mod resources;
 mod router;

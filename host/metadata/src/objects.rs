@@ -2,10 +2,13 @@
 
 use crate::command::Piece;
 use crate::model::{ObjectKey, Session, Stream};
-use crate::state::State;
+use crate::state::{State, set_member};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+
+/// An object is sparse when at most one in this many bytes is live.
+const SPARSE_RATIO: u64 = 4;
 
 /// The references from streams to one object.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,6 +51,29 @@ impl State {
     /// Adds a reference.
     pub(crate) fn link(&mut self, piece: Piece) {
         self.derived.references.entry(piece.object()).or_default().add(piece.bytes());
+        if self.derived.sparse.contains(&piece.object()) {
+            self.index_sparse(piece.object());
+        }
+    }
+
+    pub(crate) fn set_dead_bytes(&mut self, object: ObjectKey, bytes: u64) {
+        self.dead.insert(object, bytes);
+        self.index_sparse(object);
+    }
+
+    fn index_sparse(&mut self, object: ObjectKey) {
+        let was_sparse = self.derived.sparse.contains(&object);
+        let is_sparse = self.is_sparse(object, SPARSE_RATIO);
+        set_member(&mut self.derived.sparse, object, was_sparse, is_sparse);
+    }
+
+    fn is_sparse(&self, object: ObjectKey, times: u64) -> bool {
+        let References { count, bytes } = self.references(object);
+        count > 0
+            && self
+                .dead
+                .get(&object)
+                .is_some_and(|dead| bytes.saturating_mul(times) <= bytes.saturating_add(*dead))
     }
 
     /// Removes references. Objects that become unreferenced are queued for deletion.
@@ -62,11 +88,12 @@ impl State {
                 Some(references) if references.count > removed.count => {
                     references.count -= removed.count;
                     references.bytes = references.bytes.saturating_sub(removed.bytes);
-                    self.dead.insert(object, self.dead_bytes(object).saturating_add(removed.bytes));
+                    self.set_dead_bytes(object, self.dead_bytes(object).saturating_add(removed.bytes));
                 }
                 _ => {
                     self.derived.references.remove(&object);
                     self.dead.remove(&object);
+                    self.index_sparse(object);
                     self.unlinked.insert(object, ());
                 }
             }
@@ -78,12 +105,14 @@ impl State {
         self.unlinked.map().keys().copied()
     }
 
-    /// Objects in which at most one byte in `times` is live, each with its number of dead bytes.
+    /// Objects in which at most one byte in `times` is live, each with its number of dead bytes. Visits every
+    /// object that has any.
     pub fn sparse(&self, times: u64) -> impl Iterator<Item = (ObjectKey, u64)> {
-        self.dead.map().iter().filter_map(move |(object, dead)| {
-            let needed = self.derived.references.get(object)?.bytes;
-            (needed.saturating_mul(times) <= needed.saturating_add(*dead)).then_some((*object, *dead))
-        })
+        self.dead
+            .map()
+            .iter()
+            .map(|(object, dead)| (*object, *dead))
+            .filter(move |it| self.is_sparse(it.0, times))
     }
 
     /// The runs and checkpoints in the selected objects, including those of deleted streams that are kept for
@@ -129,6 +158,24 @@ impl State {
     /// The approximate size of a referenced object, including its dead bytes.
     pub fn object_bytes(&self, object: ObjectKey) -> u64 {
         self.references(object).bytes.saturating_add(self.dead_bytes(object))
+    }
+
+    /// Objects in which at most a quarter of the bytes is live.
+    pub fn sparse_objects(&self) -> impl Iterator<Item = ObjectKey> {
+        self.derived.sparse.iter().copied()
+    }
+
+    /// The piece that a stream has at the location of `stored`, which is from an object's index.
+    pub fn live_piece(&self, stream: &Stream, stored: Piece) -> Option<Piece> {
+        match stored {
+            Piece::Run(stored) => {
+                let run = stream.runs.after(stored.start).next()?;
+                ((run.object, run.offset) == (stored.object, stored.offset)).then_some(Piece::Run(run))
+            }
+            Piece::Checkpoint(stored) => {
+                self.checkpoints(stream).contains(&stored).then_some(Piece::Checkpoint(stored))
+            }
+        }
     }
 
     /// The referenced objects in a range.

@@ -1,7 +1,8 @@
 //! Computes trim positions from retention limits. Pure; the caller supplies the time.
 
 use crate::model::{Position, Retention, Stream, StreamId};
-use crate::state::State;
+use crate::state::{State, set_member};
+use imbl::OrdSet;
 use std::ops::Bound;
 
 /// A range of a stream that is kept or trimmed as a whole.
@@ -12,22 +13,88 @@ struct Piece {
     written: u32,
 }
 
+/// When the streams with retention limits need to be looked at.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct TrimSchedule {
+    due: OrdSet<(u64, StreamId)>,
+    watched: OrdSet<StreamId>,
+}
+
+/// The entries of one stream in a [`TrimSchedule`]. They depend on no other stream.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) struct TrimEntry {
+    /// The Unix second from which its first run can be dropped.
+    due: Option<u64>,
+    /// It inherits data, whose runs are its source's, or only a part of a run exceeds its limit on bytes.
+    is_watched: bool,
+}
+
+impl TrimEntry {
+    pub(crate) fn of(stream: &Stream, retention: Option<Retention>) -> TrimEntry {
+        let Some(retention) = retention.filter(|_| !stream.deleted) else { return TrimEntry::default() };
+        if stream.fork.is_some_and(|fork| stream.start < fork.at) {
+            return TrimEntry { due: None, is_watched: true };
+        }
+        let Some(first) = stream.runs.after(stream.start).next() else { return TrimEntry::default() };
+        let first_kept = Position(retention.bytes.map_or(0, |bytes| stream.end.0.saturating_sub(bytes)));
+        let too_old = retention.age.map(|age| age.saturating_add(u64::from(first.written) + 1));
+        match first.end <= first_kept {
+            true => TrimEntry { due: Some(0), is_watched: false },
+            false => TrimEntry { due: too_old, is_watched: stream.start < first_kept },
+        }
+    }
+}
+
+impl TrimSchedule {
+    pub(crate) fn update(&mut self, id: StreamId, old: TrimEntry, new: TrimEntry) {
+        if old.due != new.due {
+            if let Some(at) = old.due {
+                self.due.remove(&(at, id));
+            }
+            self.due.extend(new.due.map(|at| (at, id)));
+        }
+        set_member(&mut self.watched, id, old.is_watched, new.is_watched);
+    }
+}
+
+#[doc(hidden)]
 impl State {
-    /// The streams with ids above `after` that exceed their retention limits at `now_ms`, each with its new
-    /// start.
-    pub fn overdue(&self, now_ms: u64, after: StreamId) -> impl Iterator<Item = (StreamId, Position)> {
-        let start = move |(stream, retention): (&Stream, _)| {
-            Some((stream.id, self.first_kept(stream, retention, now_ms)?))
-        };
-        self.with_retention(after).filter_map(start)
+    /// The streams whose first run exceeds their retention limits at `now_ms`, except for those that are watched.
+    pub fn due_for_trim(&self, now_ms: u64) -> impl Iterator<Item = StreamId> {
+        self.derived.trims.due.range(..=(now_ms / 1000, StreamId(u64::MAX))).map(|(_, id)| *id)
     }
 
-    /// The streams with ids above `after` that have retention limits.
-    pub fn with_retention(&self, after: StreamId) -> impl Iterator<Item = (&Stream, Retention)> {
+    /// The streams with ids above `after` that may exceed their limits without being due: forks that still inherit
+    /// data, and streams that exceed a limit on bytes by less than a run.
+    pub fn watched_for_trim(&self, after: StreamId) -> impl Iterator<Item = StreamId> {
+        self.derived.trims.watched.range::<_, StreamId>((Bound::Excluded(after), Bound::Unbounded)).copied()
+    }
+}
+
+impl State {
+    /// Sets a stream's retention limits.
+    pub(crate) fn put_retention(&mut self, id: StreamId, retention: Retention) {
+        let new = Some(retention).filter(|retention| *retention != Retention::default());
+        let old = self.retentions.get(&id).copied();
+        if old == new {
+            return;
+        }
+        match new {
+            Some(retention) => self.retentions.insert(id, retention),
+            None => drop(self.retentions.remove(&id)),
+        }
+        if let Some(stream) = self.streams.peek(id) {
+            self.derived.trims.update(id, TrimEntry::of(&stream, old), TrimEntry::of(&stream, new));
+        }
+    }
+
+    /// The streams with ids above `after` that exceed their retention limits at `now_ms`, each with its new
+    /// start. Visits every stream that has limits.
+    pub fn overdue(&self, now_ms: u64, after: StreamId) -> impl Iterator<Item = (StreamId, Position)> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
-        self.retentions.map().range::<_, StreamId>(behind).filter_map(|(id, retention)| {
-            let stream = self.stream(*id).filter(|it| !it.deleted)?;
-            Some((&**stream, *retention))
+        self.retentions.map().range::<_, StreamId>(behind).filter_map(move |(id, retention)| {
+            let stream = self.streams.peek(*id).filter(|it| !it.deleted)?;
+            Some((*id, self.first_kept(&stream, *retention, now_ms)?))
         })
     }
 

@@ -200,9 +200,10 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.policies = image.policies.into_iter().map(|policy| (policy.digest, policy)).collect();
     state.audit = image.audit.into_iter().collect();
     state.unlinked = image.unlinked.into_iter().map(|object| (object, ())).collect();
-    state.dead = image.dead.into_iter().collect();
     state.loads = image.loads.into_iter().collect();
-    state.retentions = image.retentions.into_iter().collect();
+    for (id, retention) in image.retentions {
+        state.put_retention(id, retention);
+    }
     state.defaults = image.added.defaults.into_iter().collect();
     state.default_ttls = image.added.default_ttls.into_iter().map(|id| (id, DefaultTtl)).collect();
     state.next_subscription = image.next_subscription;
@@ -239,6 +240,10 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     for (id, earlier) in image.added.earlier_checkpoints {
         earlier.iter().for_each(|checkpoint| state.link(Piece::Checkpoint(*checkpoint)));
         state.earlier_checkpoints.insert(id, earlier);
+    }
+    // Last, because it depends on all references.
+    for (object, bytes) in image.dead {
+        state.set_dead_bytes(object, bytes);
     }
     state
 }

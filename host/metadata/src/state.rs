@@ -21,6 +21,7 @@ use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
+use crate::retention::{TrimEntry, TrimSchedule};
 use crate::runs::Runs;
 use crate::salt::OffsetSalt;
 use crate::subscription::follow::Following;
@@ -104,6 +105,8 @@ pub(crate) struct Derived {
     pub(crate) coming: OrdSet<(NodeId, StreamId)>,
     pub(crate) runs: RunTotals,
     pub(crate) references: OrdMap<ObjectKey, References>,
+    /// Objects in which at most a quarter of the bytes is live.
+    pub(crate) sparse: OrdSet<ObjectKey>,
     pub(crate) unrecovered: OrdSet<Session>,
     pub(crate) engines: OrdMap<Digest, u32>,
     pub(crate) content_types: OrdMap<Arc<str>, u64>,
@@ -111,6 +114,7 @@ pub(crate) struct Derived {
     pub(crate) forks: OrdSet<(StreamId, StreamId)>,
     /// Streams that have an expiry and are not open, by expiry time.
     pub(crate) expiring: OrdSet<(u64, StreamId)>,
+    pub(crate) trims: TrimSchedule,
     pub(crate) following: Following,
 }
 
@@ -294,19 +298,21 @@ impl State {
         self.streams.insert(stream);
     }
 
-    /// Changes a stream and updates the usage of its prefixes.
+    /// Changes a stream, and updates the usage of its prefixes and the indexes that depend on its runs.
     pub(crate) fn modify_stream<R>(
         &mut self,
         id: StreamId,
         change: impl FnOnce(&mut Stream) -> R,
     ) -> Option<R> {
+        let retention = self.retentions.get(&id).copied();
         self.streams.modify(id, |stream| {
-            let old = Usage::of(stream);
+            let (old_usage, old_trim) = (Usage::of(stream), TrimEntry::of(stream, retention));
             let result = change(stream);
-            let new = Usage::of(stream);
-            if new != old {
-                self.derived.names.stored.insert(&stream.name, id, new);
+            let usage = Usage::of(stream);
+            if usage != old_usage {
+                self.derived.names.stored.insert(&stream.name, id, usage);
             }
+            self.derived.trims.update(id, old_trim, TrimEntry::of(stream, retention));
             result
         })
     }
@@ -379,6 +385,7 @@ impl State {
 
     /// Removes a stream. Objects that become unreferenced are queued for deletion.
     pub(crate) fn remove_stream(&mut self, id: StreamId) {
+        self.put_retention(id, Retention::default());
         let Some(stream) = self.streams.remove(id) else {
             return;
         };
@@ -392,7 +399,6 @@ impl State {
         self.groups.remove(id);
         self.derived.transferring(id, stream.transfer, None);
         self.derived.expiring(id, expires_at(&stream), None);
-        self.retentions.remove(&id);
         self.default_ttls.remove(&id);
         self.doubts.remove(&id);
         if let Some(fork) = stream.fork {
@@ -403,14 +409,6 @@ impl State {
         self.notify_followers(&stream, true);
         // Last, because finding the followers resolves the name.
         self.remove_name(&stream.name);
-    }
-
-    /// Sets a stream's retention limits.
-    pub(crate) fn put_retention(&mut self, id: StreamId, retention: Retention) {
-        self.retentions.remove(&id);
-        if retention != Retention::default() {
-            self.retentions.insert(id, retention);
-        }
     }
 }
 
@@ -520,5 +518,14 @@ pub(crate) fn remove_from_set<K: Ord + Clone, V: Ord + Clone>(
         if set.is_empty() {
             sets.remove(&key);
         }
+    }
+}
+
+/// Updates a set if the membership of `key` has changed. Even a redundant change would copy a path of a shared set.
+pub(crate) fn set_member<K: Ord + Clone>(set: &mut OrdSet<K>, key: K, was_member: bool, is_member: bool) {
+    match (was_member, is_member) {
+        (false, true) => drop(set.insert(key)),
+        (true, false) => drop(set.remove(&key)),
+        _ => {}
     }
 }

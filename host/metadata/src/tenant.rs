@@ -8,6 +8,7 @@ use crate::model::{Digest, Position, Stream};
 use crate::state::State;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Bound;
 
 /// Maximum number of prefixes on which a quota is set.
 pub(crate) const MAX_QUOTAS: usize = 100_000;
@@ -40,6 +41,17 @@ pub(crate) struct Quotas {
     pub(crate) own: Option<Quota>,
     /// For each segment below the prefix that has none of its own.
     pub(crate) each: Option<Quota>,
+}
+
+/// A prefix with a quota, and its place in the list of all of them.
+#[doc(hidden)]
+pub struct LimitedPrefix<'a> {
+    pub prefix: &'a str,
+    pub quota: Quota,
+    /// The prefix on which the quota is set.
+    pub set_on: &'a str,
+    /// The first name in a segment that has the quota from its parent, and otherwise empty.
+    pub first_name: &'a str,
 }
 
 /// What a quota limits.
@@ -211,15 +223,37 @@ impl State {
 
     /// Every prefix that has a quota of its own, and every segment with streams that has one from its parent.
     pub fn limited_prefixes(&self) -> impl Iterator<Item = (&str, Quota)> {
-        self.quotas.map().iter().flat_map(move |(prefix, quotas)| {
-            let below = quotas.each.into_iter().flat_map(move |each| {
+        self.limited_prefixes_from("", "").map(|limited| (limited.prefix, limited.quota))
+    }
+
+    /// Like [`State::limited_prefixes`], from the item with this `set_on` and `first_name`.
+    #[doc(hidden)]
+    pub fn limited_prefixes_from<'a>(
+        &'a self,
+        from: &'a str,
+        name: &'a str,
+    ) -> impl Iterator<Item = LimitedPrefix<'a>> {
+        let rest = self.quotas.map().range::<_, str>((Bound::Included(from), Bound::Unbounded));
+        rest.flat_map(move |(set_on, quotas)| {
+            let name = if set_on == from { name } else { "" };
+            let below = quotas.each.into_iter().flat_map(move |quota| {
                 let has_own =
                     |segment: &str| self.quotas.map().get(segment).is_some_and(|it| it.own.is_some());
-                let segments = self.segments(prefix, "").map(|(segment, _)| segment);
-                segments.filter(move |segment| !has_own(segment)).map(move |segment| (segment, each))
+                let segments = self.segments(set_on, name).filter(move |(segment, _)| !has_own(segment));
+                segments.map(move |(prefix, first_name)| LimitedPrefix { prefix, quota, set_on, first_name })
             });
-            quotas.own.map(|own| (prefix.as_str(), own)).into_iter().chain(below)
+            let own = quotas.own.filter(|_| name.is_empty());
+            own.map(|quota| LimitedPrefix { prefix: set_on, quota, set_on, first_name: "" })
+                .into_iter()
+                .chain(below)
         })
+    }
+
+    /// Like [`State::quota`], but only if [`State::limited_prefixes`] has the prefix.
+    #[doc(hidden)]
+    pub fn listed_quota(&self, prefix: &str) -> Option<Quota> {
+        let has_own = self.quotas.map().get(prefix).is_some_and(|quotas| quotas.own.is_some());
+        self.quota(prefix).filter(|_| has_own || self.usage(prefix) != Usage::default())
     }
 
     /// Fails if a quota leaves no room for a new stream with this name.

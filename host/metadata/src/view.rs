@@ -79,6 +79,12 @@ impl State {
         self.streams.get(id)
     }
 
+    /// Like [`State::stream`], for background work that visits many streams. It caches nothing.
+    #[doc(hidden)]
+    pub fn peek_stream(&self, id: StreamId) -> Option<Cow<'_, Stream>> {
+        self.streams.peek(id)
+    }
+
     /// All streams by id, including deleted ones that are kept for their forks. Unlike lookups, this caches nothing.
     pub fn all_streams(&self) -> impl Iterator<Item = Cow<'_, Stream>> {
         self.streams.scan()

@@ -100,7 +100,7 @@ async fn check(
     }
     let mut damaged_objects = Vec::from_iter(suspect_objects.into_iter().map(|(_, damage)| damage));
     damaged_objects.extend(suspect_wals.into_iter().map(|(_, damage)| damage));
-    let flagged = state.streams_by_name(None, "").filter(|stream| stream.damaged).map(|stream| &stream.name);
+    let flagged = state.damaged().filter_map(|id| Some(&state.stream(id)?.name));
     Ok(Report {
         backup_started_ms,
         index: state.index(),

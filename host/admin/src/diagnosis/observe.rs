@@ -9,6 +9,7 @@ use super::node_rules::{self, Facts, PolicyFacts};
 use super::survey::{Revision, Survey};
 use super::wal_store_rule;
 use crate::policy_status::{policy_name, policy_problem};
+use crate::quota_scan::QuotaScan;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{join, join3};
 use headwater_env::{BoxFuture, Env};
@@ -67,6 +68,7 @@ pub struct Diagnosis {
     loss_recheck: Cached<(), ()>,
     wal_store_test: Cached<(), ()>,
     wal_store_failures: Arc<Mutex<wal_store_rule::Failures>>,
+    pub(crate) quota_scan: Mutex<QuotaScan>,
     pub(super) survey: Cached<Revision, Arc<Survey>>,
 }
 
@@ -90,6 +92,7 @@ impl Diagnosis {
             loss_recheck: Cached::new(STORE_TEST_INTERVAL),
             wal_store_test: Cached::new(STORE_TEST_INTERVAL),
             wal_store_failures: Arc::default(),
+            quota_scan: Mutex::default(),
             survey: Cached::new(SURVEY_LIFETIME),
         }
     }

@@ -82,7 +82,8 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         responses: &responses,
     });
     if view.quotas().next().is_some() || view.subscription_count() > 0 {
-        let findings = state.env.blocking(move || tenant_rules::findings(&view)).await;
+        let nearest = crate::quota_scan::nearest(&state).await.prefixes;
+        let findings = state.env.blocking(move || tenant_rules::findings(&view, &nearest)).await;
         let problem =
             |finding| ClusterProblem { stale: !is_current, ..cluster_rules::problem(None, finding) };
         problems.extend(findings.into_iter().map(problem));

@@ -1,7 +1,7 @@
-//! Finds full quotas and failing subscriptions. Pure, but visits every one.
+//! Finds full quotas and failing subscriptions. Pure, but visits every subscription.
 
 use super::text::warning;
-use headwater_metadata::tenant::Resource;
+use crate::quota_scan::{MAX_PREFIXES, PrefixUse};
 use headwater_metadata::{Subscription, View};
 use headwater_node_peer::Finding;
 
@@ -9,8 +9,8 @@ use headwater_node_peer::Finding;
 const MIN_FAILURES: u32 = 3;
 const MAX_LISTED: usize = 5;
 
-pub fn findings(view: &View) -> Vec<Finding> {
-    [full_quotas(view), failing_deliveries(view)].into_iter().flatten().collect()
+pub fn findings(view: &View, nearest: &[PrefixUse]) -> Vec<Finding> {
+    [full_quotas(nearest), failing_deliveries(view)].into_iter().flatten().collect()
 }
 
 /// The subscriptions whose wakes keep failing.
@@ -19,19 +19,12 @@ pub fn failing_subscriptions(view: &View) -> impl Iterator<Item = &Subscription>
     view.subscriptions().map(|subscription| &**subscription).filter(is_failing)
 }
 
-fn full_quotas(view: &View) -> Option<Finding> {
-    let full = view.limited_prefixes().filter_map(|(prefix, quota)| {
-        let usage = view.usage(prefix);
-        let resources =
-            [(Resource::Bytes, usage.bytes, quota.bytes), (Resource::Streams, usage.streams, quota.streams)];
-        // A limit of 0 blocks a prefix on purpose.
-        let is_full =
-            |(_, used, limit): &(Resource, u64, Option<u64>)| limit.is_some_and(|it| it > 0 && *used >= it);
-        resources.into_iter().find(is_full).map(|(resource, ..)| (prefix, resource))
-    });
-    let list = list(full, |(prefix, resource)| format!("{prefix}/ ({})", resource.as_str()))?;
+fn full_quotas(nearest: &[PrefixUse]) -> Option<Finding> {
+    let full = Vec::from_iter(nearest.iter().filter_map(|it| Some((&it.prefix, it.full_resource()?))));
+    let at_least = if full.len() == MAX_PREFIXES { "at least " } else { "" };
+    let list = list(full.into_iter(), |(prefix, resource)| format!("{prefix}/ ({})", resource.as_str()))?;
     let remedy = "run `headwater usage PREFIX`, then delete or trim streams, or raise the quota";
-    Some(warning("quota_full", format!("a full quota refuses writes to {list}"), remedy))
+    Some(warning("quota_full", format!("the quota is used up for {at_least}{list}"), remedy))
 }
 
 fn failing_deliveries(view: &View) -> Option<Finding> {

@@ -115,6 +115,11 @@ impl StreamTable {
         cell.get()
     }
 
+    /// Like [`StreamTable::get`], but does not fill the cache.
+    pub(crate) fn peek(&self, id: StreamId) -> Option<Cow<'_, Stream>> {
+        self.find(id).map(|(page, index)| page.read(index))
+    }
+
     /// All streams by id. Does not fill the cache.
     pub(crate) fn scan(&self) -> impl Iterator<Item = Cow<'_, Stream>> {
         self.slots().map(|(page, index)| page.read(index))

@@ -142,6 +142,13 @@ fn check_stream(state: &State, stream: &Stream) {
     }
     assert!(end == stream.end || stream.start == stream.end, "the last run ends where the stream does");
     assert!(stream.start <= stream.end);
+    for now_ms in [0, 2_000, 60_000, 1 << 40] {
+        let is_overdue =
+            !stream.deleted && state.first_kept(stream, state.retention(stream.id), now_ms).is_some();
+        let is_due = state.due_for_trim(now_ms).any(|id| id == stream.id);
+        let is_watched = state.watched_for_trim(StreamId(0)).any(|id| id == stream.id);
+        assert!(is_due == is_overdue || (is_overdue && is_watched), "the schedule has every overdue stream");
+    }
     assert!(stream.id < state.next_stream && stream.offsets < state.next_stream);
     assert!(stream.losses.is_sorted() && stream.losses.iter().all(|(at, _)| *at <= stream.end));
     if let Ownership::Opened(session) = stream.ownership {

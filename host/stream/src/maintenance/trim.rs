@@ -8,20 +8,20 @@ use crate::lifecycle::acquire::store_error;
 use crate::read::{AttemptError, Location, chain};
 use crate::{Inner, Streams};
 use headwater_env::{BoxFuture, count};
-use headwater_metadata::{
-    Command, Outcome, Position, Rejection, Retention, Stream, StreamId, View, canonical_name,
-};
+use headwater_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId, View, canonical_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Trims per batch: half a metadata log entry.
 const BATCH_SIZE: usize = 128;
+/// The watched streams that one batch looks at.
+const MAX_WATCHED: usize = 5_000;
 
 /// The progress of the trims to retention limits.
 #[derive(Default)]
 pub(crate) struct TrimPass {
-    /// The last stream of the previous batch.
+    /// The last watched stream that a batch has looked at.
     cursor: StreamId,
     /// The positions for which a boundary has been looked up, so that an idle stream costs one request.
     searched: BTreeMap<StreamId, Position>,
@@ -108,13 +108,17 @@ impl Inner {
         }
     }
 
-    /// Returns the batch size, or 0 at the end of a pass. Each batch resumes after the previous one, because
-    /// scanning streams within their limits also takes time.
+    /// Returns the batch size, or 0 at the end of a pass.
     pub(crate) async fn trim_overdue(self: &Arc<Self>) -> Result<usize, StreamError> {
         self.check_session()?;
         let Some(now) = self.earliest_ms() else { return Ok(0) };
-        let mut trims = JoinSet::new();
-        for overdue in self.next_batch(now) {
+        let view = self.log.view();
+        if view.due_for_trim(now).chain(view.watched_for_trim(StreamId(0))).next().is_none() {
+            *self.trim_pass.lock() = TrimPass::default();
+            return Ok(0);
+        }
+        let (inner, mut trims) = (self.clone(), JoinSet::new());
+        for overdue in self.env.blocking(move || inner.next_batch(&view, now)).await {
             trims.spawn(self.clone().trim_to_limits(overdue));
         }
         let (proposed, mut failed) = (trims.len(), None);
@@ -131,29 +135,36 @@ impl Inner {
         failed.map_or(Ok(proposed), Err)
     }
 
-    fn next_batch(&self, now_ms: u64) -> Vec<Overdue> {
-        let view = self.log.view();
-        let mut pass = self.trim_pass.lock();
+    /// The streams that are due, and then the next of the watched ones.
+    fn next_batch(&self, view: &View, now_ms: u64) -> Vec<Overdue> {
+        let TrimPass { cursor, searched } = &mut *self.trim_pass.lock();
         let mut usage = BTreeMap::new();
-        let check = |(stream, retention): (&Stream, Retention)| {
-            let whole_runs = view.first_kept(stream, retention, now_ms);
+        let mut check = |id: StreamId| {
+            let (stream, retention) = (view.peek_stream(id)?, view.retention(id));
+            let whole_runs = view.first_kept(&stream, retention, now_ms);
             let first_kept = retention.bytes.map(|bytes| Position(stream.end.0.saturating_sub(bytes)));
             let first_kept = first_kept.filter(|first| {
                 *first > whole_runs.unwrap_or(stream.start)
-                    && pass.searched.get(&stream.id) != Some(first)
-                    && is_short_of_space(&view, stream, &mut usage)
+                    && searched.get(&id) != Some(first)
+                    && is_short_of_space(view, &stream, &mut usage)
             });
-            let overdue = Overdue { stream: stream.id, whole_runs, first_kept };
-            whole_runs.or(first_kept).map(|_| overdue)
+            whole_runs.or(first_kept).map(|_| (id, Overdue { stream: id, whole_runs, first_kept }))
         };
-        let batch: Vec<Overdue> =
-            view.with_retention(pass.cursor).filter_map(check).take(BATCH_SIZE).collect();
-        pass.cursor = batch.last().map(|overdue| overdue.stream).unwrap_or_default();
-        if batch.is_empty() {
-            pass.searched
-                .retain(|id, first| view.stream(*id).is_some_and(|it| !it.deleted && it.start < *first));
+        let mut batch: BTreeMap<_, _> =
+            view.due_for_trim(now_ms).take(BATCH_SIZE).filter_map(&mut check).collect();
+        for id in view.watched_for_trim(*cursor).take(MAX_WATCHED) {
+            if batch.len() == BATCH_SIZE {
+                break;
+            }
+            batch.extend(check(id));
+            *cursor = id;
         }
-        batch
+        if batch.is_empty() && view.watched_for_trim(*cursor).next().is_none() {
+            *cursor = StreamId(0);
+            searched
+                .retain(|id, first| view.peek_stream(*id).is_some_and(|it| !it.deleted && it.start < *first));
+        }
+        batch.into_values().collect()
     }
 
     /// Returns `None` if nothing could be trimmed.

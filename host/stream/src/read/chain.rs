@@ -46,6 +46,25 @@ pub fn pieces(
     Some(pieces)
 }
 
+/// Returns the first position from `position` on whose run was written at or after `second`, or else the end. It
+/// looks at every run before that, because owners have different clocks.
+pub fn first_written_since(
+    view: &View,
+    stream: &Stream,
+    position: Position,
+    second: u32,
+) -> Option<Position> {
+    let mut at = position;
+    for (part, to) in parts(view, stream, position, stream.end)?.iter().rev() {
+        let mut runs = part.runs.after(at).take_while(|run| run.start < *to);
+        if let Some(run) = runs.find(|run| run.written >= second) {
+            return Some(run.start.max(at));
+        }
+        at = *to;
+    }
+    Some(stream.end)
+}
+
 /// Returns the streams that hold the range, last part first, each with the end of its part.
 fn parts<'a>(
     view: &'a View,

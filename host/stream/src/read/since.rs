@@ -9,9 +9,12 @@ use futures_util::stream::{self, StreamExt};
 use headwater_env::BoxFuture;
 use headwater_metadata::{Position, Run, Stream, StreamId, View};
 use headwater_store::object::Times;
+use std::sync::Arc;
 
 /// Objects whose indexes are read at once. The result is nearly always in the first two.
 const CONCURRENCY: usize = 4;
+/// The data whose runs are searched together.
+const PAGE_BYTES: u64 = 16 << 20;
 
 impl Streams {
     /// Returns a position before which every record was accepted before `since_ms`, in Unix milliseconds. It
@@ -56,23 +59,30 @@ impl Inner {
 
     async fn committed_since(
         &self,
-        view: &View,
-        stream: &Stream,
+        view: &Arc<View>,
+        stream: &Arc<Stream>,
         second: u32,
     ) -> Result<Option<Position>, AttemptError> {
-        let mut pieces =
-            chain::pieces(view, stream, stream.start, stream.end, u64::MAX).ok_or(AttemptError::Retry)?;
-        // Timestamps of runs are not sorted, because owners have different clocks.
-        pieces.retain(|piece| piece.run.written >= second);
-        let objects = pieces.chunk_by(|a, b| a.run.object == b.run.object);
-        let searches: Vec<_> = objects.map(|pieces| self.search(stream.id, pieces, second)).collect();
-        let mut searches = stream::iter(searches).buffered(CONCURRENCY);
-        while let Some(found) = searches.next().await {
-            if let Some(position) = found? {
-                return Ok(Some(position));
+        let mut at = stream.start;
+        loop {
+            let (scanned_view, scanned) = (view.clone(), stream.clone());
+            let scan = move || chain::first_written_since(&scanned_view, &scanned, at, second);
+            let first = self.env.blocking(scan).await.ok_or(AttemptError::Retry)?;
+            let mut pieces =
+                chain::pieces(view, stream, first, stream.end, PAGE_BYTES).ok_or(AttemptError::Retry)?;
+            let Some(last) = pieces.last() else { return Ok(None) };
+            at = last.to;
+            // Timestamps of runs are not sorted, because owners have different clocks.
+            pieces.retain(|piece| piece.run.written >= second);
+            let objects = pieces.chunk_by(|a, b| a.run.object == b.run.object);
+            let searches: Vec<_> = objects.map(|pieces| self.search(stream.id, pieces, second)).collect();
+            let mut searches = stream::iter(searches).buffered(CONCURRENCY);
+            while let Some(found) = searches.next().await {
+                if let Some(position) = found? {
+                    return Ok(Some(position));
+                }
             }
         }
-        Ok(None)
     }
 
     /// Searches pieces of one object.

@@ -27,7 +27,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     node::collect(&mut scrape, &state);
     cluster::collect(&mut scrape, &state);
     policies::collect(&mut scrape, &state);
-    quotas::collect(&mut scrape, &state).await;
+    quotas::collect(&mut scrape, crate::quota_scan::nearest(&state).await);
     requests::collect(&mut scrape, &state);
     storage::collect(&mut scrape, &state);
     tls::collect(&mut scrape, &state.certificates);
