@@ -573,6 +573,9 @@ fn admin_responses_match_the_document() {
         let purge = coverage.call(node, 200, "POST", "/admin/purge", json!({})).await?;
         coverage.call(node, 200, "POST", "/admin/purge", json!({ "index": purge["index"] })).await?;
         coverage.call(node, 400, "POST", "/admin/purge", json!({ "index": u32::MAX })).await?;
+        coverage.call(node, 200, "GET", "/admin/erasure", Value::Null).await?;
+        coverage.call(node, 200, "POST", "/admin/erasure", json!({ "deadline": "30d" })).await?;
+        coverage.call(node, 400, "POST", "/admin/erasure", json!({ "deadline": "1h" })).await?;
         cover_tokens(&mut coverage, node).await?;
         cover_nodes(&mut coverage, &cluster).await?;
         let huge = Bytes::from(vec![b' '; 9 << 20]);
@@ -663,6 +666,7 @@ async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
         .await?;
     coverage.call(cluster.node(1), 409, "DELETE", "/admin/quotas?prefix=/", Value::Null).await?;
     coverage.call(cluster.node(1), 409, "POST", "/admin/purge", json!({})).await?;
+    coverage.call(cluster.node(1), 409, "POST", "/admin/erasure", json!({ "deadline": "30d" })).await?;
     for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
         let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
         ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");

@@ -3,10 +3,10 @@
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
-    activation, balance, cluster, defaults, events, explain, health, metrics, nodes, pins, placements,
-    policies, policy_failures, preview, problems, purge, rebalance, rehearsal, removal, retention, role,
-    shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens, top, traffic, transfers,
-    upgrade,
+    activation, balance, cluster, defaults, erasure, events, explain, health, metrics, nodes, pins,
+    placements, policies, policy_failures, preview, problems, purge, rebalance, rehearsal, removal,
+    retention, role, shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens, top,
+    traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -60,6 +60,7 @@ pub fn table() -> RouteTable {
             routes!(shipped::push),
             routes!(placements::list),
             routes!(purge::run),
+            routes!(erasure::get, erasure::set),
             routes!(pins::acquire),
             routes!(pins::renew, pins::release),
             routes!(tokens::list, tokens::create),

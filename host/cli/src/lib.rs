@@ -26,6 +26,7 @@ mod dev;
 mod dev_control;
 mod dev_tls;
 mod doctor;
+mod erasure;
 mod local_cluster;
 pub mod logging;
 mod memory;
@@ -93,10 +94,12 @@ enum Command {
     Usage(usage::UsageArgs),
     /// Limit the streams, bytes and live readers of a prefix.
     Quota(quota::QuotaArgs),
-    /// Erase deleted, expired and trimmed data from the stores now, instead of within 24 hours.
+    /// Erase deleted, expired and trimmed data from the stores now, instead of by the deadline.
     ///
     /// Live data that shares an object with it is copied. Forks and backups keep their data.
     Purge(purge::PurgeArgs),
+    /// Show or set the deadline for erasing deleted data from the stores. The default is 24 hours.
+    Erasure(erasure::ErasureArgs),
     /// Create, list and revoke the access tokens of stream clients.
     Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
@@ -168,6 +171,7 @@ async fn run(command: Command) -> Exit {
         Command::Usage(args) => usage::run(args, env).boxed_local(),
         Command::Quota(args) => quota::run(args, env).boxed_local(),
         Command::Purge(args) => purge::run(args, env).boxed_local(),
+        Command::Erasure(args) => erasure::run(args, env).boxed_local(),
         Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),

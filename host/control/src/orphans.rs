@@ -5,6 +5,7 @@
 
 use crate::Controller;
 use crate::gc::note_reached;
+use headwater_metadata::objects::ObjectRange;
 use headwater_metadata::{Retired, Session, View, WalStore};
 use headwater_store::{collect as store, recover};
 use std::collections::BTreeSet;
@@ -12,6 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How far below a session's last referenced object a late upload is looked for. Half a page of a listing.
+const LATE_UPLOADS: u64 = 500;
 /// A probe object older than this is abandoned.
 const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
 /// A failing WAL store delays the work in the main store by at most this.
@@ -94,7 +97,8 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         // Without a record there is no proof that a WAL was replayed.
         None => true,
     };
-    match store::orphans(&controller.stores.main, session, |object| view.accounts_for(object)).await {
+    let (main, after) = (&controller.stores.main, listed_up_to(&view, session));
+    match store::orphans_after(main, session, after, |object| view.accounts_for(object)).await {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
             let deleted = store::delete(&controller.stores.main, &orphans).await.len();
@@ -106,6 +110,16 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
             false
         }
     }
+}
+
+/// The number up to which a session's objects need no listing. All were listed before it was pruned, and by the first
+/// erasure after it ended. Only an upload that was still in flight can have appeared since.
+fn listed_up_to(view: &View, session: Session) -> Option<u64> {
+    let erased = view.last_erasure()?;
+    if view.retired(session).is_some_and(|ended| ended.retired_index > erased.index) {
+        return None;
+    }
+    view.objects_in(ObjectRange::of_session(session)).next_back()?.number.checked_sub(LATE_UPLOADS)
 }
 
 /// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no

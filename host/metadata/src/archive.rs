@@ -30,6 +30,7 @@ impl Command {
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,
             Pin(_) | PruneSessions { .. } | Advertise { .. } | Merge { .. } | SeeWalServer { .. } => false,
+            Erasure(command) => matches!(command, crate::erasure::ErasureCommand::SetDeadline(_)),
             _ => true,
         }
     }

@@ -456,6 +456,9 @@ pub enum Command {
         /// For those streams, how many of their oldest checkpoints stay below the new one.
         kept: BTreeMap<StreamId, u8>,
     },
+    /// Records the progress of an erasure, or sets its deadline.
+    #[doc(hidden)]
+    Erasure(crate::erasure::ErasureCommand),
 }
 
 impl Command {

@@ -215,6 +215,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if !is_default(&state.auto_rebalance) {
         fencing.add(hash("auto rebalance", &state.auto_rebalance));
     }
+    if !is_default(&state.erasure) {
+        fencing.add(hash("erasure", &state.erasure));
+    }
     if state.revocations > 0 {
         fencing.add(hash("revocations", &state.revocations));
     }

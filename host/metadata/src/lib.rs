@@ -6,6 +6,7 @@
 //! - `model.rs`, `command.rs`: data types and commands
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
 //! - `contents.rs`, `objects.rs`: runs and checkpoints, and the data objects that hold them
+//! - `erasure.rs`: the objects that may hold deleted data, and the deadline for erasing it
 //! - `packed/`: compact storage for streams and their names
 //! - `canonical.rs`, `names.rs`: equivalent spellings of names and prefixes
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
@@ -36,6 +37,8 @@ pub mod decision;
 mod defaults;
 mod digest;
 mod entry_hash;
+#[doc(hidden)]
+pub mod erasure;
 mod extension;
 pub mod health;
 pub mod least_ratio;

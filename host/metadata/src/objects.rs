@@ -4,7 +4,7 @@ use crate::command::Piece;
 use crate::model::{ObjectKey, Session, Stream};
 use crate::state::{State, set_member};
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 
 /// An object is sparse when at most one in this many bytes is live.
@@ -36,6 +36,11 @@ pub struct ObjectRange {
 }
 
 impl ObjectRange {
+    /// A single object.
+    pub fn of(object: ObjectKey) -> ObjectRange {
+        ObjectRange { first: object, last: object.number }
+    }
+
     /// All objects of a session.
     pub fn of_session(session: Session) -> ObjectRange {
         ObjectRange { first: ObjectKey { session, number: 0 }, last: u64::MAX }
@@ -45,12 +50,21 @@ impl ObjectRange {
     pub fn last_key(self) -> ObjectKey {
         ObjectKey { number: self.last, ..self.first }
     }
+
+    pub(crate) fn keys(self) -> RangeInclusive<ObjectKey> {
+        self.first..=self.last_key()
+    }
 }
 
 impl State {
     /// Adds a reference.
     pub(crate) fn link(&mut self, piece: Piece) {
-        self.derived.references.entry(piece.object()).or_default().add(piece.bytes());
+        let references = self.derived.references.entry(piece.object()).or_default();
+        references.add(piece.bytes());
+        if references.count == 1 {
+            // A new object can have runs that were rejected.
+            self.mark_unchecked(ObjectRange::of(piece.object()));
+        }
         if self.derived.sparse.contains(&piece.object()) {
             self.index_sparse(piece.object());
         }
@@ -89,10 +103,12 @@ impl State {
                     references.count -= removed.count;
                     references.bytes = references.bytes.saturating_sub(removed.bytes);
                     self.set_dead_bytes(object, self.dead_bytes(object).saturating_add(removed.bytes));
+                    self.mark_unchecked(ObjectRange::of(object));
                 }
                 _ => {
                     self.derived.references.remove(&object);
                     self.dead.remove(&object);
+                    self.unchecked.remove(&ObjectRange::of(object));
                     self.index_sparse(object);
                     self.unlinked.insert(object, ());
                 }
@@ -180,7 +196,15 @@ impl State {
 
     /// The referenced objects in a range.
     pub fn objects_in(&self, range: ObjectRange) -> impl DoubleEndedIterator<Item = ObjectKey> {
-        self.derived.references.range(range.first..=range.last_key()).map(|(object, _)| *object)
+        self.derived.references.range(range.keys()).map(|(object, _)| *object)
+    }
+
+    /// The first referenced object in a range that comes after `after`.
+    pub fn next_object(&self, range: ObjectRange, after: Option<ObjectKey>) -> Option<ObjectKey> {
+        let from =
+            after.filter(|after| *after >= range.first).map_or(Bound::Included(range.first), Bound::Excluded);
+        let (&object, _) = self.derived.references.range::<_, ObjectKey>((from, Bound::Unbounded)).next()?;
+        (object <= range.last_key()).then_some(object)
     }
 
     /// For each session, the range of its referenced objects.

@@ -14,9 +14,11 @@ use crate::contents::Dropping;
 use crate::decision::{Deployment, Event, Member};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::Digests;
+use crate::erasure::{Mark, RemnantKey, RemnantRow, Schedule};
 use crate::extension::{extension, is_default};
 use crate::health::{Health, LeaseBound};
 use crate::model::*;
+use crate::objects::ObjectRange;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
@@ -113,6 +115,9 @@ pub fn encode(state: &State) -> Vec<u8> {
                 .filter(|(_, first_new)| !is_default(first_new))
                 .collect(),
             earlier_checkpoints: state.earlier_checkpoints.map().clone().into_iter().collect(),
+            unchecked: state.unchecked.map().clone().into_iter().collect(),
+            remnants: state.remnants.map().clone().into_iter().collect(),
+            erasure: state.erasure,
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -232,6 +237,8 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state.quotas = image.added.quotas.into_iter().collect();
+    state.remnants = image.added.remnants.into_iter().collect();
+    state.erasure = image.added.erasure;
     for (id, runs) in image.added.discarded {
         state.restore_runs(id, &runs);
         state.discarded.insert(id, runs);
@@ -241,7 +248,8 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
         earlier.iter().for_each(|checkpoint| state.link(Piece::Checkpoint(*checkpoint)));
         state.earlier_checkpoints.insert(id, earlier);
     }
-    // Last, because it depends on all references.
+    // Last, because adding a reference changes these.
+    state.unchecked = image.added.unchecked.into_iter().collect();
     for (object, bytes) in image.dead {
         state.set_dead_bytes(object, bytes);
     }
@@ -323,6 +331,9 @@ extension! {
         32 => dropping: Vec<StreamId>,
         33 => earlier_checkpoints: Vec<(StreamId, Arc<[Checkpoint]>)>,
         34 => first_new_streams: BTreeMap<SubscriptionId, StreamId>,
+        35 => unchecked: Vec<(ObjectRange, Mark)>,
+        36 => remnants: Vec<(RemnantKey, RemnantRow)>,
+        37 => erasure: Schedule,
     }
 }
 

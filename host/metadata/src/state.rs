@@ -13,10 +13,11 @@ use crate::decision::{Deployment, Groups, History};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::hash_scalars;
+use crate::erasure::{Mark, RemnantKey, RemnantRow, Schedule, has_trimmed_run};
 use crate::health::{Health, LeaseBound};
 use crate::model::*;
 use crate::names::Names;
-use crate::objects::References;
+use crate::objects::{ObjectRange, References};
 use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
@@ -70,6 +71,9 @@ pub struct State {
     pub(crate) unlinked: Table<ObjectKey, ()>,
     /// Unreferenced bytes in objects that still contain live data.
     pub(crate) dead: Table<ObjectKey, u64>,
+    pub(crate) unchecked: Table<ObjectRange, Mark>,
+    pub(crate) remnants: Table<RemnantKey, RemnantRow>,
+    pub(crate) erasure: Schedule,
     pub(crate) loads: Table<NodeId, Reported>,
     /// The limits of the streams that have any.
     pub(crate) retentions: Table<StreamId, Retention>,
@@ -107,6 +111,8 @@ pub(crate) struct Derived {
     pub(crate) references: OrdMap<ObjectKey, References>,
     /// Objects in which at most a quarter of the bytes is live.
     pub(crate) sparse: OrdSet<ObjectKey>,
+    /// Streams with a run that begins before their first retained position.
+    pub(crate) trimmed: OrdSet<StreamId>,
     pub(crate) unrecovered: OrdSet<Session>,
     pub(crate) engines: OrdMap<Digest, u32>,
     pub(crate) content_types: OrdMap<Arc<str>, u64>,
@@ -186,6 +192,9 @@ impl State {
             audit: Table::new(),
             unlinked: Table::new(),
             dead: Table::new(),
+            unchecked: Table::new(),
+            remnants: Table::new(),
+            erasure: Schedule::default(),
             loads: Table::new(),
             retentions: Table::new(),
             defaults: Table::new(),
@@ -235,6 +244,8 @@ impl State {
         sums.add(self.audit.sums());
         sums.add(self.unlinked.sums());
         sums.add(self.dead.sums());
+        sums.add(self.unchecked.sums());
+        sums.add(self.remnants.sums());
         sums.add(self.loads.sums());
         sums.add(self.retentions.sums());
         sums.add(self.defaults.sums());
@@ -293,6 +304,7 @@ impl State {
         }
         derived.transferring(id, None, stream.transfer);
         derived.expiring(id, None, expires_at(&stream));
+        set_member(&mut derived.trimmed, id, false, has_trimmed_run(&stream));
         self.restore_runs(id, &stream.runs);
         stream.checkpoint.into_iter().for_each(|it| self.link(Piece::Checkpoint(it)));
         self.streams.insert(stream);
@@ -307,7 +319,9 @@ impl State {
         let retention = self.retentions.get(&id).copied();
         self.streams.modify(id, |stream| {
             let (old_usage, old_trim) = (Usage::of(stream), TrimEntry::of(stream, retention));
+            let was_trimmed = has_trimmed_run(stream);
             let result = change(stream);
+            set_member(&mut self.derived.trimmed, id, was_trimmed, has_trimmed_run(stream));
             let usage = Usage::of(stream);
             if usage != old_usage {
                 self.derived.names.stored.insert(&stream.name, id, usage);
@@ -405,6 +419,8 @@ impl State {
             self.derived.forks.remove(&(fork.source, id));
         }
         self.derived.forget_content_type(&stream.content_type);
+        set_member(&mut self.derived.trimmed, id, has_trimmed_run(&stream), false);
+        self.mark_remnants(id, None);
         self.discard_contents(&stream);
         self.notify_followers(&stream, true);
         // Last, because finding the followers resolves the name.

@@ -107,7 +107,7 @@ impl Command {
             SetDefaults { .. } => V16,
             SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
             ActivateOnProbation { .. } | EndProbation { .. } | SetQuota { .. } => V17,
-            DropRuns { .. } | CommitLayered { .. } => V18,
+            DropRuns { .. } | CommitLayered { .. } | Erasure(_) => V18,
         }
     }
 }

@@ -4,6 +4,7 @@ pub mod activation;
 pub mod balance;
 pub mod cluster;
 pub mod defaults;
+pub mod erasure;
 pub mod events;
 pub mod explain;
 #[cfg(feature = "faults")]

@@ -5,7 +5,9 @@
 use crate::orphans::delete_orphans;
 use crate::{Controller, gc};
 use futures_util::future::join_all;
-use headwater_metadata::{Retired, Session, View};
+use headwater_metadata::erasure::{Erased, ErasureCommand};
+use headwater_metadata::version::V18;
+use headwater_metadata::{Command, Retired, Session, View};
 use headwater_node_api::purge::PurgeStep;
 use headwater_node_stream::Streams;
 use headwater_node_stream::erase::{ObjectSizes, Progress};
@@ -18,12 +20,12 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 const PINNED: &str = "a backup has suspended deletion; wait until it ends, or stop it and wait a minute";
 
-/// Returns the log index up to which deleted data is gone, or what holds that up.
+/// Returns how far deleted data is gone, or what holds that up.
 pub(super) async fn run(
     controller: &Controller,
     streams: &Streams,
     sizes: &mut ObjectSizes,
-) -> Result<u64, Vec<String>> {
+) -> Result<Erased, Vec<String>> {
     let (metadata, erasures) = (&controller.metadata, &controller.movement.erasures);
     let enter = |step| erasures.update(|it| (it.step, it.blockers) = (step, Vec::new()));
     if metadata.view().is_pinned() {
@@ -31,9 +33,10 @@ pub(super) async fn run(
         metadata.wait_for(|view| !view.is_pinned()).await;
     }
     enter(PurgeStep::Starting);
+    let started_ms = controller.env.now_ms();
     metadata.barrier().await.map_err(|error| vec![format!("cannot read the metadata: {error}")])?;
     let (view, earlier) = (metadata.view(), erasures.state.lock().current.clone());
-    let index = view.index();
+    let (erased, is_recorded) = (Erased { index: view.index(), started_ms }, view.version() >= V18);
     let report = |progress: Progress| {
         erasures.update(|it| {
             it.unchecked_objects = progress.unchecked;
@@ -54,15 +57,19 @@ pub(super) async fn run(
     metadata.barrier().await.map_err(|error| vec![format!("cannot read the metadata: {error}")])?;
     let second = eraser.rewrite().await;
     blockers.extend(second.and(first).err().map(|error| error.to_string()));
+    drop(eraser);
     enter(PurgeStep::Deleting);
     if !delete_unlinked(controller).await {
         blockers.push("cannot delete unused objects; check the store with `headwater doctor`".to_owned());
     }
-    match blockers.is_empty() {
-        true => Ok(index),
-        false if metadata.view().is_pinned() => Err(vec![PINNED.to_owned()]),
-        false => Err(blockers),
+    if !blockers.is_empty() {
+        return Err(if metadata.view().is_pinned() { vec![PINNED.to_owned()] } else { blockers });
     }
+    if is_recorded {
+        let recorded = metadata.propose(Command::Erasure(ErasureCommand::Finish(erased))).await;
+        recorded.map_err(|error| vec![format!("cannot record the erasure in the metadata: {error}")])?;
+    }
+    Ok(erased)
 }
 
 /// Has every registered session delete its own copies. One that ends meanwhile is left to the next step.

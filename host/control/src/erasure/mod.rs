@@ -1,11 +1,12 @@
 //! Decides when this node erases deleted data: on request, and on a schedule while it is the leader. See
 //! `docs/design/erasure.md`.
 //!
-//! Nothing is replicated. An attempt depends only on the metadata and the store, so any node can repeat it.
+//! An attempt depends only on the metadata and the store, so any node can repeat it.
 
 mod attempt;
 
 use crate::Controller;
+use headwater_metadata::erasure::Erased;
 use headwater_metadata::version::V17;
 use headwater_node_api::purge::{Purge, PurgeStep};
 use headwater_node_stream::Streams;
@@ -15,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Half the deadline. The rest is for the work and for failures.
-const INTERVAL: Duration = Duration::from_secs(12 * 3600);
-/// A new process does not know when the last erasure was.
+/// No scheduled erasure starts this soon after the process.
 const FIRST_DELAY: Duration = Duration::from_secs(600);
-/// How often a node whose erasure is due checks whether it has become the leader.
-const LEADER_CHECK: Duration = Duration::from_secs(60);
+/// An erasure that is recorded further in the future had a wrong clock, and does not delay the next.
+const MAX_CLOCK_ERROR: Duration = Duration::from_secs(3600);
+/// How often a node checks whether it has to erase.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
@@ -39,11 +40,24 @@ struct State {
     done: Purge,
     /// The one in progress. Its figures cover all attempts.
     current: Purge,
-    /// The monotonic time of the next scheduled erasure.
-    due: Option<Duration>,
+    /// When the last complete erasure began, in Unix milliseconds.
+    started_ms: Option<u64>,
 }
 
 impl Controller {
+    /// An erasure is due after half the deadline. The rest is for the work and for failures.
+    fn is_erasure_due(&self) -> bool {
+        let (view, now_ms) = (self.metadata.view(), self.env.now_ms());
+        let is_due = |started_ms: u64| match now_ms.checked_sub(started_ms) {
+            Some(age) => Duration::from_millis(age) >= view.erasure_deadline() / 2,
+            None => Duration::from_millis(started_ms - now_ms) > MAX_CLOCK_ERROR,
+        };
+        // Below cluster version 18, a process knows only its own erasures.
+        let own = self.movement.erasures.state.lock().started_ms;
+        let last = view.last_erasure().map(|last| last.started_ms).or(own);
+        self.metadata.status().is_leader && view.version() >= V17 && last.is_none_or(is_due)
+    }
+
     /// Makes sure that this node erases what was deleted up to a log index, and returns the progress. The local
     /// view must have reached the index.
     pub fn purge(&self, index: u64) -> Purge {
@@ -70,10 +84,11 @@ impl Erasures {
         state.wanted > state.done.index
     }
 
-    fn finish(&self, index: u64, next: Duration) {
+    fn finish(&self, Erased { index, started_ms }: Erased) {
         let state = &mut *self.state.lock();
         state.done = std::mem::take(&mut state.current);
-        (state.done.index, state.done.step, state.due) = (index, PurgeStep::Done, Some(next));
+        (state.done.index, state.done.step) = (index, PurgeStep::Done);
+        state.started_ms = Some(started_ms);
         let Purge { rewritten_objects, copied_bytes, .. } = state.done;
         tracing::info!(index, rewritten_objects, copied_bytes, "erased deleted data");
     }
@@ -81,16 +96,15 @@ impl Erasures {
 
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams) {
-    let (Controller { env, metadata, .. }, erasures) = (&*controller, &controller.movement.erasures);
+    let (env, erasures) = (&controller.env, &controller.movement.erasures);
     let (mut sizes, mut retry_delay) = (ObjectSizes::default(), MIN_RETRY_DELAY);
+    let earliest = env.clock.monotonic() + FIRST_DELAY;
     loop {
-        let now = env.clock.monotonic();
-        let due = *erasures.state.lock().due.get_or_insert(now + FIRST_DELAY);
-        let is_due = now >= due && metadata.status().is_leader && metadata.view().version() >= V17;
+        let is_due = env.clock.monotonic() >= earliest && controller.is_erasure_due();
         let delay = if is_due || erasures.is_requested() {
             match attempt::run(&controller, &streams, &mut sizes).await {
-                Ok(index) => {
-                    erasures.finish(index, now + INTERVAL);
+                Ok(erased) => {
+                    erasures.finish(erased);
                     retry_delay = MIN_RETRY_DELAY;
                     continue;
                 }
@@ -108,7 +122,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
             retry_delay = (2 * retry_delay).min(MAX_RETRY_DELAY);
             rest
         } else {
-            due.saturating_sub(now).max(LEADER_CHECK)
+            earliest.saturating_sub(env.clock.monotonic()).max(CHECK_INTERVAL)
         };
         env.timeout(delay, erasures.requested.notified()).await;
     }

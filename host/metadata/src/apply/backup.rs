@@ -44,6 +44,8 @@ impl State {
         self.health = Table::new();
         self.derived.unrecovered.clear();
         self.unlinked = Table::new();
+        // The destination of a backup is not erased.
+        self.erasure.last = None;
         self.clear_pins();
     }
 

@@ -12,6 +12,7 @@ mod auto_rebalance;
 mod backup;
 mod commit;
 mod defaults;
+mod erasure;
 mod health;
 mod nodes;
 mod open_close;
@@ -283,6 +284,7 @@ impl Apply<'_> {
             SetHealth { session, grade, evidence } => self.set_health(*session, *grade, *evidence),
             BoundLease { bound } => self.bound_lease(*bound),
             SeeWalServer { session, server } => self.see_wal_server(*session, *server),
+            Erasure(command) => self.erasure(command),
             Access(command) => self.access(command),
             Pin(command) => self.pin(*command),
             Subscribe(command) => self.subscribe(command),

@@ -114,6 +114,8 @@ impl Apply<'_> {
                 stream.ownership = Ownership::Unplaced;
                 stream.start = stream.end;
             });
+            self.state.mark_remnants(id, None);
+            self.state.mark_objects_of(id);
             self.state.set_checkpoints(id, &[]);
             self.release(id);
             self.release_for_fork(fork, start);

@@ -24,6 +24,7 @@ impl Apply<'_> {
             return Ok(Done::Redundant(Answer::Done));
         }
         self.state.change_stream(id, |stream| stream.start = start);
+        self.state.mark_remnants(id, Some(start));
         self.release(id);
         self.release_for_fork(fork, before);
         // Trimmed data must not trigger a wake.

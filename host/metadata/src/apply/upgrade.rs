@@ -3,7 +3,7 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::state::State;
-use crate::version::V15;
+use crate::version::{V15, V18};
 
 /// Checks the sessions again, because an older build may have registered since the leader's check.
 pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
@@ -18,6 +18,9 @@ pub(super) fn upgrade(state: &mut State, version: u32) -> CommandResult {
     if before.version < V15 {
         state.reindex_subscriptions(&before);
         state.first_v15_stream = Some(state.next_stream);
+    }
+    if before.version < V18 {
+        state.mark_all_unchecked();
     }
     state.choose_salt();
     Ok(Done::Applied(Answer::Done))

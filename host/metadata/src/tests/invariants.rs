@@ -34,6 +34,8 @@ pub(crate) fn check(state: &State) {
     sums.add(state.audit.recomputed());
     sums.add(state.unlinked.recomputed());
     sums.add(state.dead.recomputed());
+    sums.add(state.unchecked.recomputed());
+    sums.add(state.remnants.recomputed());
     sums.add(state.loads.recomputed());
     sums.add(state.retentions.recomputed());
     sums.add(state.defaults.recomputed());
@@ -91,6 +93,9 @@ pub(crate) fn check(state: &State) {
     }
     for id in state.earlier_checkpoints.map().keys() {
         assert!(state.stream(*id).is_some_and(|it| it.checkpoint.is_some()), "layers need a newest one");
+    }
+    for (id, ..) in state.remnants.map().keys() {
+        assert!(state.stream(*id).is_some_and(|it| !it.deleted), "only existing streams have remnants");
     }
     check_followers(state);
 }

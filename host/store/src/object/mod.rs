@@ -21,7 +21,7 @@ pub use inspect::Inspection;
 pub use pieces::read_pieces;
 pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
 #[doc(hidden)]
-pub use times::{Times, read_times};
+pub use times::{Times, read_full_index, read_times};
 pub use writer::{Keys, Object, PutError, Writer, put};
 
 #[cfg(test)]

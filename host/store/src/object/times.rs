@@ -123,7 +123,8 @@ pub(super) fn encode<'a>(runs: impl Iterator<Item = (u64, &'a Times)>) -> Bytes 
 
 impl Index {
     /// The times of runs in this object. A run that was stored without them gets [`Times::coarse`].
-    pub(crate) fn times_of(&self, runs: &[Run]) -> Vec<Times> {
+    #[doc(hidden)]
+    pub fn times_of(&self, runs: &[Run]) -> Vec<Times> {
         let stored: BTreeMap<u64, &[u8]> = values::<(u64, &[u8])>(&self.times).collect();
         let times = |run: &Run| match stored.get(&run.offset) {
             Some(deltas) => Times::decode(run, deltas),
@@ -131,6 +132,11 @@ impl Index {
         };
         runs.iter().map(times).collect()
     }
+}
+
+/// Reads an index in one request, even if the object has the maximum number of runs.
+pub async fn read_full_index(store: &Store, key: ObjectKey) -> Result<Index, ReadError> {
+    read_index_from(store, key, FULL_INDEX_BYTES).await
 }
 
 /// Reads the times of `runs` with one request per object, and returns them in the same order. Runs of an
@@ -143,7 +149,7 @@ pub async fn read_times(store: &Store, runs: &[Run]) -> Vec<Result<Times, ReadEr
         runs.push(*run);
     }
     let reads = stream::iter(objects).map(|(key, (places, runs))| async move {
-        let index = read_index_from(store, key, FULL_INDEX_BYTES).await;
+        let index = read_full_index(store, key).await;
         (places, index.map(|index| index.times_of(&runs)))
     });
     let mut reads = reads.buffer_unordered(AT_ONCE);

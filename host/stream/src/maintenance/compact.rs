@@ -109,7 +109,7 @@ impl Inner {
             [(stream, epoch, run)] => Command::Replace { stream, epoch, run },
             _ => Command::Merge { runs: runs.clone() },
         };
-        if let Err(error) = self.install(object, command).await {
+        if let Err(error) = self.install(vec![object], command).await {
             tracing::debug!(%error, "compaction failed; will retry");
         }
         let view = self.log.view();

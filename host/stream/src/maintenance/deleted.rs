@@ -1,61 +1,66 @@
-//! Which bytes were deleted as of one view. Pure.
-//!
-//! An erasure judges all objects by the view that it began with, so it ends however much is deleted meanwhile.
+//! Compares an object's index with a view, to tell whether it holds deleted data. Pure.
 
-use headwater_metadata::{Position, Run, StreamId, View};
-use headwater_store::object::Entry;
+use headwater_metadata::erasure::Remnant;
+use headwater_metadata::{ObjectKey, Piece, Run, Stream, StreamId, View};
+use headwater_store::object::{Entry, Index};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
-/// The deleted streams and ranges.
-pub(super) struct Deleted {
-    next_stream: StreamId,
-    /// Each stream's first retained position, in id order.
-    starts: Vec<(StreamId, Position)>,
-    /// The trimmed or deleted streams that have forks.
-    sources: BTreeMap<StreamId, Source>,
+/// The body of a create has this id in the index, because the stream has none yet. It is alone in its object.
+pub(super) const BODY: StreamId = StreamId(0);
+
+/// Whether the index lists deleted bytes, or the producer state of a deleted stream.
+pub(super) fn holds_deleted_data(view: &View, index: &Index) -> bool {
+    index.entries.iter().filter(|entry| is_known(view, entry.stream)).any(|entry| {
+        let Some(stream) = view.peek_stream(entry.stream) else {
+            return entry.run.is_some() || entry.checkpoint.is_some();
+        };
+        entry.run.is_some_and(|run| has_deleted_bytes(view, &stream, &run))
+            || entry.checkpoint.is_some() && stream.deleted
+    })
 }
 
-struct Source {
-    is_deleted: bool,
-    retained: Vec<Range<Position>>,
+/// The objects in which `current` refers to a run that has deleted bytes as of `view`, each with such a stream.
+pub(super) fn with_trimmed_runs(view: &View, current: &View) -> BTreeMap<ObjectKey, StreamId> {
+    let mut objects = BTreeMap::new();
+    for stream in current.with_trimmed_runs().filter_map(|id| current.peek_stream(id)) {
+        let Some(earlier) = view.peek_stream(stream.id) else { continue };
+        let retained = view.retained_ranges(&earlier);
+        let trimmed = stream.runs.iter().take_while(|run| run.start < earlier.start);
+        let partial =
+            trimmed.filter(|run| !retained.iter().any(|it| it.start <= run.start && run.end <= it.end));
+        objects.extend(partial.map(|run| (run.object, stream.id)));
+    }
+    objects
 }
 
-impl Deleted {
-    /// Scans every stream.
-    pub fn as_of(view: &View) -> Deleted {
-        let (mut starts, mut sources) = (Vec::new(), BTreeMap::new());
-        for stream in view.all_streams() {
-            starts.push((stream.id, stream.start));
-            if stream.forks > 0 && (stream.deleted || stream.start > Position(0)) {
-                let retained = view.retained_ranges(&stream);
-                sources.insert(stream.id, Source { is_deleted: stream.deleted, retained });
-            }
+/// The pieces in the index that `view` does not refer to, in an object without deleted data.
+pub(super) fn remnants(view: &View, object: ObjectKey, index: &Index) -> Vec<Remnant> {
+    let position = |entry: &Entry| {
+        let stream = view.peek_stream(entry.stream)?;
+        let is_dead = |piece| view.live_piece(&stream, piece).is_none();
+        match (entry.run, entry.checkpoint) {
+            // Dropping a live run makes its object unchecked, which covers the checkpoint too.
+            (Some(run), _) => is_dead(Piece::Run(run)).then_some(run.start),
+            (None, Some(checkpoint)) => is_dead(Piece::Checkpoint(checkpoint)).then_some(Remnant::CHECKPOINT),
+            (None, None) => None,
         }
-        Deleted { next_stream: view.next_stream_id(), starts, sources }
-    }
+    };
+    let remnant = |entry: &Entry| Some(Remnant { stream: entry.stream, object, position: position(entry)? });
+    index.entries.iter().filter_map(remnant).collect()
+}
 
-    /// Whether any byte of the run is deleted.
-    pub fn affects_run(&self, id: StreamId, run: &Run) -> bool {
-        match self.sources.get(&id) {
-            Some(source) => !source.retained.iter().any(|it| it.start <= run.start && run.end <= it.end),
-            None => self.start(id).is_none_or(|start| run.start < start),
-        }
-    }
+/// The bytes of all runs and checkpoints in the index.
+pub(super) fn size(index: &Index) -> u64 {
+    let bytes =
+        |it: &Entry| it.run.map_or(0, |run| run.bytes()) + it.checkpoint.map_or(0, |it| u64::from(it.len));
+    index.entries.iter().map(bytes).sum()
+}
 
-    /// Whether an entry of an object's index has deleted bytes, or the producer state of a deleted stream.
-    pub fn affects_entry(&self, entry: &Entry) -> bool {
-        let id = entry.stream;
-        let is_deleted = self.start(id).is_none() || self.sources.get(&id).is_some_and(|it| it.is_deleted);
-        entry.run.is_some_and(|run| self.affects_run(id, &run)) || entry.checkpoint.is_some() && is_deleted
-    }
+fn is_known(view: &View, id: StreamId) -> bool {
+    id != BODY && id < view.next_stream_id()
+}
 
-    /// `None` for a stream that no longer exists.
-    fn start(&self, id: StreamId) -> Option<Position> {
-        // The body of a create has id 0 in the index. It is alone in its object, so the metadata decides.
-        if id == StreamId(0) || id >= self.next_stream {
-            return Some(Position(0));
-        }
-        self.starts.binary_search_by_key(&id, |it| it.0).ok().map(|at| self.starts[at].1)
-    }
+fn has_deleted_bytes(view: &View, stream: &Stream, run: &Run) -> bool {
+    (stream.deleted || run.start < stream.start)
+        && !view.retained_ranges(stream).iter().any(|it| it.start <= run.start && run.end <= it.end)
 }

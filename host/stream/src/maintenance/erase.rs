@@ -1,22 +1,23 @@
 //! A session's two parts in an erasure: it relocates the objects that hold deleted data, and deletes its own
 //! copies. The control loop orders them. See `docs/design/erasure.md`.
 
-use super::deleted::Deleted;
-use super::relocate::live_pieces;
+use super::deleted;
+use super::live::Source;
+use super::relocate::{PAGE_SIZE, Packing, Unread};
 use crate::api::StreamError;
 use crate::{Inner, Streams};
-use futures_util::stream::{self, StreamExt};
 use headwater_env::BoxFuture;
-use headwater_metadata::{ObjectKey, View};
+use headwater_metadata::erasure::{Checked, ErasureCommand, MAX_REMNANTS};
+use headwater_metadata::objects::ObjectRange;
+use headwater_metadata::version::V18;
+use headwater_metadata::{Command, ObjectKey, StreamId, View};
 use headwater_store::internal::{CutError, cut_wal, is_wal_erased};
 use headwater_store::layout;
-use headwater_store::object::{Entry, ReadError, read_index};
+use headwater_store::object::{Index, ReadError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Indexes that are read at once.
-const CONCURRENCY: usize = 16;
 /// Consecutive rounds without progress before an attempt fails. Compaction can outdate a round.
 const MAX_IDLE_ROUNDS: u32 = 3;
 /// How long a session tries to delete its own copies.
@@ -64,26 +65,40 @@ pub struct Progress {
 }
 
 /// The bytes of runs and checkpoints in each object, from its index. An object whose bytes are all referenced
-/// need not be read again.
+/// need not be read again. Empty from cluster version 18, where the metadata tracks which objects to read.
 #[derive(Default)]
 pub struct ObjectSizes(BTreeMap<ObjectKey, u64>);
 
 /// Rewrites the objects that hold data which was deleted as of one view.
+///
+/// It judges all objects by that view, so it ends however much is deleted meanwhile.
 pub struct Eraser<'a> {
     inner: &'a Inner,
-    deleted: Arc<Deleted>,
+    deleted: Arc<View>,
     sizes: &'a mut ObjectSizes,
+    /// Objects that were read and found clean, below cluster version 18.
     clean: BTreeSet<ObjectKey>,
     affected: BTreeSet<ObjectKey>,
     progress: Progress,
     report: &'a (dyn Fn(Progress) + Sync),
 }
 
-/// What the metadata says about an object.
+/// One pass over the objects that may hold deleted data in a view.
+struct Round {
+    view: Arc<View>,
+    /// Objects with a referenced run that is partly deleted, each with its stream.
+    trimmed: BTreeMap<ObjectKey, StreamId>,
+    /// Whether it found deleted data in an object that can be read.
+    has_found: bool,
+    has_moved: bool,
+}
+
+/// Objects whose indexes are read together.
 #[derive(Default)]
-struct References {
-    bytes: u64,
-    has_deleted_bytes: bool,
+struct Page {
+    objects: Vec<ObjectKey>,
+    /// The unchecked ranges that end in this page.
+    done: Vec<ObjectRange>,
 }
 
 impl Streams {
@@ -94,9 +109,12 @@ impl Streams {
         sizes: &'a mut ObjectSizes,
         report: &'a (dyn Fn(Progress) + Sync),
     ) -> Eraser<'a> {
-        let deleted = Arc::new(self.inner.env.blocking(move || Deleted::as_of(&view)).await);
+        match view.version() >= V18 {
+            true => sizes.0.clear(),
+            false => sizes.0.retain(|object, _| view.refers_to(*object)),
+        }
         let (clean, affected, progress) = Default::default();
-        Eraser { inner: &self.inner, deleted, sizes, clean, affected, progress, report }
+        Eraser { inner: &self.inner, deleted: view, sizes, clean, affected, progress, report }
     }
 
     /// Deletes this session's copies of what was deleted before the call: in its WAL, and in objects that it
@@ -112,106 +130,186 @@ impl Eraser<'_> {
     /// Relocates until a view refers to no object with deleted data. One object's failure does not stop the others.
     pub fn rewrite(&mut self) -> BoxFuture<'_, Result<(), EraseError>> {
         Box::pin(async {
-            let (mut lost, mut skipped, mut idle_rounds) = (BTreeSet::new(), BTreeSet::new(), 0);
-            // Otherwise these runs would look like live data.
-            while self.inner.drop_runs().await? {}
-            loop {
-                let view = self.inner.log.view();
-                let checked = self.check(&view).await;
-                let mut objects = self.affected.clone();
-                objects.retain(|object| !lost.contains(object) && !skipped.contains(object));
-                if objects.is_empty() || idle_rounds == MAX_IDLE_ROUNDS {
-                    checked?;
-                    let name = |object: &ObjectKey| layout::data(*object).to_string();
-                    return match (self.affected.intersection(&lost).next(), self.affected.first()) {
-                        (Some(object), _) => Err(EraseError::Lost(name(object))),
-                        (None, Some(object)) => Err(EraseError::NotRewritten(name(object))),
-                        (None, None) => Ok(()),
-                    };
+            let mut lost = BTreeSet::new();
+            let (mut unread, mut idle_rounds) = (Unread { lost: &mut lost, skipped: BTreeSet::new() }, 0);
+            while idle_rounds < MAX_IDLE_ROUNDS {
+                // Otherwise these runs would keep their objects.
+                while self.inner.drop_runs().await? {}
+                let before = self.progress.rewritten;
+                let round = self.round(&mut unread).await?;
+                if !round.has_found {
+                    break;
                 }
-                let mut live = self.inner.env.blocking(move || live_pieces(&view, &objects)).await;
-                idle_rounds += 1;
-                while !live.is_empty() {
-                    let _lock = self.inner.rewrite_lock.lock().await;
-                    let (batch, before) = (self.inner.next_relocation(&mut live), self.progress.rewritten);
-                    let has_moved = self.inner.relocate_batch(&batch, &mut lost, &mut skipped).await?;
-                    self.progress.copied_bytes += batch.iter().map(|it| it.piece.bytes()).sum::<u64>();
-                    self.count_rewritten(&self.inner.log.view());
-                    if has_moved || self.progress.rewritten > before {
-                        idle_rounds = 0;
-                    }
-                }
+                let has_progressed = round.has_moved || self.progress.rewritten > before;
+                idle_rounds = if has_progressed { 0 } else { idle_rounds + 1 };
+            }
+            let name = |object: &ObjectKey| layout::data(*object).to_string();
+            match (self.affected.intersection(&lost).next(), self.affected.first()) {
+                (Some(object), _) => Err(EraseError::Lost(name(object))),
+                (None, Some(object)) => Err(EraseError::NotRewritten(name(object))),
+                (None, None) if idle_rounds < MAX_IDLE_ROUNDS => Ok(()),
+                (None, None) => Err(EraseError::Timeout("rewriting data objects")),
             }
         })
     }
 
-    /// Finds the affected objects among those that `view` refers to. Stops at the first unavailable index.
-    async fn check(&mut self, view: &Arc<View>) -> Result<(), ReadError> {
-        let (scanned, deleted) = (view.clone(), self.deleted.clone());
-        let objects = self.inner.env.blocking(move || references(&scanned, &deleted)).await;
-        self.sizes.0.retain(|object, _| objects.contains_key(object));
-        let mut unknown = Vec::new();
-        for (object, references) in objects {
-            if references.has_deleted_bytes {
-                self.add_affected(object);
-            } else if self.sizes.0.get(&object) != Some(&references.bytes)
-                && !self.clean.contains(&object)
-                && !self.affected.contains(&object)
-            {
-                unknown.push(object);
-            }
+    /// Checks and rewrites the objects that the current view refers to. Stops at the first unavailable index.
+    async fn round(&mut self, unread: &mut Unread<'_>) -> Result<Round, EraseError> {
+        let view = self.inner.log.view();
+        let (earlier, current) = (self.deleted.clone(), view.clone());
+        let count = move || {
+            let unchecked: usize = pages(&current).map(|page| page.objects.len()).sum();
+            (deleted::with_trimmed_runs(&earlier, &current), unchecked)
+        };
+        let (trimmed, unchecked) = self.inner.env.blocking(count).await;
+        self.progress.unchecked = (trimmed.len() + unchecked) as u64;
+        self.count_rewritten();
+        let objects: Vec<ObjectKey> = trimmed.keys().copied().collect();
+        let mut round = Round { view: view.clone(), trimmed, has_found: false, has_moved: false };
+        for objects in objects.chunks(PAGE_SIZE) {
+            self.erase_page(&mut round, objects, unread).await?;
+            self.progress.unchecked -= objects.len() as u64;
         }
-        self.progress.unchecked = unknown.len() as u64;
-        self.count_rewritten(view);
-        let store = &self.inner.stores.main;
-        let reads =
-            stream::iter(unknown).map(|object| async move { (object, read_index(store, object).await) });
-        let mut reads = reads.buffer_unordered(CONCURRENCY);
-        while let Some((object, index)) = reads.next().await {
-            match index {
-                Ok(index) if !index.entries.iter().any(|entry| self.deleted.affects_entry(entry)) => {
-                    self.sizes.0.insert(object, index.entries.iter().map(entry_bytes).sum());
-                    self.clean.insert(object);
-                }
-                Err(error) if !error.is_loss() => return Err(error),
-                // Without its index, an object may hold anything.
-                Ok(_) | Err(_) => self.add_affected(object),
-            }
-            self.progress.unchecked -= 1;
-            (self.report)(self.progress);
+        for Page { mut objects, done } in pages(&view) {
+            self.progress.unchecked -= objects.len() as u64;
+            let is_trimmed = |object: &mut ObjectKey| round.trimmed.contains_key(object);
+            let erased: Vec<ObjectKey> = objects.extract_if(.., is_trimmed).collect();
+            objects.retain(|object| !self.is_known_clean(&view, *object));
+            let mut checked = self.erase_page(&mut round, &objects, unread).await?;
+            checked.again.extend(erased);
+            checked.done = done;
+            self.record(&view, checked).await?;
         }
-        Ok(())
+        Ok(round)
     }
 
-    fn add_affected(&mut self, object: ObjectKey) {
-        self.progress.found += u64::from(self.affected.insert(object));
+    fn is_known_clean(&self, view: &View, object: ObjectKey) -> bool {
+        // From cluster version 18, an unchecked object must be read for its remnants.
+        view.version() < V18
+            && (self.clean.contains(&object)
+                || self.sizes.0.get(&object) == Some(&view.references(object).bytes))
     }
 
-    fn count_rewritten(&mut self, view: &View) {
+    /// Reads the indexes of `objects`, and rewrites those that hold deleted data.
+    async fn erase_page(
+        &mut self,
+        round: &mut Round,
+        objects: &[ObjectKey],
+        unread: &mut Unread<'_>,
+    ) -> Result<Checked, EraseError> {
+        let mut sources = Vec::new();
+        for (object, index) in self.inner.read_indexes(objects).await {
+            sources.push(Source { object, index: index?, owner: round.trimmed.get(&object).copied() });
+        }
+        let (earlier, view) = (self.deleted.clone(), round.view.clone());
+        let findings = self.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
+        let Findings { mut affected, clean, checked } = findings;
+        if round.view.version() < V18 {
+            self.clean.extend(clean.iter().map(|(object, _)| *object));
+            self.sizes.0.extend(clean);
+        }
+        for source in &affected {
+            self.progress.found += u64::from(self.affected.insert(source.object));
+        }
+        (self.report)(self.progress);
+        affected.retain(|source| !unread.contains(source.object));
+        if !affected.is_empty() {
+            let live = self.inner.find_live(affected).await;
+            let copied = self.inner.copy(live, Packing::Unchanged, unread).await?;
+            self.progress.copied_bytes += copied.bytes;
+            round.has_found = true;
+            round.has_moved |= copied.has_moved;
+            self.count_rewritten();
+        }
+        Ok(checked)
+    }
+
+    /// Tells the metadata what was checked. The last command has the ranges, so a crash loses no remnant.
+    async fn record(&self, view: &View, mut checked: Checked) -> Result<(), StreamError> {
+        if view.version() < V18 {
+            return Ok(());
+        }
+        let propose = |checked| self.inner.propose(Command::Erasure(ErasureCommand::Check(checked)));
+        while let Some(excess) = checked.remnants.len().checked_sub(MAX_REMNANTS).filter(|it| *it > 0) {
+            let remnants = checked.remnants.split_off(excess);
+            let sizes = std::mem::take(&mut checked.sizes);
+            propose(Checked { index: checked.index, remnants, sizes, ..Checked::default() }).await?;
+        }
+        propose(checked).await.map(drop)
+    }
+
+    fn count_rewritten(&mut self) {
+        let view = self.inner.log.view();
         self.affected.retain(|object| view.refers_to(*object));
         self.progress.rewritten = self.progress.found - self.affected.len() as u64;
         (self.report)(self.progress);
     }
 }
 
-/// Scans every run.
-fn references(view: &View, deleted: &Deleted) -> BTreeMap<ObjectKey, References> {
-    let mut objects = BTreeMap::<ObjectKey, References>::new();
-    for stream in view.all_streams() {
-        for run in stream.runs.iter() {
-            let references = objects.entry(run.object).or_default();
-            references.bytes += run.bytes();
-            references.has_deleted_bytes |= run.start < stream.start && deleted.affects_run(stream.id, run);
+/// The unchecked objects of a view, each once and in order.
+fn pages(view: &View) -> impl Iterator<Item = Page> + Send {
+    let (mut ranges, mut last) = (view.unchecked().peekable(), None);
+    std::iter::from_fn(move || {
+        let mut page = Page::default();
+        while page.objects.len() < PAGE_SIZE
+            && page.done.len() < PAGE_SIZE
+            && let Some(&range) = ranges.peek()
+        {
+            match view.next_object(range, last) {
+                Some(object) => {
+                    page.objects.push(object);
+                    last = Some(object);
+                }
+                None => page.done.extend(ranges.next()),
+            }
         }
-        if let Some(checkpoint) = stream.checkpoint {
-            objects.entry(checkpoint.object).or_default().bytes += u64::from(checkpoint.len);
-        }
-    }
-    objects
+        (!page.objects.is_empty() || !page.done.is_empty()).then_some(page)
+    })
 }
 
-fn entry_bytes(entry: &Entry) -> u64 {
-    entry.run.map_or(0, |run| run.bytes()) + entry.checkpoint.map_or(0, |it| u64::from(it.len))
+/// What the indexes of a page show.
+#[derive(Default)]
+struct Findings {
+    /// The objects that this erasure must rewrite.
+    affected: Vec<Source>,
+    /// The others, with their sizes.
+    clean: Vec<(ObjectKey, u64)>,
+    checked: Checked,
+}
+
+impl Findings {
+    /// `earlier` is the view that the erasure began with.
+    fn of(earlier: &View, view: &View, sources: Vec<Source>) -> Findings {
+        let mut findings = Findings::default();
+        findings.checked.index = view.index();
+        for source in sources {
+            // Without its index, an object may hold anything.
+            match source.index.as_ref().filter(|_| source.owner.is_none()) {
+                Some(index) if !deleted::holds_deleted_data(earlier, index) => {
+                    findings.add_clean(view, source.object, index);
+                }
+                _ => {
+                    findings.checked.again.push(source.object);
+                    findings.affected.push(source);
+                }
+            }
+        }
+        findings
+    }
+
+    fn add_clean(&mut self, view: &View, object: ObjectKey, index: &Index) {
+        let size = deleted::size(index);
+        self.clean.push((object, size));
+        if deleted::holds_deleted_data(view, index) {
+            // That was deleted during this erasure, and is left to the next.
+            self.checked.again.push(object);
+            return;
+        }
+        if size > view.object_bytes(object) {
+            self.checked.sizes.push((object, size));
+        }
+        self.checked.remnants.extend(deleted::remnants(view, object, index));
+    }
 }
 
 impl Inner {

@@ -3,6 +3,7 @@
 mod compact;
 mod deleted;
 pub mod erase;
+mod live;
 pub(crate) mod orphans;
 pub(crate) mod planner;
 pub mod relocate;

@@ -5,44 +5,62 @@
 //! copies only a fraction of what it frees, so it terminates. From cluster version 17, it leaves out the deleted
 //! parts of a run.
 
-use super::rewrite::{BatchCapacity, MAX_INPUTS};
+use super::live::{LivePiece, Source, live_pieces};
+use super::rewrite::{BatchCapacity, CONCURRENCY};
 use crate::api::StreamError;
 use crate::{Inner, Streams};
+use futures_util::stream::{self, StreamExt};
 use headwater_env::add;
 use headwater_metadata::version::V17;
-use headwater_metadata::{
-    Command, Moved, ObjectKey, Piece, Position, Run, StreamEpoch, StreamId, StreamRun, View,
-};
-use headwater_store::object::Writer;
-use std::collections::BTreeSet;
+use headwater_metadata::{Command, Moved, ObjectKey, Piece, Position, Run, StreamId, StreamRun, View};
+use headwater_store::object::{Index, ReadError, Writer, read_full_index};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 pub use crate::compat::Lost;
 
-/// An object is sparse when at most one in this many bytes is live.
-const SPARSE_RATIO: u64 = 4;
 /// Minimum reclaimable bytes for a round.
 const MIN_RECLAIM_BYTES: u64 = 1 << 20;
+/// Objects whose indexes are in memory at once.
+pub(super) const PAGE_SIZE: usize = 64;
+/// Maximum objects that a round packs together.
+const MAX_SOURCES: usize = 4_096;
+/// A round stops reading indexes when it has this many live pieces.
+const MAX_LIVE_PIECES: usize = 40_000;
 
 /// Objects with lost data. Relocation skips them, and they stay until they are unreferenced.
 #[derive(Default)]
 pub struct LostObjects(BTreeSet<ObjectKey>);
 
-/// A run or checkpoint that a stream still references.
-#[derive(Clone, Copy)]
-pub(super) struct LivePiece {
-    stream: StreamId,
-    epoch: StreamEpoch,
-    end: Position,
-    pub piece: Piece,
+/// How the copied pieces are grouped into new objects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Packing {
+    /// As few objects as possible.
+    Dense,
+    /// One for each old object. The more streams an object has, the sooner one of them is deleted, so packing
+    /// would make each erasure more expensive than the one before.
+    Unchanged,
+}
+
+/// The objects that a pass could not read.
+pub(super) struct Unread<'a> {
+    pub lost: &'a mut BTreeSet<ObjectKey>,
+    /// Those that are only unavailable.
+    pub skipped: BTreeSet<ObjectKey>,
+}
+
+impl Unread<'_> {
+    pub fn contains(&self, object: ObjectKey) -> bool {
+        self.lost.contains(&object) || self.skipped.contains(&object)
+    }
 }
 
 impl Streams {
     /// Relocates until too little remains to reclaim.
     pub async fn relocate(&self, lost: &mut LostObjects) {
-        let mut skipped = BTreeSet::new();
+        let mut unread = Unread { lost: &mut lost.0, skipped: BTreeSet::new() };
         loop {
-            match self.inner.relocate(&mut lost.0, &mut skipped).await {
+            match self.inner.relocate(&mut unread).await {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
@@ -55,38 +73,80 @@ impl Streams {
 }
 
 impl Inner {
-    /// Runs one round and returns true if anything moved. `skipped` collects objects that were unreadable in
-    /// this pass.
-    async fn relocate(
-        &self,
-        lost: &mut BTreeSet<ObjectKey>,
-        skipped: &mut BTreeSet<ObjectKey>,
-    ) -> Result<bool, StreamError> {
+    /// Runs one round and returns true if anything moved.
+    async fn relocate(&self, unread: &mut Unread<'_>) -> Result<bool, StreamError> {
         let view = self.log.view();
-        lost.retain(|object| view.refers_to(*object));
-        let sparse = view.sparse(SPARSE_RATIO).filter(|(it, _)| !lost.contains(it) && !skipped.contains(it));
-        let (objects, dead): (BTreeSet<ObjectKey>, Vec<u64>) = sparse.unzip();
-        if dead.iter().sum::<u64>() < MIN_RECLAIM_BYTES {
+        unread.lost.retain(|object| view.refers_to(*object));
+        let sparse = view.sparse_objects().filter(|object| !unread.contains(*object));
+        let objects: Vec<ObjectKey> = sparse.take(MAX_SOURCES).collect();
+        let dead: u64 = objects.iter().map(|object| view.dead_bytes(*object)).sum();
+        if dead < MIN_RECLAIM_BYTES && objects.len() < MAX_SOURCES {
             return Ok(false);
         }
-        let mut live = self.env.blocking(move || live_pieces(&view, &objects)).await;
-        let mut progressed = false;
+        drop(view);
+        let mut live = Vec::new();
+        for page in objects.chunks(PAGE_SIZE) {
+            let mut sources = Vec::new();
+            for (object, index) in self.read_indexes(page).await {
+                match index {
+                    Ok(index) => sources.push(Source { object, index, owner: None }),
+                    Err(_) => drop(unread.skipped.insert(object)),
+                }
+            }
+            live.extend(self.find_live(sources).await);
+            if live.len() >= MAX_LIVE_PIECES {
+                break;
+            }
+        }
+        Ok(self.copy(live, Packing::Dense, unread).await?.has_moved)
+    }
+
+    /// Reads the index of each object, in order. A lost index is `None`.
+    pub(super) async fn read_indexes(
+        &self,
+        objects: &[ObjectKey],
+    ) -> Vec<(ObjectKey, Result<Option<Index>, ReadError>)> {
+        let reads = stream::iter(objects.to_vec()).map(|object| async move {
+            match read_full_index(&self.stores.main, object).await {
+                Err(error) if error.is_loss() => (object, Ok(None)),
+                read => (object, read.map(Some)),
+            }
+        });
+        reads.buffered(CONCURRENCY).collect().await
+    }
+
+    pub(super) async fn find_live(&self, sources: Vec<Source>) -> Vec<LivePiece> {
+        let view = self.log.view();
+        self.env.blocking(move || live_pieces(&view, &sources)).await
+    }
+
+    /// Copies pieces into new objects, in as many batches as it takes.
+    pub(super) async fn copy(
+        &self,
+        mut live: Vec<LivePiece>,
+        packing: Packing,
+        unread: &mut Unread<'_>,
+    ) -> Result<Copied, StreamError> {
+        let mut copied = Copied::default();
         while !live.is_empty() {
             let _lock = self.rewrite_lock.lock().await;
             let batch = self.next_relocation(&mut live);
-            progressed |= self.relocate_batch(&batch, lost, skipped).await?;
+            copied.has_moved |= self.relocate_batch(&batch, packing, unread).await?;
+            copied.bytes += batch.iter().map(|it| it.piece.bytes()).sum::<u64>();
         }
-        Ok(progressed)
+        Ok(copied)
     }
 
     /// Takes a batch from the end of `live`, and orders it by stream for compaction.
-    pub(super) fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
+    fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
         let view = self.log.view();
         let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         while !capacity.is_full()
             && let Some(it) = live.pop()
         {
-            if view.refers_to(it.piece.object()) {
+            // An erasure waits for the lock, so that no later copy has data that was deleted before it began.
+            let stream = view.peek_stream(it.stream);
+            if stream.is_some_and(|stream| view.live_piece(&stream, it.piece).is_some()) {
                 capacity.add(1, it.piece.bytes());
                 batch.push(it);
             }
@@ -96,27 +156,28 @@ impl Inner {
         batch
     }
 
-    /// Copies `live` into one new object. Returns true if anything moved.
-    pub(super) async fn relocate_batch(
+    /// Copies `live` with one command. Returns true if anything moved.
+    async fn relocate_batch(
         &self,
         live: &[LivePiece],
-        lost: &mut BTreeSet<ObjectKey>,
-        skipped: &mut BTreeSet<ObjectKey>,
+        packing: Packing,
+        unread: &mut Unread<'_>,
     ) -> Result<bool, StreamError> {
-        let pieces: Vec<_> = live.iter().map(|it| (it.stream, it.piece)).collect();
-        let read = self.read_batch(pieces).await;
-        // The command carries each run's original timestamp.
-        let mut writer = Writer::new(0);
-        let (view, mut copied) = (self.log.view(), Vec::new());
+        let read = self.read_bytes(live.iter().map(|it| (it.stream, it.piece)).collect()).await;
+        let (view, mut outputs) = (self.log.view(), BTreeMap::new());
         for (it, read) in live.iter().zip(read) {
-            let (bytes, times) = match read {
-                Ok(contents) => contents,
+            let source = it.piece.object();
+            let bytes = match read {
+                Ok(bytes) => bytes,
                 Err(error) => {
-                    let unread = if error.is_loss() { &mut *lost } else { &mut *skipped };
-                    unread.insert(it.piece.object());
+                    let objects = if error.is_loss() { &mut *unread.lost } else { &mut unread.skipped };
+                    objects.insert(source);
                     continue;
                 }
             };
+            // The command carries each run's original timestamp.
+            let output = outputs.entry((packing == Packing::Unchanged).then_some(source));
+            let (writer, copied) = output.or_insert_with(|| (Writer::new(0), Vec::new()));
             let Piece::Run(run) = &it.piece else {
                 writer.add(it.stream, it.epoch, it.end, [], Some(bytes), false);
                 copied.push(it);
@@ -125,36 +186,34 @@ impl Inner {
             for part in parts_to_copy(&view, it.stream, run) {
                 let [from, to] = [part.start, part.end].map(|at| (at.0 - run.start.0) as usize);
                 writer.add(it.stream, it.epoch, part.start, [bytes.slice(from..to)], None, false);
-                writer.set_times(times.slice(part));
+                writer.set_times(it.times.slice(part));
                 copied.push(it);
             }
         }
-        if copied.is_empty() {
+        let (mut objects, mut moves) = (Vec::new(), Vec::new());
+        for (writer, copied) in outputs.into_values() {
+            let object = writer.finish(&self.keys);
+            moves.extend(copied.iter().zip(&object.runs).filter_map(|(it, to)| moved(it, to)));
+            objects.push(object);
+        }
+        if objects.is_empty() {
             return Ok(false);
         }
-        let object = writer.finish(&self.keys);
-        let moved: Vec<Moved> =
-            copied.iter().zip(&object.runs).filter_map(|(it, to)| moved(it, to)).collect();
-        let (key, count) = (object.key, moved.len() as u64);
-        self.install(object, Command::Relocate { moved }).await?;
-        let applied = self.log.view().refers_to(key);
-        if applied {
-            add(&self.counters.relocated, count);
-        }
-        Ok(applied)
+        let targets: Vec<ObjectKey> = moves.iter().map(|it| it.to.object()).collect();
+        self.install(objects, Command::Relocate { moved: moves }).await?;
+        let view = self.log.view();
+        let count = targets.into_iter().filter(|object| view.refers_to(*object)).count();
+        add(&self.counters.relocated, count as u64);
+        Ok(count > 0)
     }
 }
 
-/// Returns live pieces of `objects`, grouped by object so that each is read once. The scan visits every
-/// stream, so it collects enough for several batches.
-pub(super) fn live_pieces(view: &View, objects: &BTreeSet<ObjectKey>) -> Vec<LivePiece> {
-    let mut live: Vec<_> = view
-        .pieces_in(|object| objects.contains(&object))
-        .take(MAX_INPUTS)
-        .map(|(stream, piece)| LivePiece { stream: stream.id, epoch: stream.epoch, end: stream.end, piece })
-        .collect();
-    live.sort_by_key(|it| it.piece.object());
-    live
+/// The result of [`Inner::copy`].
+#[derive(Default)]
+pub(super) struct Copied {
+    pub has_moved: bool,
+    /// The size of the pieces.
+    pub bytes: u64,
 }
 
 /// The parts of a run that can still be read, or one empty part.

@@ -5,12 +5,15 @@ use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
 use headwater_metadata::{Command, Piece, Position, Run, StreamId};
 use headwater_store::MemoryBudget;
 use headwater_store::object::{self, Object, ReadError, Times};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
 pub const MAX_INPUTS: usize = 40_000;
+/// Indexes that are read, or objects that are uploaded, at once.
+pub const CONCURRENCY: usize = 16;
 
 /// The bytes of a piece and their times, which are empty for a checkpoint and below cluster version 16.
 pub type Contents = (Bytes, Times);
@@ -45,8 +48,16 @@ impl BatchCapacity {
 }
 
 impl Inner {
-    /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
+    /// Reads a batch with its times.
     pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Contents, ReadError>> {
+        let pieces: Vec<Piece> = batch.iter().map(|(_, piece)| *piece).collect();
+        let results = self.read_bytes(batch).await;
+        let times = self.read_times(&pieces).await;
+        results.into_iter().zip(times).map(|(bytes, times)| Ok((bytes?, times?))).collect()
+    }
+
+    /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
+    pub(super) async fn read_bytes(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Bytes, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let results =
             object::read_pieces(&self.stores.main, &pieces, self.stores.main.memory().rewrites() / 4).await;
@@ -59,8 +70,7 @@ impl Inner {
         {
             tracing::warn!(%error, "cannot tell whether unreadable data is still needed");
         }
-        let times = self.read_times(&pieces).await;
-        results.into_iter().zip(times).map(|(bytes, times)| Ok((bytes?, times?))).collect()
+        results
     }
 
     async fn read_times(&self, pieces: &[Piece]) -> Vec<Result<Times, ReadError>> {
@@ -75,13 +85,16 @@ impl Inner {
         pieces.iter().map(next).collect()
     }
 
-    /// Uploads an object and proposes the only command that may reference it. Between two commands, the
+    /// Uploads objects and proposes the only command that may reference them. Between two commands, an
     /// object could be unlinked and deleted.
-    pub(super) async fn install(&self, object: Object, command: Command) -> Result<(), StreamError> {
-        let _guard = self.guard_objects([object.key]);
-        let put = object::put(&self.stores.main, &object).await;
-        put.map_err(|error| StreamError::Store(error.to_string().into()))?;
-        drop(object);
+    pub(super) async fn install(&self, objects: Vec<Object>, command: Command) -> Result<(), StreamError> {
+        let _guard = self.guard_objects(objects.iter().map(|object| object.key));
+        let puts =
+            stream::iter(objects).map(|object| async move { object::put(&self.stores.main, &object).await });
+        // No upload is abandoned, because one that landed later would escape the orphan collection.
+        let results: Vec<_> = puts.buffer_unordered(CONCURRENCY).collect().await;
+        let stored: Result<(), _> = results.into_iter().collect();
+        stored.map_err(|error| StreamError::Store(error.to_string().into()))?;
         self.settle(command).await.map(drop)
     }
 }

@@ -63,6 +63,8 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("DELETE /admin/defaults", Role::Operator),
     ("GET /admin/defaults", Role::Reader),
     ("POST /admin/defaults", Role::Operator),
+    ("GET /admin/erasure", Role::Reader),
+    ("POST /admin/erasure", Role::Operator),
     ("GET /admin/events", Role::Reader),
     ("GET /admin/explain", Role::Reader),
     ("GET /admin/explain/scenario", Role::Reader),

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::access::AccessCommand;
+use crate::erasure::ErasureCommand;
 use proptest::strategy::ValueTree;
 
 /// Defines `KINDS` and `kind_of`. The match has no wildcard, so a new command does not compile until it is listed.
@@ -28,6 +29,7 @@ kinds! {
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;
     Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey)
     Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
+    Erasure(ErasureCommand: Check Finish SetDeadline)
     Pin(PinCommand: Acquire Renew Release Expire)
 }
 

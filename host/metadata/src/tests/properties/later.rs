@@ -3,6 +3,7 @@
 use super::*;
 use crate::access::{AccessCommand, TokenId, UrlKey};
 use crate::decision::Cause;
+use crate::erasure::{Checked, Erased, ErasureCommand, MIN_DEADLINE, Remnant};
 use crate::health::{Evidence, Grade};
 use crate::tenant::Quota;
 use crate::wal_server::WalServer;
@@ -30,7 +31,7 @@ impl Writer {
         if let Some(stream) = state.with_runs_to_drop().next().filter(|_| x % 2 == 0) {
             return Command::DropRuns { stream };
         }
-        match (kind - FIRST_KIND) % 19 {
+        match (kind - FIRST_KIND) % 20 {
             0 => Command::PruneArchive(ArchiveFloor { segment: x.into(), rebase_at: y.into() }),
             1 | 2 => Command::Pin(pin(state, x, y)),
             3 if x % 2 == 0 => Command::RemoveNode { node },
@@ -85,6 +86,7 @@ impl Writer {
                 period: Duration::from_secs(1),
             },
             16 | 17 => Command::EndProbation { index: active, failure: (x % 2 == 0).then(|| "odd".into()) },
+            18 => Command::Erasure(erasure(state, mine, x, y)),
             _ => self.cut(state.stream(mine).map(|it| &**it), by, x, y),
         }
     }
@@ -108,6 +110,23 @@ fn pin(state: &State, x: u8, y: u8) -> PinCommand {
         (Some(pin), 2) => PinCommand::Release(pin.id),
         (Some(pin), 3) => PinCommand::Expire(Pin { renewed: pin.renewed + u64::from(y % 8 == 0), ..pin }),
         _ => PinCommand::Acquire(y.into()),
+    }
+}
+
+fn erasure(state: &State, stream: StreamId, x: u8, y: u8) -> ErasureCommand {
+    let index = state.index().saturating_sub((y % 3).into());
+    let objects = || state.object_ranges().flat_map(|range| state.objects_in(range));
+    let position = Position((y % 8).into());
+    match x % 4 {
+        0 => ErasureCommand::SetDeadline(MIN_DEADLINE * u32::from(y)),
+        1 => ErasureCommand::Finish(Erased { index, started_ms: y.into() }),
+        _ => ErasureCommand::Check(Checked {
+            index,
+            done: state.unchecked().collect(),
+            again: objects().take(1).collect(),
+            remnants: objects().map(|object| Remnant { stream, object, position }).collect(),
+            sizes: objects().map(|object| (object, y.into())).collect(),
+        }),
     }
 }
 

@@ -1,0 +1,54 @@
+//! The deadline for erasing deleted data.
+
+use crate::Problem;
+use crate::body::Json;
+use crate::extract::LocalNode;
+use crate::metadata::{latest_view, propose};
+use crate::openapi::Conflict;
+use headwater_metadata::erasure::{ErasureCommand, MAX_DEADLINE, MIN_DEADLINE};
+use headwater_metadata::{Command, View};
+use headwater_node_api::erasure::{Erasure, ErasureRequest};
+use headwater_node_api::values::duration;
+
+/// Get the deadline for erasing deleted data
+#[utoipa::path(
+    get,
+    path = "/admin/erasure",
+    operation_id = "erasure",
+    responses((status = 200, body = Erasure, description = "The deadline and the last erasure.")),
+)]
+pub async fn get(LocalNode(state): LocalNode) -> Json<Erasure> {
+    describe(&*latest_view(&state).await)
+}
+
+/// Set the deadline for erasing deleted data
+///
+/// It also applies to data that is deleted already. Requires cluster version 18.
+#[utoipa::path(
+    post,
+    path = "/admin/erasure",
+    operation_id = "setErasure",
+    request_body = ErasureRequest,
+    responses((status = 200, body = Erasure, description = "The new deadline."), Conflict),
+)]
+pub async fn set(
+    LocalNode(state): LocalNode,
+    Json(request): Json<ErasureRequest>,
+) -> Result<Json<Erasure>, Problem> {
+    let deadline = duration(&request.deadline).map_err(Problem::bad)?;
+    if !(MIN_DEADLINE..=MAX_DEADLINE).contains(&deadline) {
+        return Err(Problem::bad(
+            "the deadline must be between 24h and 365d; to erase deleted data now, run `headwater purge`",
+        ));
+    }
+    propose(&state, Command::Erasure(ErasureCommand::SetDeadline(deadline))).await?;
+    tracing::info!(?deadline, "set the deadline for erasure");
+    Ok(describe(&state.metadata.view()))
+}
+
+fn describe(view: &View) -> Json<Erasure> {
+    let mut erasure = Erasure::default();
+    erasure.deadline_seconds = view.erasure_deadline().as_secs();
+    erasure.erased_before_ms = view.last_erasure().map(|last| last.started_ms);
+    Json(erasure)
+}
