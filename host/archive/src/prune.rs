@@ -20,6 +20,7 @@ const MIN_WEIGHT: u64 = 8 << 20;
 /// Prunes the archive while this node is the leader.
 pub(crate) async fn run(writer: &Writer) {
     let clock = &writer.archive.store.env().clock;
+    let outage = writer.metadata.archive_snapshot_outage();
     loop {
         clock.sleep(INTERVAL).await;
         let due = writer.metadata.view().archive_floor().rebase_at.max(MIN_WEIGHT);
@@ -27,7 +28,10 @@ pub(crate) async fn run(writer: &Writer) {
             && let Err(error) = prune(writer, head).await
         {
             tracing::warn!(%error, "failed to prune the metadata archive; will retry");
+            outage.fail(clock.monotonic(), error);
             clock.sleep(RETRY_DELAY).await;
+        } else {
+            outage.end();
         }
     }
 }

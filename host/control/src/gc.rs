@@ -3,7 +3,8 @@
 //! A command unlinks an object, this module deletes it after a grace period for reads in progress, and
 //! another command forgets it. Only the leader collects, but concurrent collectors are safe.
 
-use crate::Controller;
+use crate::{Controller, Movement};
+use headwater_env::Outage;
 use headwater_metadata::{Command, ObjectKey, View};
 use headwater_node_stream::Streams;
 use headwater_node_stream::relocate::LostObjects;
@@ -19,6 +20,21 @@ pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 const BATCH_SIZE: usize = 500;
 /// Maximum objects in their grace period. Further ones wait for their turn.
 const MAX_WAITING: usize = 50_000;
+
+/// The failures of the two parts of garbage collection on the leader.
+#[derive(Default)]
+pub(crate) struct Outages {
+    deletion: Outage,
+    pub(crate) listing: Outage,
+}
+
+impl Movement {
+    /// How long garbage collection has been failing on this node at a monotonic time, and why.
+    #[doc(hidden)]
+    pub fn collection_outage(&self, now: Duration) -> Option<(Duration, String)> {
+        self.collection.deletion.current(now).max(self.collection.listing.current(now))
+    }
+}
 
 /// Unlinked objects, each with the monotonic time at which this node first saw it.
 #[derive(Default)]
@@ -36,16 +52,22 @@ impl Waiting {
 
 /// Collects garbage until cancelled.
 pub async fn run(controller: Arc<Controller>) {
-    let Controller { env, metadata, .. } = &*controller;
-    let mut waiting = Waiting::default();
+    let Controller { env, metadata, movement, .. } = &*controller;
+    let (mut waiting, outages) = (Waiting::default(), &movement.collection);
     loop {
         env.clock.sleep(INTERVAL).await;
         if !metadata.status().is_leader {
             waiting = Waiting::default();
+            outages.deletion.end();
+            outages.listing.end();
             continue;
         }
         let due = waiting.due(&metadata.view(), env.clock.monotonic());
-        delete_unlinked(&controller, &due).await;
+        // A backup suspends deletion on purpose.
+        match delete_unlinked(&controller, &due).await || metadata.view().is_pinned() {
+            true => outages.deletion.end(),
+            false => outages.deletion.fail(env.clock.monotonic(), "unused objects cannot be deleted"),
+        }
     }
 }
 

@@ -48,7 +48,7 @@ pub use movement::Movement;
 pub use orphans::after as collect_after;
 pub use plan::{Action, Facts, plan};
 pub use rebalance::Rebalance;
-pub use report::{first as report_first, memory};
+pub use report::{first as report_first, memory, used_memory};
 pub use store_monitor::watch_store;
 
 use headwater_env::Env;

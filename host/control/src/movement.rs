@@ -52,6 +52,7 @@ pub struct Movement {
     pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
     /// Here because every controller of a process shares this struct, including those of the released API.
     pub(crate) erasures: crate::erasure::Erasures,
+    pub(crate) collection: crate::gc::Outages,
 }
 
 /// The progress of a drain, as seen by one process.

@@ -98,7 +98,13 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         None => true,
     };
     let (main, after) = (&controller.stores.main, listed_up_to(&view, session));
-    match store::orphans_after(main, session, after, |object| view.accounts_for(object)).await {
+    let listed = store::orphans_after(main, session, after, |object| view.accounts_for(object)).await;
+    let outage = &controller.movement.collection.listing;
+    match &listed {
+        Ok(_) => outage.end(),
+        Err(why) => outage.fail(controller.env.clock.monotonic(), why),
+    }
+    match listed {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
             let deleted = store::delete(&controller.stores.main, &orphans).await.len();

@@ -39,12 +39,26 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
 
 /// Resident memory of this process in bytes, or 0 if unknown.
 pub fn memory(env: &headwater_env::Env) -> u64 {
+    process_status(env, &["VmRSS:"])
+}
+
+/// The memory that counts against `--memory-limit`. It excludes the pages of the executable, which the kernel can
+/// drop and read again.
+#[doc(hidden)]
+pub fn used_memory(env: &headwater_env::Env) -> u64 {
+    // Some sandboxes report only the total.
+    process_status(env, &["RssAnon:", "VmRSS:"])
+}
+
+/// The first of these sizes that the kernel reports, in bytes.
+fn process_status(env: &headwater_env::Env, fields: &[&str]) -> u64 {
     // `statm` counts pages, whose size varies. `status` is always in KiB.
     let status = env.disk.read(Path::new("/proc/self/status")).unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
-    kib.unwrap_or(0u64).saturating_mul(1024)
+    let read = |field: &&str| {
+        status.lines().find_map(|line| line.strip_prefix(*field)?.split_whitespace().next()?.parse().ok())
+    };
+    fields.iter().find_map(read).unwrap_or(0u64).saturating_mul(1024)
 }
 
 /// Whether a value changed by more than an eighth, or streams were placed here since the last report.
@@ -68,7 +82,9 @@ mod tests {
         env.disk.create_dir_all(process).unwrap();
         env.disk.write_atomic(&process.join("statm"), b"20 10 0 0 0 0 0\n").unwrap();
         env.disk.write_atomic(&process.join("status"), b"VmHWM:\t 1280 kB\nVmRSS:\t  640 kB\n").unwrap();
-        assert_eq!(memory(&env), 640 << 10);
+        assert_eq!([memory(&env), used_memory(&env)], [640 << 10; 2]);
+        env.disk.write_atomic(&process.join("status"), b"VmRSS:\t  640 kB\nRssAnon:\t  128 kB\n").unwrap();
+        assert_eq!([memory(&env), used_memory(&env)], [640 << 10, 128 << 10]);
     }
 
     #[test]

@@ -147,6 +147,27 @@ groups:
         annotations:
           summary: "The leader {{ $labels.instance }} cannot archive metadata in the store"
           description: Requests that change metadata fail until it can. Run `headwater doctor`.
+      - alert: HeadwaterArchiveSnapshotFailing
+        expr: max by (job) (headwater_archive_snapshot_failing) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} cannot write a snapshot of its metadata archive"
+          description: The archive grows, and a restore takes longer. Run `headwater doctor` to see the cause.
+      - alert: HeadwaterGarbageCollectionStalled
+        expr: max by (job) (headwater_gc_age_seconds) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has not collected garbage for {{ $value | humanizeDuration }}"
+          description: The store grows until it does. Run `headwater doctor` to see the cause.
+      - alert: HeadwaterErasureOverdue
+        # An erasure starts after half the deadline. A node without a quorum may report an old age.
+        expr: min by (job) (headwater_erasure_age_seconds / headwater_erasure_deadline_seconds > 0) > 0.75
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of its deadline for erasure"
+          description: Run `headwater purge --wait`, which names what holds it up.
       - alert: HeadwaterRecoveryStuck
         expr: max by (job) (headwater_sessions_to_recover) > 0
         for: 5m
@@ -192,12 +213,12 @@ groups:
           summary: "1% of the appends on {{ $labels.instance }} take more than 2.5s"
           description: Compare with the latency of WAL flushes and proposals. Slow uploads count too.
       - alert: HeadwaterMemoryNearLimit
-        expr: process_resident_memory_bytes / (headwater_memory_limit_bytes > 0) > 0.9
+        expr: headwater_memory_used_bytes / (headwater_memory_limit_bytes > 0) > 0.75
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
-          description: It rejects requests near the limit. Raise the limit or add nodes.
+          description: It refuses new streams at 87.5%. Raise --memory-limit.
       - alert: HeadwaterCertificateExpiring
         expr: headwater_tls_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -297,15 +297,33 @@ tests:
   - name: a node without a memory limit is never near it
     interval: 1m
     input_series:
-      - { series: 'process_resident_memory_bytes{job="headwater",instance="a"}', values: '95x10' }
+      - { series: 'headwater_memory_used_bytes{job="headwater",instance="a"}', values: '80x10' }
       - { series: 'headwater_memory_limit_bytes{job="headwater",instance="a"}', values: '100x10' }
-      - { series: 'process_resident_memory_bytes{job="headwater",instance="b"}', values: '95x10' }
+      - { series: 'headwater_memory_used_bytes{job="headwater",instance="b"}', values: '95x10' }
       - { series: 'headwater_memory_limit_bytes{job="headwater",instance="b"}', values: '0x10' }
     promql_expr_test:
       - expr: *firing
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="HeadwaterMemoryNearLimit",job="headwater",instance="a"}', value: 1 }
+
+  - name: background work
+    interval: 1m
+    input_series:
+      - { series: 'headwater_archive_snapshot_failing{job="headwater",instance="a"}', values: '1x20' }
+      - { series: 'headwater_gc_age_seconds{job="headwater",instance="a"}', values: '0+60x20' }
+      - { series: 'headwater_erasure_age_seconds{job="headwater",instance="a"}', values: '65000+60x20' }
+      - { series: 'headwater_erasure_deadline_seconds{job="headwater",instance="a"}', values: '86400x20' }
+      - { series: 'headwater_erasure_age_seconds{job="monthly",instance="b"}', values: '65000+60x20' }
+      - { series: 'headwater_erasure_deadline_seconds{job="monthly",instance="b"}', values: '2592000x20' }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 14m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterArchiveSnapshotFailing",job="headwater"}', value: 1 }
+          - { labels: '{alertname="HeadwaterGarbageCollectionStalled",job="headwater"}', value: 1 }
+          - { labels: '{alertname="HeadwaterErasureOverdue",job="headwater"}', value: 1 }
 
   - name: certificates
     interval: 1m

@@ -65,6 +65,11 @@ impl State {
         self.salt.unwrap_or_default()
     }
 
+    /// When a snapshot last replaced the archive's segments, in Unix milliseconds.
+    pub fn archive_snapshot_ms(&self) -> Option<u64> {
+        self.archive_snapshot_ms
+    }
+
     /// How far the archive may be pruned.
     pub fn archive_floor(&self) -> ArchiveFloor {
         self.archive_floor

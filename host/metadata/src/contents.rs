@@ -62,6 +62,12 @@ impl State {
         self.discarded.map().keys().chain(self.dropping.map().keys()).copied()
     }
 
+    /// The number of runs of all streams.
+    #[doc(hidden)]
+    pub fn run_count(&self) -> u64 {
+        self.derived.runs.count
+    }
+
     pub(crate) fn max_dropped_runs(&self) -> usize {
         if self.version >= V18 { MAX_DROPPED_RUNS } else { usize::MAX }
     }

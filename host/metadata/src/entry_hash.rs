@@ -212,6 +212,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if !is_default(&state.archive_floor) {
         fencing.add(hash("archive floor", &state.archive_floor));
     }
+    if let Some(at_ms) = state.archive_snapshot_ms {
+        fencing.add(hash("archive snapshot", &at_ms));
+    }
     if !is_default(&state.auto_rebalance) {
         fencing.add(hash("auto rebalance", &state.auto_rebalance));
     }

@@ -161,6 +161,11 @@ impl State {
 
 #[doc(hidden)]
 impl State {
+    /// The number of referenced objects.
+    pub fn object_count(&self) -> u64 {
+        self.derived.references.len() as u64
+    }
+
     /// The references to an object.
     pub fn references(&self, object: ObjectKey) -> References {
         self.derived.references.get(&object).copied().unwrap_or_default()

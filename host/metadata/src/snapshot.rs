@@ -118,6 +118,7 @@ pub fn encode(state: &State) -> Vec<u8> {
             unchecked: state.unchecked.map().clone().into_iter().collect(),
             remnants: state.remnants.map().clone().into_iter().collect(),
             erasure: state.erasure,
+            archive_snapshot_ms: state.archive_snapshot_ms,
         },
     };
     let mut bytes = vec![0; HEADER];
@@ -239,6 +240,7 @@ fn restore<const FORMAT: u32>(version: u32, index: u64, image: OwnedImage<FORMAT
     state.quotas = image.added.quotas.into_iter().collect();
     state.remnants = image.added.remnants.into_iter().collect();
     state.erasure = image.added.erasure;
+    state.archive_snapshot_ms = image.added.archive_snapshot_ms;
     for (id, runs) in image.added.discarded {
         state.restore_runs(id, &runs);
         state.discarded.insert(id, runs);
@@ -334,6 +336,7 @@ extension! {
         35 => unchecked: Vec<(ObjectRange, Mark)>,
         36 => remnants: Vec<(RemnantKey, RemnantRow)>,
         37 => erasure: Schedule,
+        38 => archive_snapshot_ms: Option<u64>,
     }
 }
 

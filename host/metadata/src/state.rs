@@ -87,6 +87,8 @@ pub struct State {
     pub(crate) signing_keys: Table<u64, SigningKey>,
     pub(crate) pins: Table<u64, Pin>,
     pub(crate) archive_floor: ArchiveFloor,
+    /// When the floor last rose, from cluster version 18.
+    pub(crate) archive_snapshot_ms: Option<u64>,
     pub(crate) auto_rebalance: AutoRebalance,
     pub(crate) tokens: Table<TokenId, Arc<Token>>,
     pub(crate) revocations: u64,
@@ -206,6 +208,7 @@ impl State {
             signing_keys: Table::new(),
             pins: Table::new(),
             archive_floor: ArchiveFloor::default(),
+            archive_snapshot_ms: None,
             auto_rebalance: AutoRebalance::default(),
             tokens: Table::new(),
             revocations: 0,

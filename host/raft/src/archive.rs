@@ -59,6 +59,7 @@ pub(crate) struct ArchiveProgress {
     /// Streams and offset lineages with lower ids are restorable.
     next_stream: AtomicU64,
     last_error: Mutex<Option<String>>,
+    snapshots: headwater_env::Outage,
 }
 
 fn raise(value: &watch::Sender<u64>, to: u64) {
@@ -221,6 +222,11 @@ impl Metadata {
     /// Whether this member knows that the creation of a stream or offset lineage is restorable.
     pub fn is_archived(&self, id: StreamId) -> bool {
         id.0 < self.core.archive.next_stream.load(Ordering::Relaxed)
+    }
+
+    /// The failures of this member to replace the archive's segments with a snapshot.
+    pub fn archive_snapshot_outage(&self) -> &headwater_env::Outage {
+        &self.core.archive.snapshots
     }
 
     /// Declares that an archiver serves this member, and returns its side of the connection.

@@ -44,6 +44,8 @@ pub(crate) struct Core {
     pub published: Arc<Published>,
     /// The current snapshot.
     pub snapshots: Arc<Mutex<Option<SnapshotFile>>>,
+    /// Its size, which can be read while the next one is written.
+    pub snapshot_len: AtomicU64,
     pub transport: Transport,
     pub client: Arc<Client>,
     pub book_file: BookFile,

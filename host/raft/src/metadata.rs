@@ -146,6 +146,7 @@ impl Metadata {
             peers,
             consistency: Consistency::new(marker),
             archive: ArchiveProgress::default(),
+            snapshot_len: Default::default(),
             forwarded: InFlight::default(),
             membership_lock: tokio::sync::RwLock::default(),
             env,

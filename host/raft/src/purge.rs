@@ -10,22 +10,31 @@ use crate::types::{Config, LogId};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Entries are retained for a lagging member for at most this many snapshots.
 const MAX_LAG_SNAPSHOTS: u64 = 10;
+
+impl crate::Metadata {
+    /// The size of this member's latest snapshot, or 0 if it has none.
+    #[doc(hidden)]
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.core.snapshot_len.load(Relaxed)
+    }
+}
 
 /// Compacts the log until shutdown.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metrics = core.raft.metrics();
     let mut stop = core.stop.subscribe();
-    let (mut deleted, mut requested, mut snapshot_len) = (0, 0, 0);
+    let (mut deleted, mut requested) = (0, 0);
     loop {
         let (covered, applied) = (index(metrics.borrow_watched().snapshot), core.published.applied());
         // The builder holds the lock during disk I/O, which this task must not wait for.
         if let Some(current) = core.snapshots.try_lock() {
-            snapshot_len = current.as_ref().map_or(0, |file| file.len);
+            core.snapshot_len.store(current.as_ref().map_or(0, |file| file.len), Relaxed);
         }
-        let replay_limit = replay_limit(snapshot_len).min(core.settings.snapshot_bytes);
+        let replay_limit = replay_limit(core.snapshot_len.load(Relaxed)).min(core.settings.snapshot_bytes);
         if core.log.bytes_between(covered.max(requested), applied) > replay_limit {
             requested = applied;
             if let Err(error) = core.raft.trigger().snapshot().await {

@@ -28,7 +28,7 @@ mod tls;
 mod wal_store;
 
 pub use bootstrap::BootstrapError;
-pub use headwater_node_control::memory as resident_memory;
+pub use headwater_node_control::used_memory;
 pub use memory::MemoryLimit;
 pub use removal::exit_if_removed;
 pub use session::SessionError;

@@ -61,7 +61,7 @@ fn readers_that_fill_the_memory_leave_room_for_writers() {
         assert_eq!(status(cluster, "POST", "/a", 1).await?, 204);
         expect_closed(connect(cluster, 1, LONG_POLL, 2).await?, 503).await?;
         expect_closed(connect(cluster, 1, "/a", 2).await?, 200).await?;
-        assert_eq!(problems(cluster, 1).await?, ["readers_refused@1"]);
+        assert_eq!(problems(cluster, 1).await?, ["readers_refused@1", "memory_high@1"]);
 
         let mut others = Vec::new();
         for _ in 0..341 {
@@ -69,7 +69,10 @@ fn readers_that_fill_the_memory_leave_room_for_writers() {
         }
         sleep_ms(1_000).await;
         assert_eq!(status(cluster, "POST", "/a", 1).await?, 503, "the room for writers is bounded");
-        assert_eq!(problems(cluster, 1).await?, ["connections_refused@1", "readers_refused@1"]);
+        assert_eq!(
+            problems(cluster, 1).await?,
+            ["connections_refused@1", "readers_refused@1", "memory_high@1"]
+        );
 
         set_resident(cluster, 90).await?;
         assert_eq!(status(cluster, "GET", SSE, 0).await?, 200);

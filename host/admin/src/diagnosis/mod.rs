@@ -3,6 +3,7 @@
 //! - `observe`, `durations`: what a node knows about itself, and since when
 //! - `node_rules`: turns that into the findings of its report. Pure
 //! - `damage_rule`: the finding for stored data that the node could not read. Pure
+//! - `growth`: the findings for memory and for stalled background work. Pure
 //! - `link_rule`: the findings for broken, slow and lossy links. Pure
 //! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `survey`: collects the reports of all nodes
@@ -15,6 +16,7 @@ mod cached;
 mod cluster_rules;
 mod damage_rule;
 mod durations;
+mod growth;
 pub mod history;
 mod link_rule;
 mod node_rules;

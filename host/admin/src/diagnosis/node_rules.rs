@@ -126,7 +126,9 @@ fn overload(overload: Overload) -> Vec<Finding> {
             }
             Limit::LiveReaders => ("it has too many of them", "--max-live"),
         };
-        (format!("it refuses {clients} because {cause}"), format!("raise {remedy}, or add nodes"))
+        // Every node has all the metadata, so more nodes do not free memory.
+        let alternative = if limit == Limit::Memory { "" } else { ", or add nodes" };
+        (format!("it refuses {clients} because {cause}"), format!("raise {remedy}{alternative}"))
     };
     let readers = overload.readers.map(|limit| {
         let (message, remedy) = describe("live readers", limit);

@@ -3,6 +3,7 @@
 use super::cached::Cached;
 use super::damage_rule;
 use super::durations::{Condition, Durations, Onsets};
+use super::growth::{self, Growth};
 use super::history::History;
 use super::link_rule;
 use super::node_rules::{self, Facts, PolicyFacts};
@@ -176,6 +177,7 @@ impl Diagnosis {
                 &self.wal_store_failures.lock(),
             ));
             findings.extend(self.damage());
+            findings.extend(growth::findings(&self.growth()));
             findings.extend(link_problems(&self.sources.metadata).into_iter().map(link_rule::finding));
             NodeReport {
                 findings,
@@ -210,6 +212,21 @@ impl Diagnosis {
 
     fn damage(&self) -> Option<Finding> {
         damage_rule::finding(&self.sources.metadata.view(), &self.sources.streams.load_full()?.lost_data())
+    }
+
+    fn growth(&self) -> Growth {
+        let DiagnosisSources { env, metadata, stores, movement, frontend, .. } = &self.sources;
+        let (view, now) = (metadata.view(), env.clock.monotonic());
+        Growth {
+            used_memory: headwater_node_control::used_memory(env),
+            memory_limit: stores.main.memory().limit(),
+            is_refusing: frontend.overload().writes,
+            metadata_bytes: metadata.snapshot_bytes(),
+            erasure: movement.erasure_age(&view, env.now_ms()).filter(|_| metadata.status().is_leader),
+            erasure_deadline: view.erasure_deadline(),
+            collection: movement.collection_outage(now),
+            archive_snapshots: metadata.archive_snapshot_outage().current(now),
+        }
     }
 
     fn facts(&self) -> Facts {

@@ -5,9 +5,10 @@
 
 mod attempt;
 
-use crate::Controller;
+use crate::{Controller, Movement};
+use headwater_metadata::View;
 use headwater_metadata::erasure::Erased;
-use headwater_metadata::version::V17;
+use headwater_metadata::version::{V17, V18};
 use headwater_node_api::purge::{Purge, PurgeStep};
 use headwater_node_stream::Streams;
 use headwater_node_stream::erase::ObjectSizes;
@@ -42,6 +43,8 @@ struct State {
     current: Purge,
     /// When the last complete erasure began, in Unix milliseconds.
     started_ms: Option<u64>,
+    /// When this process first tried, in Unix milliseconds.
+    first_attempt_ms: Option<u64>,
 }
 
 impl Controller {
@@ -74,6 +77,18 @@ impl Controller {
     }
 }
 
+impl Movement {
+    /// How long deleted data may have remained, and what holds this node's erasure up. `None` below cluster
+    /// version 18, which does not record erasures.
+    #[doc(hidden)]
+    pub fn erasure_age(&self, view: &View, now_ms: u64) -> Option<(Duration, Vec<String>)> {
+        let state = self.erasures.state.lock();
+        let since_ms = view.last_erasure().map(|last| last.started_ms).or(state.first_attempt_ms);
+        let age = Duration::from_millis(now_ms.saturating_sub(since_ms.unwrap_or(now_ms)));
+        (view.version() >= V18).then(|| (age, state.current.blockers.clone()))
+    }
+}
+
 impl Erasures {
     fn update(&self, change: impl FnOnce(&mut Purge)) {
         change(&mut self.state.lock().current);
@@ -102,6 +117,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
     loop {
         let is_due = env.clock.monotonic() >= earliest && controller.is_erasure_due();
         let delay = if is_due || erasures.is_requested() {
+            erasures.state.lock().first_attempt_ms.get_or_insert(env.now_ms());
             match attempt::run(&controller, &streams, &mut sizes).await {
                 Ok(erased) => {
                     erasures.finish(erased);

@@ -6,7 +6,7 @@ use crate::archive::ArchiveFloor;
 use crate::command::{Answer, SessionState};
 use crate::model::{NodeId, Ownership, RetiredBy, Session, Stream, StreamEpoch, StreamId};
 use crate::state::State;
-use crate::version::V15;
+use crate::version::{V15, V18};
 
 impl Apply<'_> {
     pub(super) fn prune_archive(&mut self, floor: ArchiveFloor) -> CommandResult {
@@ -15,6 +15,7 @@ impl Apply<'_> {
             return Ok(Done::Redundant(Answer::Done));
         }
         self.state.archive_floor = floor;
+        self.state.archive_snapshot_ms = (self.state.version >= V18).then_some(self.at_ms);
         Ok(Done::Applied(Answer::Done))
     }
 }
@@ -55,6 +56,7 @@ impl State {
             let _ = evict(&mut self, index, session, RetiredBy::Silent);
         }
         self.archive_floor = ArchiveFloor::default();
+        self.archive_snapshot_ms = None;
         self.clear_pins();
         // The archive is replayed without the policy.
         self.clear_decisions();

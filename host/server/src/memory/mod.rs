@@ -64,7 +64,7 @@ pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
     tracing::info!(limit, "sized caches and queues for the memory limit");
     let mut next_warning = Duration::ZERO;
     loop {
-        let resident = headwater_node_control::memory(&env);
+        let resident = headwater_node_control::used_memory(&env);
         let pressure = Pressure::of(resident, limit);
         frontend.set_memory_pressure(pressure);
         if pressure == Pressure::Critical && env.clock.monotonic() >= next_warning {

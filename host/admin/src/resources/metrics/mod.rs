@@ -1,6 +1,7 @@
 //! `/metrics`. Each module reads one component's values into a [`Scrape`].
 
 mod cluster;
+mod growth;
 mod node;
 mod policies;
 mod quotas;
@@ -26,6 +27,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     let mut scrape = Scrape::default();
     node::collect(&mut scrape, &state);
     cluster::collect(&mut scrape, &state);
+    growth::collect(&mut scrape, &state);
     policies::collect(&mut scrape, &state);
     quotas::collect(&mut scrape, crate::quota_scan::nearest(&state).await);
     requests::collect(&mut scrape, &state);

@@ -20,6 +20,8 @@ fn process(scrape: &mut Scrape, state: &AdminState) {
     scrape.gauge("headwater_node_id", help).set(state.node.0);
     let memory = headwater_node_control::memory(&state.env);
     scrape.gauge("process_resident_memory_bytes", "Resident memory in bytes.").set(memory);
+    let help = "The memory that counts against the limit: resident memory without the executable's pages.";
+    scrape.gauge("headwater_memory_used_bytes", help).set(headwater_node_control::used_memory(&state.env));
     let limit = state.stores.main.memory().limit().unwrap_or(0);
     scrape.gauge("headwater_memory_limit_bytes", "The memory limit, or 0 if there is none.").set(limit);
     let help = "The newest cluster version that this node supports.";

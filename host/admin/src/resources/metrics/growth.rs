@@ -1,0 +1,44 @@
+//! Metrics of what grows with a cluster's age, and of the background work that keeps it small.
+
+use super::Scrape;
+use crate::AdminState;
+
+pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+    let AdminState { env, metadata, controller, .. } = state;
+    let (view, now, now_ms) = (metadata.view(), env.clock.monotonic(), env.now_ms());
+    let erasure_age = controller.movement.erasure_age(&view, now_ms).map_or(0, |(age, _)| age.as_secs());
+    let collection_age = controller.movement.collection_outage(now).map_or(0, |(age, _)| age.as_secs());
+    let snapshot_age = view.archive_snapshot_ms().map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
+    for (name, help, value) in [
+        ("headwater_runs", "Contiguous pieces of streams in data objects.", view.run_count()),
+        ("headwater_data_objects", "Data objects that streams refer to.", view.object_count()),
+        ("headwater_metadata_bytes", "The stored size of this node's metadata.", metadata.snapshot_bytes()),
+        (
+            "headwater_erasure_age_seconds",
+            "Time since the last successful erasure began, or 0 below cluster version 18.",
+            erasure_age,
+        ),
+        (
+            "headwater_erasure_deadline_seconds",
+            "The time within which deleted data must be erased.",
+            view.erasure_deadline().as_secs(),
+        ),
+        (
+            "headwater_gc_age_seconds",
+            "On the leader, time since garbage collection last succeeded, or 0 if its last round did.",
+            collection_age,
+        ),
+        (
+            "headwater_archive_snapshot_age_seconds",
+            "Time since the archive's last snapshot at cluster version 18, or 0. An idle cluster needs no new one.",
+            snapshot_age,
+        ),
+        (
+            "headwater_archive_snapshot_failing",
+            "On the leader, 1 while a snapshot of the archive is due and cannot be written.",
+            metadata.archive_snapshot_outage().current(now).is_some().into(),
+        ),
+    ] {
+        scrape.gauge(name, help).set(value);
+    }
+}
