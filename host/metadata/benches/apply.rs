@@ -128,6 +128,52 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
     ]
 }
 
+/// The commands whose work could follow the length of a stream or the number of streams.
+fn long_streams(c: &mut Criterion) {
+    const RUNS: u64 = 1_000_000;
+    let mut state = prepared();
+    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &Native);
+    let (long, epoch) = (StreamId(1), StreamEpoch(1));
+    for chunk in Vec::from_iter(100..RUNS).chunks(1_000) {
+        apply(&mut state, chunk.iter().map(|n| commit(1..2, *n, n + 1)).collect());
+    }
+    // As many runs as one batch of compaction replaces.
+    for n in 100..116 {
+        apply(&mut state, vec![commit(2..2_002, n, n + 1)]);
+    }
+    let merged = |id| (StreamId(id), epoch, Run { object: run(0, 2 * RUNS).object, ..run(100, 116) });
+    let last = Run { object: run(0, 2 * RUNS).object, ..run(RUNS - 16, RUNS) };
+    let subscribe = Subscribe::Create(NewSubscription {
+        name: "all".into(),
+        interest: Interest { root: "/".into(), pattern: Some("bench/*".into()), ..Interest::default() },
+        delivery: Delivery::Webhook("https://receiver.test".into()),
+        lease_ms: 30_000,
+        description: None,
+        origin: Origin::Node(NodeId(1)),
+        tails: Vec::new(),
+        now_ms: 1,
+    });
+    let mut group = c.benchmark_group("long");
+    group.sample_size(10).warm_up_time(std::time::Duration::from_millis(200));
+    group.measurement_time(std::time::Duration::from_millis(600));
+    for (name, command) in [
+        ("replace the last of a million runs", Command::Replace { stream: long, epoch, run: last }),
+        ("trim a million runs", Command::Trim { stream: long, start: Position(RUNS) }),
+        ("delete a million runs", Command::DeleteStream { stream: long, epoch }),
+        ("merge 16 runs of 2,000 streams", Command::Merge { runs: (2..2_002).map(merged).collect() }),
+        ("subscribe to 20,000 streams", Command::Subscribe(subscribe)),
+    ] {
+        let prepare = || (state.clone(), vec![command.clone()]);
+        let outcomes = apply(&mut state.clone(), vec![command.clone()]);
+        assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{name}: {outcomes:?}");
+        group.bench_function(name, |b| {
+            let run = |(mut state, commands)| (apply(&mut state, commands), state);
+            b.iter_batched(prepare, run, BatchSize::LargeInput)
+        });
+    }
+    group.finish();
+}
+
 fn benches(c: &mut Criterion) {
     let mut state = prepared();
     let mut group = c.benchmark_group("apply");
@@ -161,5 +207,5 @@ fn benches(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(all, benches);
+criterion_group!(all, benches, long_streams);
 criterion_main!(all);

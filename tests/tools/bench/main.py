@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 
+import ageing
 import detector
 import disk
 import failover
@@ -33,6 +34,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "streams": footprint.streams,
     "replica": footprint.replica,
     "memory": footprint.memory,
+    "aged-background": ageing.background,
+    "aged-erasures": ageing.erasures,
     "tokens": partial(security.costs, security.TOKENS, 60),
     "transports": partial(security.costs, security.TRANSPORTS, 24),
     "monitoring": monitoring.costs,
