@@ -330,6 +330,29 @@ fn only_objects_with_deleted_data_are_rewritten() {
     });
 }
 
+/// The object with the old run stays for another stream, and no command refers to that run any more.
+#[test]
+fn a_compacted_run_is_erased_although_its_object_was_checked_before() {
+    scenario(async |cluster| {
+        let mut model = share_an_object(cluster).await?;
+        let runs = |cluster: &Cluster| {
+            cluster.parts(1).metadata.view().stream_by_name("/deleted").map_or(0, |it| it.runs.len())
+        };
+        for _ in 0..16 {
+            model.append(cluster, "/deleted").await?;
+            sleep_ms(11_000).await;
+        }
+        until(|| runs(cluster) < 8).await;
+        purge(cluster, 2).await?;
+        model.trim(cluster, "/deleted", 3).await?;
+        purge(cluster, 3).await?;
+        model.verify(cluster).await?;
+        model.delete(cluster, "/deleted").await?;
+        purge(cluster, 1).await?;
+        model.verify(cluster).await
+    });
+}
+
 /// The metadata never learns that the object holds the rejected run.
 #[test]
 fn a_commit_that_lands_during_the_purge_is_erased() {

@@ -6,6 +6,7 @@
 
 mod access;
 mod admin;
+mod ageing;
 mod append_cost;
 mod archive;
 mod background_requests;

@@ -192,3 +192,19 @@ fn wrong_stores_are_refused_and_left_unchanged() {
         assert_fails(check(&empty).await, "neither a cluster nor a backup");
     });
 }
+
+#[test]
+fn a_backup_finishes_although_its_listings_take_minutes() {
+    on_wal(Wal::Files, async |source, mut copy| {
+        for number in 0..20 {
+            create_with(&source, &format!("/{number}"), "x").await;
+        }
+        back_up(&source, &copy).await.unwrap();
+        create_with(&source, "/new", "y").await;
+        let backup = Backup::new(&source, &copy).await;
+        backup.destination_faults.paginate(1, Duration::from_secs(5));
+        assert_eq!(backup.run().await.unwrap().streams, 21);
+        restore(&mut copy).await;
+        assert_eq!(copy.read(1, "/new").await, "y");
+    });
+}
