@@ -222,7 +222,8 @@ impl Subscriptions {
             inner.sender.check(url).await?;
             inner.key().await?;
         }
-        // Before cluster version 18, a create may scan many streams. Serialize them so that other commands can interleave.
+        // Before cluster version 18, a create may scan many streams. Serialize them so that other commands can
+        // interleave.
         let _permit = inner.creating.acquire().await;
         new.tails = inner.tails(&new.interest).await;
         new.now_ms = inner.now_ms().await?;
