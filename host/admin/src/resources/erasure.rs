@@ -35,12 +35,12 @@ pub async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<ErasureRequest>,
 ) -> Result<Json<Erasure>, Problem> {
-    let deadline = duration(&request.deadline).map_err(Problem::bad)?;
-    if !(MIN_DEADLINE..=MAX_DEADLINE).contains(&deadline) {
-        return Err(Problem::bad(
-            "the deadline must be between 24h and 365d; to erase deleted data now, run `headwater purge`",
-        ));
-    }
+    let deadline = duration(&request.deadline).ok().filter(|it| (MIN_DEADLINE..=MAX_DEADLINE).contains(it));
+    let deadline = deadline.ok_or_else(|| {
+        Problem::bad(
+            "the deadline must be a time from 24h to 365d; to erase deleted data now, run `headwater purge`",
+        )
+    })?;
     propose(&state, Command::Erasure(ErasureCommand::SetDeadline(deadline))).await?;
     tracing::info!(?deadline, "set the deadline for erasure");
     Ok(describe(&state.metadata.view()))
