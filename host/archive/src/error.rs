@@ -59,6 +59,14 @@ impl ArchiveError {
         ArchiveError::Damaged { object: object.clone(), reason: reason.to_string() }
     }
 
+    pub(crate) fn scratch(error: std::io::Error) -> ArchiveError {
+        let reason = format!("{error}; free space there, or for a command, set TMPDIR to another directory");
+        ArchiveError::Store(StoreError::Failed {
+            what: "keep the metadata on the local disk".to_owned(),
+            reason,
+        })
+    }
+
     pub(crate) fn unsupported(object: &Path, reason: impl ToString) -> ArchiveError {
         ArchiveError::UnsupportedVersion { object: object.clone(), reason: reason.to_string() }
     }

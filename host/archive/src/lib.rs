@@ -2,6 +2,7 @@
 //! restored. The contract is in `docs/design/archive.md`.
 //!
 //! - `segment`, `objects`: the format and the keys
+//! - `parts`: snapshots of any size, which backups use too
 //! - `archiver`, `writer`, `prune`: a node's background work
 //! - `recent`: the newest entries, in a separate WAL store
 //! - `replay`, `fence`: reading an archive and ending it
@@ -10,6 +11,7 @@ mod archiver;
 mod error;
 mod fence;
 mod objects;
+pub mod parts;
 mod prune;
 mod recent;
 mod replay;

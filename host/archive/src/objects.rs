@@ -1,13 +1,16 @@
 //! Reads and writes the objects of one generation's archive.
 
-use crate::ArchiveError;
 use crate::segment::{Head, Segment};
-use headwater_metadata::snapshot::{self, DecodeError};
+use crate::{ArchiveError, parts};
+use headwater_metadata::storage::Sink;
 use headwater_metadata::{LogPoint, State};
+use headwater_node_engine::Engine;
 use headwater_raft::ClusterId;
 use headwater_store::internal::Listing;
 use headwater_store::{Store, layout};
 use object_store::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Directory of the segments, named by consecutive numbers.
 pub(crate) const LOG: &str = "log";
@@ -19,12 +22,27 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub struct Archive {
     pub(crate) store: Store,
     pub(crate) prefix: Path,
+    /// Where a large state is kept while it is read.
+    scratch: Option<PathBuf>,
 }
 
 impl Archive {
     /// The archive of `cluster`. `store` must be scoped to that cluster.
     pub fn new(store: &Store, cluster: ClusterId) -> Archive {
-        Archive { store: store.clone(), prefix: layout::archive(cluster.0) }
+        Archive { store: store.clone(), prefix: layout::archive(cluster.0), scratch: None }
+    }
+
+    /// Keeps the states that it reads in `directory`, instead of the system's directory for temporary files.
+    #[doc(hidden)]
+    pub fn with_scratch(self, directory: PathBuf) -> Archive {
+        Archive { scratch: Some(directory), ..self }
+    }
+
+    pub(crate) fn new_sink(&self) -> Arc<dyn Sink> {
+        match &self.scratch {
+            Some(directory) => Arc::new(Engine::scratch(self.store.env(), directory.clone())),
+            None => parts::scratch(self.store.env()),
+        }
     }
 
     /// The store that holds it.
@@ -133,30 +151,33 @@ impl Archive {
         Ok(Written::Taken(Segment::decode(&key, &found)?.head(number, found.len())))
     }
 
-    pub(crate) async fn read_snapshot(&self, index: u64) -> Result<State, ArchiveError> {
+    pub(crate) async fn read_snapshot(&self, index: u64, sink: Arc<dyn Sink>) -> Result<State, ArchiveError> {
         let key = self.key(SNAPSHOTS, index);
-        let Some(bytes) = self.store.read_large_object(&key).await? else {
-            return Err(ArchiveError::Missing(key));
-        };
-        match self.store.env().blocking(move || snapshot::decode(&bytes)).await {
-            Ok(state) if state.index() == index => Ok(state),
-            Ok(state) => Err(ArchiveError::damaged(&key, format!("it holds log index {}", state.index()))),
-            Err(error @ DecodeError::Version { .. }) => Err(ArchiveError::unsupported(&key, error)),
-            Err(error) => Err(ArchiveError::damaged(&key, error)),
+        let state = parts::read(&self.store, &key, sink).await?;
+        if state.index() != index {
+            return Err(ArchiveError::damaged(&key, format!("it holds log index {}", state.index())));
         }
+        Ok(state)
     }
 
     /// Stores a snapshot and returns its size.
     pub(crate) async fn write_snapshot(&self, state: &State) -> Result<u64, ArchiveError> {
-        let (index, state) = (state.index(), state.clone());
-        let bytes = self.store.env().blocking(move || snapshot::encode(&state)).await;
-        let (key, len) = (self.key(SNAPSHOTS, index), bytes.len() as u64);
-        if self.store.create_object(&key, bytes.into()).await?.is_some() {
+        let key = self.key(SNAPSHOTS, state.index());
+        let written = parts::write(&self.store, &key, state).await?;
+        if written.is_taken {
             // Another node's snapshot of this index may differ in placement. It only has to be intact.
             self.store.sync_object(&key).await?;
-            self.read_snapshot(index).await?;
+            self.read_snapshot(state.index(), self.new_sink()).await?;
         }
-        Ok(len)
+        Ok(written.bytes)
+    }
+
+    /// Deletes the objects in a directory whose number is below `keep`, including the parts of snapshots.
+    pub(crate) async fn delete_before(&self, directory: &str, keep: u64) -> Result<(), ArchiveError> {
+        let mut keys = self.store.list_objects(&self.path(directory)).await?;
+        keys.retain(|key| self.numbers(directory, &[parts::snapshot_of(key)]).any(|number| number < keep));
+        keys.sort();
+        Ok(self.store.delete_objects(&keys).await?)
     }
 }
 

@@ -56,11 +56,8 @@ async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
     // The watermark lets a reader reject a chain of recreated segments.
     archive.store.note_reached(reached).await?;
 
-    for (directory, keep) in [(SNAPSHOTS, view.index()), (LOG, head.number)] {
-        let old = archive.list(directory).await?.into_iter().filter(|number| *number < keep);
-        let old: Vec<_> = old.map(|number| archive.key(directory, number)).collect();
-        archive.store.delete_objects(&old).await?;
-    }
+    archive.delete_before(SNAPSHOTS, view.index()).await?;
+    archive.delete_before(LOG, head.number).await?;
     tracing::debug!(index = view.index(), size, "pruned the metadata archive");
     Ok(())
 }

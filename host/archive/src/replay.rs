@@ -4,10 +4,12 @@ use crate::objects::{LOG, SNAPSHOTS};
 use crate::segment::{Head, Segment};
 use crate::{Archive, ArchiveError};
 use futures_util::stream::{self, StreamExt};
+use headwater_metadata::storage::Sink;
 use headwater_metadata::{Candidate, Choice, Digest, Entry, NodeId, Placement, State, Subject, version};
 use headwater_raft::ClusterId;
 use headwater_store::Store;
 use object_store::path::Path;
+use std::sync::Arc;
 
 /// Segments that are read, and held in memory, at a time.
 const READ_AHEAD: usize = 16;
@@ -31,7 +33,7 @@ impl Archive {
     pub async fn load(&self) -> Result<Loaded, ArchiveError> {
         loop {
             let base = self.list(SNAPSHOTS).await?.pop();
-            match self.load_from(base).await {
+            match self.load_from(base, self.new_sink()).await {
                 // A running cluster has since pruned the archive.
                 Err(ArchiveError::Missing(_)) if self.list(SNAPSHOTS).await?.pop() > base => {}
                 result => return result,
@@ -39,7 +41,13 @@ impl Archive {
         }
     }
 
-    async fn load_from(&self, base: Option<u64>) -> Result<Loaded, ArchiveError> {
+    /// Like [`Archive::load`], but into an empty sink, and so without retries.
+    #[doc(hidden)]
+    pub async fn load_into(&self, sink: Arc<dyn Sink>) -> Result<Loaded, ArchiveError> {
+        self.load_from(self.list(SNAPSHOTS).await?.pop(), sink).await
+    }
+
+    async fn load_from(&self, base: Option<u64>, sink: Arc<dyn Sink>) -> Result<Loaded, ArchiveError> {
         // Read first: the archive always reaches an entry before the watermark does.
         let watermark = self.store.reached().await?.map_or(0, |point| point.index);
         let (base, head) = match (base, self.find_head(0).await?) {
@@ -57,7 +65,7 @@ impl Archive {
             }
             first => first?,
         };
-        let mut replay = Replay::new(self.read_snapshot(base).await?);
+        let mut replay = Replay::new(self.read_snapshot(base, sink).await?);
         let reads = stream::iter(first..=head.number).map(|number| self.require_segment(number));
         let mut batches = reads.buffered(READ_AHEAD).chunks(READ_AHEAD);
         while let Some(batch) = batches.next().await {
@@ -137,6 +145,7 @@ impl Replay {
                 }
             }
             self.state.advance(segment.index);
+            self.state.spill().map_err(ArchiveError::scratch)?;
             // The last digest decides: an earlier one may come from a node that had diverged.
             if let Some(digest) = segment.digest {
                 self.mismatch = (digest != self.state.digests().fencing).then(|| key.clone());

@@ -131,3 +131,26 @@ async fn only_damage_after_the_snapshot_matters() {
     archive.write_snapshot(&state_at(20)).await.unwrap();
     assert_eq!(archive.load().await.unwrap().state.index(), 40);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_in_parts_is_read_back_and_deleted_whole() {
+    use headwater_metadata::testing::{session, three};
+    let (store, mut cluster) = (Store::open("memory://", headwater_env::Env::real()).unwrap(), three());
+    let archive = Archive::new(&store, headwater_raft::ClusterId(1));
+    cluster.apply(headwater_metadata::Entry::Upgrade(headwater_metadata::version::LATEST));
+    cluster.open_stream(session(1, 10), "/a");
+    let keys = async || store.list_objects(&archive.path(SNAPSHOTS)).await.unwrap();
+    archive.initialize(&cluster.state).await.unwrap();
+    let first = keys().await;
+    assert!(first.len() > 2, "{first:?}");
+    archive.write_snapshot(&cluster.state).await.unwrap();
+    assert_eq!(keys().await, first, "the loser of a race deletes its parts");
+    assert_eq!(archive.load().await.unwrap().state.digests(), cluster.state.digests());
+
+    store.delete_objects(&first[2..3]).await.unwrap();
+    assert!(matches!(archive.load().await, Err(ArchiveError::Missing(key)) if key == first[2]));
+    archive.delete_before(SNAPSHOTS, cluster.state.index()).await.unwrap();
+    assert_eq!(keys().await.len(), first.len() - 1);
+    archive.delete_before(SNAPSHOTS, cluster.state.index() + 1).await.unwrap();
+    assert_eq!(keys().await, []);
+}

@@ -5,7 +5,6 @@
 
 use crate::Controller;
 use crate::gc::note_reached;
-use headwater_metadata::objects::ObjectRange;
 use headwater_metadata::{Retired, Session, View, WalStore};
 use headwater_store::{collect as store, recover};
 use std::collections::BTreeSet;
@@ -125,7 +124,7 @@ fn listed_up_to(view: &View, session: Session) -> Option<u64> {
     if view.retired(session).is_some_and(|ended| ended.retired_index > erased.index) {
         return None;
     }
-    view.objects_in(ObjectRange::of_session(session)).next_back()?.number.checked_sub(LATE_UPLOADS)
+    view.last_object(session)?.number.checked_sub(LATE_UPLOADS)
 }
 
 /// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no

@@ -77,6 +77,12 @@ pub trait DiskFile: Send + Sync + Debug {
     fn len(&self) -> io::Result<u64>;
     /// Reads exactly the buffer's length at `offset`.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// Like [`DiskFile::read_at`], but async code may call it: while it waits for the disk, the thread's other
+    /// tasks move to another thread.
+    #[doc(hidden)]
+    fn read_in_place(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, buffer)
+    }
     /// Writes all of `bytes` at `offset`.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Truncates the file or extends it with zeros.

@@ -194,6 +194,13 @@ pub fn point_blocking(name: &str) -> bool {
     }
 }
 
+/// Ends the simulated process, if there is one.
+pub(crate) fn exit_scope() {
+    if let Some(scope) = SCOPE.with_borrow(Clone::clone) {
+        (scope.on_exit)();
+    }
+}
+
 fn exit(name: &str) {
     tracing::warn!(point = name, "fail point aborts the process");
     match SCOPE.with_borrow(Clone::clone) {

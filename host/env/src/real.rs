@@ -318,6 +318,10 @@ impl DiskFile for RealFile {
         self.0.read_exact_at(buffer, offset)
     }
 
+    fn read_in_place(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        crate::page_cache::read_in_place(&self.0, offset, buffer)
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         match self.0.write_all_at(bytes, offset) {
             // Direct I/O may need a larger alignment on this file system.

@@ -14,6 +14,16 @@ pub fn exit_on_critical_panic() {
     EXIT_ON_PANIC.store(true, Relaxed);
 }
 
+/// Stops the node from code that cannot return an error. A process that runs only one node exits with code 1, and so
+/// does a simulated one. In any other, this returns, and the caller must unwind.
+pub fn exit_node(message: &str) {
+    if EXIT_ON_PANIC.load(Relaxed) {
+        crate::stderr::exit_with(1, message);
+    }
+    #[cfg(feature = "faults")]
+    crate::faults::exit_scope();
+}
+
 /// Marks a task as critical. The fail point `task.NAME` makes it panic when it next runs.
 pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
     let mut task = Box::pin(task);

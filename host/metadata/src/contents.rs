@@ -6,7 +6,9 @@ use crate::entry_hash::hash_run;
 use crate::model::{Checkpoint, Position, Run, Stream, StreamId};
 use crate::runs::Runs;
 use crate::state::State;
+use crate::storage::key::Tag;
 use crate::version::V18;
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use std::sync::Arc;
 pub(crate) const MAX_DROPPED_RUNS: usize = if cfg!(test) { 2 } else { 1_000 };
 
 /// The runs of all streams. Each is hashed separately, so that a commit hashes only the runs that it adds.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RunTotals {
     pub(crate) sums: Sums,
     pub(crate) count: u64,
@@ -74,7 +76,7 @@ impl State {
 
     /// Accounts for runs that are loaded from a snapshot.
     pub(crate) fn restore_runs(&mut self, id: StreamId, runs: &Runs) {
-        runs.iter().for_each(|run| self.link_run(id, run));
+        runs.scan().for_each(|run| self.link_run(id, &run));
     }
 
     /// Commits a validated run, with its checkpoint and end-of-file mark.
@@ -152,6 +154,8 @@ impl State {
         let dropped = runs.splice(Position(0)..Position(u64::MAX), limit, &[]);
         if !runs.is_empty() {
             self.discarded.insert(id, runs);
+        } else if runs.has_old() {
+            self.storage.cleared.insert(Tag::Runs.of(id.0));
         }
         let pieces = self.forget_runs(id, dropped);
         self.unlink(pieces);
@@ -175,8 +179,8 @@ impl State {
     }
 
     fn layers(&self, id: StreamId, newest: Option<Checkpoint>) -> Vec<Checkpoint> {
-        let earlier = self.earlier_checkpoints.get(&id).into_iter().flat_map(|earlier| earlier.iter());
-        earlier.copied().chain(newest).collect()
+        let earlier = newest.and_then(|_| self.earlier_checkpoints.get(&id)).unwrap_or_default();
+        earlier.iter().copied().chain(newest).collect()
     }
 
     /// Replaces all checkpoints of a stream.

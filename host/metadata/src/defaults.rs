@@ -34,7 +34,7 @@ impl EntryHash<String> for Defaults {
 }
 
 /// Marks a stream whose TTL came from a default.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DefaultTtl;
 
 impl EntryHash<StreamId> for DefaultTtl {
@@ -60,7 +60,6 @@ impl State {
 
     /// Whether a repeated create with this expiry matches the stream, however the defaults have changed since.
     pub fn matches_expiry(&self, stream: &Stream, requested: Expiry) -> bool {
-        stream.expiry == requested
-            || (requested == Expiry::Never && self.default_ttls.get(&stream.id).is_some())
+        stream.expiry == requested || (requested == Expiry::Never && self.default_ttls.contains(&stream.id))
     }
 }

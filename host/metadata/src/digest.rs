@@ -20,7 +20,7 @@ pub struct Digests {
 }
 
 /// A sum of hashes modulo 2^256, in four words, least significant first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sum([u64; 4]);
 
 impl Sum {
@@ -52,7 +52,7 @@ impl Sum {
 }
 
 /// Both sums.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sums {
     pub(crate) fencing: Sum,
     pub(crate) placement: Sum,

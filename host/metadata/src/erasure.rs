@@ -109,7 +109,7 @@ impl EntryHash<RemnantKey> for RemnantRow {
 
 /// Whether a stream has a run that begins before its first retained position.
 pub(crate) fn has_trimmed_run(stream: &Stream) -> bool {
-    stream.start > Position(0) && stream.runs.iter().next().is_some_and(|run| run.start < stream.start)
+    stream.start > Position(0) && stream.runs.scan().next().is_some_and(|run| run.start < stream.start)
 }
 
 #[doc(hidden)]
@@ -128,12 +128,12 @@ impl State {
     /// first object, and can overlap. Below cluster version 18, they include all objects.
     pub fn unchecked(&self) -> impl Iterator<Item = ObjectRange> {
         let all = (self.version < V18).then(|| self.object_ranges());
-        all.into_iter().flatten().chain(self.unchecked.map().keys().copied())
+        all.into_iter().flatten().chain(self.unchecked.keys())
     }
 
     /// The streams that have a run with trimmed or deleted bytes.
     pub fn with_trimmed_runs(&self) -> impl Iterator<Item = StreamId> {
-        self.derived.trimmed.iter().copied()
+        self.derived.trimmed.keys()
     }
 }
 
@@ -150,9 +150,9 @@ impl State {
 
     /// Marks the objects that have remnants of a stream before `start`, or with `None` any.
     pub(crate) fn mark_remnants(&mut self, id: StreamId, start: Option<Position>) {
-        let rows = self.remnants.map().range(rows_of(id));
+        let rows = self.remnants.range(rows_of(id));
         let deleted = rows.filter(|(_, row)| start.is_none_or(|start| row.position < start));
-        for (key, row) in Vec::from_iter(deleted.map(|(key, row)| (*key, *row))) {
+        for (key, row) in Vec::from_iter(deleted) {
             self.remnants.remove(&key);
             self.mark_unchecked(row.objects);
         }
@@ -167,7 +167,7 @@ impl State {
         if stream.runs.len() > self.max_dropped_runs() {
             self.mark_all_unchecked();
         } else {
-            stream.runs.iter().for_each(|run| self.mark_unchecked(ObjectRange::of(run.object)));
+            stream.runs.scan().for_each(|run| self.mark_unchecked(ObjectRange::of(run.object)));
         }
     }
 
@@ -197,9 +197,9 @@ impl State {
     }
 
     fn prune_remnants_before(&mut self, key: RemnantKey) {
-        let earlier = self.remnants.map().range(*rows_of(key.0).start()..key).rev().take(PRUNED_ROWS);
-        let has_dead_bytes = |it: ObjectRange| self.dead.map().range(it.keys()).next().is_some();
-        let stale = earlier.filter(|(_, row)| !has_dead_bytes(row.objects)).map(|(key, _)| *key);
+        let earlier = self.remnants.range_back(*rows_of(key.0).start()..key).take(PRUNED_ROWS);
+        let has_dead_bytes = |it: ObjectRange| self.dead.range(it.keys()).next().is_some();
+        let stale = earlier.filter(|(_, row)| !has_dead_bytes(row.objects)).map(|(key, _)| key);
         for key in Vec::from_iter(stale) {
             self.remnants.remove(&key);
         }

@@ -7,7 +7,7 @@
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
 //! - `contents.rs`, `objects.rs`: runs and checkpoints, and the data objects that hold them
 //! - `erasure.rs`: the objects that may hold deleted data, and the deadline for erasing it
-//! - `packed/`: compact storage for streams and their names
+//! - `storage/`, `row.rs`, `runs.rs`: the large tables, whose older entries are on a disk
 //! - `canonical.rs`, `names.rs`: equivalent spellings of names and prefixes
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
@@ -46,16 +46,18 @@ pub mod model;
 mod names;
 #[doc(hidden)]
 pub mod objects;
-mod packed;
 mod pin;
 pub mod placement;
 mod records;
 mod removal;
 mod retention;
+mod row;
 mod runs;
 mod salt;
 pub mod snapshot;
 mod state;
+#[doc(hidden)]
+pub mod storage;
 mod subscription;
 pub mod tenant;
 #[cfg(feature = "testing")]

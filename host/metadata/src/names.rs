@@ -6,39 +6,45 @@
 use crate::canonical::{canonical_name, canonical_prefix};
 use crate::digest::{EntryHash, Sums, hash};
 use crate::model::StreamId;
-use crate::packed::NameTree;
 use crate::state::State;
+use crate::storage::layer::{Layer, Unhashed};
 use crate::tenant::Usage;
 use crate::version::V15;
 use imbl::OrdSet;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// The index of stream names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Names {
-    pub(crate) stored: NameTree,
+    pub(crate) stored: Layer<Arc<str>, Unhashed<StreamId>>,
     /// The canonical form of each stored name that differs from it.
-    aliases: OrdSet<(Arc<str>, StreamId)>,
-    long_name_bytes: u64,
+    pub(crate) aliases: OrdSet<(Arc<str>, StreamId)>,
+    pub(crate) long_name_bytes: u64,
 }
 
 impl Names {
-    pub(crate) fn insert(&mut self, name: &str, id: StreamId, usage: Usage) {
+    fn insert(&mut self, name: &Arc<str>, id: StreamId) {
         let canonical = canonical_name(name);
-        if *canonical != *name {
+        if *canonical != **name {
             self.aliases.insert((canonical.into(), id));
         }
-        self.stored.insert(name, id, usage);
+        self.stored.insert(name.clone(), Unhashed(id));
         self.long_name_bytes += excess(name);
     }
 
     fn remove(&mut self, name: &str) {
-        if let Some(id) = self.stored.remove(name) {
+        if let Some(Unhashed(id)) = self.stored.remove(&name.into()) {
             self.aliases.remove(&(canonical_name(name).into(), id));
             self.long_name_bytes -= excess(name);
         }
+    }
+
+    /// The stream with exactly this name.
+    pub(crate) fn get(&self, name: &str) -> Option<StreamId> {
+        self.stored.get(name).map(|id| id.0)
     }
 
     pub(crate) fn has_aliases(&self) -> bool {
@@ -48,7 +54,7 @@ impl Names {
     /// Streams with an equivalent name: the canonical one, then the others from oldest to newest.
     fn equivalent(&self, name: &str) -> impl Iterator<Item = StreamId> {
         let name: Arc<str> = canonical_name(name).into();
-        let canonical = self.stored.get(&name);
+        let canonical = self.get(&name);
         let aliases = self.aliases.range((name.clone(), StreamId(0))..=(name, StreamId(u64::MAX)));
         canonical.into_iter().chain(aliases.map(|(_, id)| *id))
     }
@@ -62,11 +68,11 @@ impl Names {
         &self,
         prefix: Arc<str>,
         after: Option<Arc<str>>,
-    ) -> impl Iterator<Item = (&[u8], StreamId)> {
-        let names = self.stored.iter_from(after.as_deref().unwrap_or_default().max(&*prefix));
-        names
-            .skip_while(move |(name, _)| Some(*name) == after.as_deref().map(str::as_bytes))
-            .take_while(move |(name, _)| name.starts_with(prefix.as_bytes()))
+    ) -> impl Iterator<Item = (Arc<str>, StreamId)> {
+        let from =
+            after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix.clone()), Bound::Excluded);
+        let names = self.stored.range((from, Bound::Unbounded)).map(|(name, id)| (name, id.0));
+        names.take_while(move |(name, _)| name.starts_with(&*prefix))
     }
 }
 
@@ -100,7 +106,7 @@ impl State {
     /// The stream that a name addresses. An exact stored name wins.
     pub(crate) fn resolve(&self, name: &str) -> Option<StreamId> {
         let names = &self.derived.names;
-        match names.stored.get(name) {
+        match self.streams.open_by_name(name).or_else(|| names.get(name)) {
             None if self.normalizes_names() && (names.has_aliases() || canonical_name(name) != name) => {
                 names.equivalent(name).next()
             }
@@ -135,10 +141,9 @@ impl State {
             let exact = (canonical != prefix).then(|| names.with_prefix(prefix, after.clone()));
             let aliases = names.aliases_with_prefix(canonical.clone()).filter_map(|id| self.stream(id));
             let all =
-                aliases.map(|stream| (stream.name.as_bytes(), stream.id)).chain(exact.into_iter().flatten());
-            let after = after.as_deref().map(str::as_bytes);
+                aliases.map(|stream| (stream.name.clone(), stream.id)).chain(exact.into_iter().flatten());
             others.extend(
-                all.filter(|(name, _)| !name.starts_with(canonical.as_bytes()) && Some(*name) > after),
+                all.filter(|(name, _)| !name.starts_with(&*canonical) && Some(name) > after.as_ref()),
             );
             prefix = canonical;
         }
@@ -154,6 +159,12 @@ impl State {
     #[doc(hidden)]
     pub fn is_ambiguous(&self, stream: StreamId) -> bool {
         self.ambiguous.get(&stream).is_some()
+    }
+
+    /// Indexes the name of a new stream, and counts it for its directories.
+    pub(crate) fn add_name(&mut self, name: &Arc<str>, id: StreamId, usage: Usage) {
+        self.derived.names.insert(name, id);
+        self.derived.change_usage(name, Usage::default(), usage);
     }
 
     /// Frees the name of a removed stream. Its spellings may now address an equivalent stream.

@@ -2,7 +2,9 @@
 
 use crate::command::Piece;
 use crate::model::{ObjectKey, Session, Stream};
-use crate::state::{State, set_member};
+use crate::state::State;
+use crate::storage::layer::Unhashed;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 const SPARSE_RATIO: u64 = 4;
 
 /// The references from streams to one object.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct References {
     /// Runs and checkpoints.
     pub count: u32,
@@ -27,7 +29,7 @@ impl References {
 }
 
 /// The objects of one session from `first` up to and including the number `last`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectRange {
     /// The first object.
     pub first: ObjectKey,
@@ -59,9 +61,11 @@ impl ObjectRange {
 impl State {
     /// Adds a reference.
     pub(crate) fn link(&mut self, piece: Piece) {
-        let references = self.derived.references.entry(piece.object()).or_default();
-        references.add(piece.bytes());
-        if references.count == 1 {
+        let old = self.derived.references.get(&piece.object());
+        let mut new = old.unwrap_or_default();
+        new.0.add(piece.bytes());
+        self.derived.references.replace(piece.object(), old.as_ref(), Some(new));
+        if old.is_none() {
             // A new object can have runs that were rejected.
             self.mark_unchecked(ObjectRange::of(piece.object()));
         }
@@ -78,7 +82,7 @@ impl State {
     fn index_sparse(&mut self, object: ObjectKey) {
         let was_sparse = self.derived.sparse.contains(&object);
         let is_sparse = self.is_sparse(object, SPARSE_RATIO);
-        set_member(&mut self.derived.sparse, object, was_sparse, is_sparse);
+        self.derived.sparse.update(object, was_sparse, is_sparse);
     }
 
     fn is_sparse(&self, object: ObjectKey, times: u64) -> bool {
@@ -87,7 +91,7 @@ impl State {
             && self
                 .dead
                 .get(&object)
-                .is_some_and(|dead| bytes.saturating_mul(times) <= bytes.saturating_add(*dead))
+                .is_some_and(|dead| bytes.saturating_mul(times) <= bytes.saturating_add(dead))
     }
 
     /// Removes references. Objects that become unreferenced are queued for deletion.
@@ -98,10 +102,13 @@ impl State {
             by_object.entry(piece.object()).or_default().add(piece.bytes());
         }
         for (object, removed) in by_object {
-            match self.derived.references.get_mut(&object) {
-                Some(references) if references.count > removed.count => {
-                    references.count -= removed.count;
-                    references.bytes = references.bytes.saturating_sub(removed.bytes);
+            match self.derived.references.get(&object) {
+                Some(old @ Unhashed(References { count, bytes })) if count > removed.count => {
+                    let left = References {
+                        count: count - removed.count,
+                        bytes: bytes.saturating_sub(removed.bytes),
+                    };
+                    self.derived.references.replace(object, Some(&old), Some(Unhashed(left)));
                     self.set_dead_bytes(object, self.dead_bytes(object).saturating_add(removed.bytes));
                     self.mark_unchecked(ObjectRange::of(object));
                 }
@@ -118,17 +125,13 @@ impl State {
 
     /// Unreferenced objects that are awaiting deletion from the store.
     pub fn unlinked(&self) -> impl Iterator<Item = ObjectKey> {
-        self.unlinked.map().keys().copied()
+        self.unlinked.keys()
     }
 
     /// Objects in which at most one byte in `times` is live, each with its number of dead bytes. Visits every
     /// object that has any.
     pub fn sparse(&self, times: u64) -> impl Iterator<Item = (ObjectKey, u64)> {
-        self.dead
-            .map()
-            .iter()
-            .map(|(object, dead)| (*object, *dead))
-            .filter(move |it| self.is_sparse(it.0, times))
+        self.dead.iter().filter(move |it| self.is_sparse(it.0, times))
     }
 
     /// The runs and checkpoints in the selected objects, including those of deleted streams that are kept for
@@ -138,24 +141,27 @@ impl State {
         wanted: impl Fn(ObjectKey) -> bool,
     ) -> impl Iterator<Item = (&Arc<Stream>, Piece)> {
         self.streams.scan().flat_map(move |stream| {
-            let runs = stream.runs.iter().filter(|run| wanted(run.object)).map(|run| Piece::Run(*run));
-            let checkpoints = self.checkpoints(&stream).into_iter().filter(|it| wanted(it.object));
             // Most streams have no pieces in these objects.
-            runs.chain(checkpoints.map(Piece::Checkpoint))
+            self.pieces_of(&stream)
+                .filter(|piece| wanted(piece.object()))
                 .filter_map(|piece| Some((self.stream(stream.id)?, piece)))
                 .collect::<Vec<_>>()
         })
     }
 
+    pub(crate) fn pieces_of<'a>(&self, stream: &'a Stream) -> impl Iterator<Item = Piece> + use<'a> {
+        stream.runs.scan().map(Piece::Run).chain(self.checkpoints(stream).into_iter().map(Piece::Checkpoint))
+    }
+
     /// Whether a stream's run or checkpoint is in this object. Streams that are deleted and kept for their
     /// forks count.
     pub fn refers_to(&self, object: ObjectKey) -> bool {
-        self.derived.references.contains_key(&object)
+        self.derived.references.contains(&object)
     }
 
     /// Whether the state tracks this object: it is referenced by a stream or awaiting deletion.
     pub fn accounts_for(&self, object: ObjectKey) -> bool {
-        self.refers_to(object) || self.unlinked.get(&object).is_some()
+        self.refers_to(object) || self.unlinked.contains(&object)
     }
 }
 
@@ -163,17 +169,17 @@ impl State {
 impl State {
     /// The number of referenced objects.
     pub fn object_count(&self) -> u64 {
-        self.derived.references.len() as u64
+        self.derived.references.len()
     }
 
     /// The references to an object.
     pub fn references(&self, object: ObjectKey) -> References {
-        self.derived.references.get(&object).copied().unwrap_or_default()
+        self.derived.references.get(&object).unwrap_or_default().0
     }
 
     /// The bytes of a referenced object that are known not to be needed.
     pub fn dead_bytes(&self, object: ObjectKey) -> u64 {
-        self.dead.get(&object).copied().unwrap_or_default()
+        self.dead.get(&object).unwrap_or_default()
     }
 
     /// The approximate size of a referenced object, including its dead bytes.
@@ -183,7 +189,7 @@ impl State {
 
     /// Objects in which at most a quarter of the bytes is live.
     pub fn sparse_objects(&self) -> impl Iterator<Item = ObjectKey> {
-        self.derived.sparse.iter().copied()
+        self.derived.sparse.keys()
     }
 
     /// The piece that a stream has at the location of `stored`, which is from an object's index.
@@ -199,26 +205,32 @@ impl State {
         }
     }
 
-    /// The referenced objects in a range.
-    pub fn objects_in(&self, range: ObjectRange) -> impl DoubleEndedIterator<Item = ObjectKey> {
-        self.derived.references.range(range.keys()).map(|(object, _)| *object)
-    }
-
-    /// The first referenced object in a range that comes after `after`.
-    pub fn next_object(&self, range: ObjectRange, after: Option<ObjectKey>) -> Option<ObjectKey> {
+    /// The referenced objects in a range that come after `after`.
+    pub fn objects_in(
+        &self,
+        range: ObjectRange,
+        after: Option<ObjectKey>,
+    ) -> impl Iterator<Item = ObjectKey> {
         let from =
             after.filter(|after| *after >= range.first).map_or(Bound::Included(range.first), Bound::Excluded);
-        let (&object, _) = self.derived.references.range::<_, ObjectKey>((from, Bound::Unbounded)).next()?;
-        (object <= range.last_key()).then_some(object)
+        self.derived.references.range((from, Bound::Included(range.last_key()))).map(|(object, _)| object)
+    }
+
+    /// The last referenced object of a session.
+    pub fn last_object(&self, session: Session) -> Option<ObjectKey> {
+        self.derived
+            .references
+            .range_back(ObjectRange::of_session(session).keys())
+            .next()
+            .map(|(object, _)| object)
     }
 
     /// For each session, the range of its referenced objects.
     pub fn object_ranges(&self) -> impl Iterator<Item = ObjectRange> {
         let mut from = Bound::Unbounded;
         std::iter::from_fn(move || {
-            let (&first, _) =
-                self.derived.references.range::<_, ObjectKey>((from, Bound::Unbounded)).next()?;
-            let last = self.objects_in(ObjectRange::of_session(first.session)).next_back()?;
+            let (first, _) = self.derived.references.range((from, Bound::Unbounded)).next()?;
+            let last = self.last_object(first.session)?;
             from = Bound::Excluded(last);
             Some(ObjectRange { first, last: last.number })
         })

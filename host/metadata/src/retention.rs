@@ -1,8 +1,8 @@
 //! Computes trim positions from retention limits. Pure; the caller supplies the time.
 
 use crate::model::{Position, Retention, Stream, StreamId};
-use crate::state::{State, set_member};
-use imbl::OrdSet;
+use crate::state::State;
+use crate::storage::layer::Index;
 use std::ops::Bound;
 
 /// A range of a stream that is kept or trimmed as a whole.
@@ -16,8 +16,8 @@ struct Piece {
 /// When the streams with retention limits need to be looked at.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct TrimSchedule {
-    due: OrdSet<(u64, StreamId)>,
-    watched: OrdSet<StreamId>,
+    pub(crate) due: Index<(u64, StreamId)>,
+    pub(crate) watched: Index<StreamId>,
 }
 
 /// The entries of one stream in a [`TrimSchedule`]. They depend on no other stream.
@@ -47,13 +47,8 @@ impl TrimEntry {
 
 impl TrimSchedule {
     pub(crate) fn update(&mut self, id: StreamId, old: TrimEntry, new: TrimEntry) {
-        if old.due != new.due {
-            if let Some(at) = old.due {
-                self.due.remove(&(at, id));
-            }
-            self.due.extend(new.due.map(|at| (at, id)));
-        }
-        set_member(&mut self.watched, id, old.is_watched, new.is_watched);
+        self.due.rekey(old.due.map(|at| (at, id)), new.due.map(|at| (at, id)));
+        self.watched.update(id, old.is_watched, new.is_watched);
     }
 }
 
@@ -61,13 +56,13 @@ impl TrimSchedule {
 impl State {
     /// The streams whose first run exceeds their retention limits at `now_ms`, except for those that are watched.
     pub fn due_for_trim(&self, now_ms: u64) -> impl Iterator<Item = StreamId> {
-        self.derived.trims.due.range(..=(now_ms / 1000, StreamId(u64::MAX))).map(|(_, id)| *id)
+        self.derived.trims.due.range(..=(now_ms / 1000, StreamId(u64::MAX))).map(|((_, id), _)| id)
     }
 
     /// The streams with ids above `after` that may exceed their limits without being due: forks that still inherit
     /// data, and streams that exceed a limit on bytes by less than a run.
     pub fn watched_for_trim(&self, after: StreamId) -> impl Iterator<Item = StreamId> {
-        self.derived.trims.watched.range::<_, StreamId>((Bound::Excluded(after), Bound::Unbounded)).copied()
+        self.derived.trims.watched.range((Bound::Excluded(after), Bound::Unbounded)).map(|(id, _)| id)
     }
 }
 
@@ -75,16 +70,32 @@ impl State {
     /// Sets a stream's retention limits.
     pub(crate) fn put_retention(&mut self, id: StreamId, retention: Retention) {
         let new = Some(retention).filter(|retention| *retention != Retention::default());
-        let old = self.retentions.get(&id).copied();
+        let old = self.limits(id);
         if old == new {
             return;
         }
-        match new {
-            Some(retention) => self.retentions.insert(id, retention),
-            None => drop(self.retentions.remove(&id)),
-        }
+        self.retentions.replace(id, old.as_ref(), new);
+        self.index_retention(id);
         if let Some(stream) = self.streams.peek(id) {
             self.derived.trims.update(id, TrimEntry::of(&stream, old), TrimEntry::of(&stream, new));
+        }
+    }
+
+    /// A stream's retention limits, if it has any. For an open stream, this reads nothing from the base.
+    pub(crate) fn limits(&self, id: StreamId) -> Option<Retention> {
+        match self.streams.is_open(id) {
+            true => self.derived.open_retentions.get(&id).copied(),
+            false => self.retentions.get(&id),
+        }
+    }
+
+    /// Call it when a stream's limits have changed, or it has been opened or released.
+    pub(crate) fn index_retention(&mut self, id: StreamId) {
+        let open = &mut self.derived.open_retentions;
+        if let Some(retention) = self.streams.is_open(id).then(|| self.retentions.get(&id)).flatten() {
+            open.insert(id, retention);
+        } else if open.contains_key(&id) {
+            open.remove(&id);
         }
     }
 
@@ -92,9 +103,9 @@ impl State {
     /// start. Visits every stream that has limits.
     pub fn overdue(&self, now_ms: u64, after: StreamId) -> impl Iterator<Item = (StreamId, Position)> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
-        self.retentions.map().range::<_, StreamId>(behind).filter_map(move |(id, retention)| {
-            let stream = self.streams.peek(*id).filter(|it| !it.deleted)?;
-            Some((*id, self.first_kept(&stream, *retention, now_ms)?))
+        self.retentions.range(behind).filter_map(move |(id, retention)| {
+            let stream = self.streams.peek(id).filter(|it| !it.deleted)?;
+            Some((id, self.first_kept(&stream, retention, now_ms)?))
         })
     }
 
@@ -121,7 +132,7 @@ impl State {
             part = it.fork.and_then(|fork| self.stream(fork.source)).map(|source| &**source);
         }
         parts.into_iter().rev().flat_map(|(runs, from, to)| {
-            let runs = runs.from(from).take_while(move |run| run.start < to);
+            let runs = runs.after(from).take_while(move |run| run.start < to);
             runs.map(move |run| Piece { end: run.end.min(to), written: run.written })
         })
     }

@@ -1,49 +1,92 @@
 //! A stream's committed runs, in position order.
 //!
-//! Most streams have one or two runs and a few have thousands. Up to `FEW` runs use an exact-size slice, to
-//! save memory; more use a persistent vector, to keep clones cheap. `apply/commit.rs` validates additions.
+//! The most recent ones are a slice, which is stored in the stream's row. Older ones are rows of their own, so that
+//! neither memory nor a commit grows with the stream. `apply/commit.rs` validates additions.
 
-use crate::model::{Position, Run};
+use crate::model::{Position, Run, StreamId};
+use crate::storage::key::Tag;
+use crate::storage::layer::{Layer, Tally, Unhashed};
+use crate::storage::{Base, Changes};
+use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::ops::Range;
-use std::sync::Arc;
+use std::fmt;
+use std::ops::{Bound, Range};
+use std::sync::{Arc, OnceLock};
+
+/// When there are more recent runs, all but half as many become old.
+const MAX_RECENT: usize = if cfg!(test) { 2 } else { 32 };
 
 /// Runs in position order, contiguous.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Runs {
-    list: List,
+    /// They precede the recent ones.
+    old: Option<Arc<Old>>,
+    recent: Arc<[Run]>,
+}
+
+#[derive(Clone, Default)]
+struct Old {
+    by_end: Layer<Position, Unhashed<Run>>,
+    /// Retention looks at it after each commit.
+    first: Option<Run>,
+    /// No old run ends after this position, and no recent one starts before it.
+    end: Position,
     /// The sum of their sizes. It wraps, because a corrupt snapshot may contain any values.
+    bytes: u64,
+    /// All of them, once a released method has needed a reference to one.
+    loaded: OnceLock<Arc<[Run]>>,
+}
+
+/// What a stream's row says about its old runs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct OldRuns {
+    len: u64,
+    first: Run,
+    end: Position,
     bytes: u64,
 }
 
-#[derive(Clone, Debug)]
-enum List {
-    Few(Arc<[Run]>),
-    Many(Box<imbl::Vector<Run>>),
-}
-
-/// Maximum runs stored in a slice. The persistent vector allocates and copies chunks of this size.
-const FEW: usize = 64;
-
 #[cfg(test)]
 thread_local! {
-    /// The runs that this thread has looked up.
+    /// The old runs that this thread has looked up.
     pub(crate) static LOOKUPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-impl Default for List {
-    fn default() -> Self {
-        List::Few(Arc::default())
+fn found((_, run): (Position, Unhashed<Run>)) -> Run {
+    #[cfg(test)]
+    LOOKUPS.set(LOOKUPS.get() + 1);
+    run.0
+}
+
+impl Old {
+    fn after(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
+        let first = self.first.filter(|first| position < first.end);
+        let from = Bound::Excluded(first.map_or(position, |first| first.end));
+        // Lazy, because many callers need only the first.
+        let others = std::iter::once_with(move || self.by_end.range((from, Bound::Unbounded)).map(found));
+        first.into_iter().chain(others.flatten())
+    }
+
+    fn insert(&mut self, run: Run) {
+        self.by_end.replace(run.end, None, Some(Unhashed(run)));
+        self.first = self.first.filter(|first| first.start < run.start).or(Some(run));
+        self.end = self.end.max(run.end);
+        self.bytes = self.bytes.wrapping_add(run.bytes());
+    }
+
+    fn remove(&mut self, runs: &[Run]) {
+        runs.iter().for_each(|run| self.by_end.replace(run.end, Some(&Unhashed(*run)), None));
+        self.bytes = self.bytes.wrapping_sub(total_bytes(runs));
+        if let Some(last) = runs.last().filter(|_| self.first == runs.first().copied()) {
+            self.first = self.by_end.range(last.end..).next().map(found);
+        }
     }
 }
 
 impl Runs {
     /// The number of runs.
     pub fn len(&self) -> usize {
-        match &self.list {
-            List::Few(runs) => runs.len(),
-            List::Many(runs) => runs.len(),
-        }
+        self.old.as_ref().map_or(0, |old| old.by_end.len() as usize) + self.recent.len()
     }
 
     /// Whether there are no runs.
@@ -51,13 +94,128 @@ impl Runs {
         self.len() == 0
     }
 
+    /// All runs in order.
+    pub fn scan(&self) -> impl Iterator<Item = Run> + '_ {
+        self.after(Position(0))
+    }
+
+    /// The runs that end after `position`, in order. There are gaps where a trim has kept runs for a fork.
+    pub fn after(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
+        let old =
+            self.old.iter().filter(move |old| position < old.end).flat_map(move |old| old.after(position));
+        old.chain(self.recent[self.recent.partition_point(|run| run.end <= position)..].iter().copied())
+    }
+
+    /// The runs that end at or before `position`, last first.
+    pub fn before(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
+        let old = self.old.iter().filter(move |old| old.first.is_some_and(|first| first.end <= position));
+        let old = old.flat_map(move |old| old.by_end.range_back(..=position).map(found));
+        self.recent[..self.recent.partition_point(|run| run.end <= position)].iter().rev().copied().chain(old)
+    }
+
+    /// The total size.
+    pub(crate) fn bytes(&self) -> u64 {
+        total_bytes(&self.recent).wrapping_add(self.old.as_ref().map_or(0, |old| old.bytes))
+    }
+
+    pub(crate) fn push(&mut self, run: Run) {
+        self.set_recent(self.recent.iter().copied().chain([run]).collect());
+    }
+
+    /// Replaces the runs that lie within `span` with `new`, and returns them. It removes at most `limit`.
+    pub(crate) fn splice(&mut self, span: Range<Position>, limit: usize, new: &[Run]) -> Vec<Run> {
+        let within = self.after(span.start).skip_while(|run| run.start < span.start);
+        let removed: Vec<Run> = within.take_while(|run| run.end <= span.end).take(limit).collect();
+        if removed.is_empty() && new.is_empty() {
+            return removed;
+        }
+        let boundary = self.old.as_ref().map_or(Position(0), |old| old.end);
+        let (removed_old, removed_recent) =
+            removed.split_at(removed.partition_point(|run| run.start < boundary));
+        let (new_old, new_recent) = new.split_at(new.partition_point(|run| run.start < boundary));
+        if !removed_old.is_empty() || !new_old.is_empty() {
+            let old = self.old_mut();
+            old.remove(removed_old);
+            new_old.iter().for_each(|run| old.insert(*run));
+        }
+        let at = self.recent.partition_point(|run| run.start < span.start);
+        self.set_recent(
+            [&self.recent[..at], new_recent, &self.recent[at + removed_recent.len()..]].concat().into(),
+        );
+        removed
+    }
+
+    fn set_recent(&mut self, runs: Arc<[Run]>) {
+        if runs.len() <= MAX_RECENT {
+            self.recent = runs;
+            return;
+        }
+        let (older, recent) = runs.split_at(runs.len() - MAX_RECENT / 2);
+        let old = self.old_mut();
+        older.iter().for_each(|run| old.insert(*run));
+        self.recent = recent.into();
+    }
+
+    fn old_mut(&mut self) -> &mut Old {
+        let old = Arc::make_mut(self.old.get_or_insert_default());
+        old.loaded.take();
+        old
+    }
+}
+
+/// Storage.
+impl Runs {
+    pub(crate) fn open(base: &Arc<dyn Base>, id: StreamId, old: Option<OldRuns>, recent: Vec<Run>) -> Runs {
+        let old = old.map(|OldRuns { len, first, end, bytes }| {
+            let by_end = Layer::open(base, Tag::Runs.of(id.0), Tally { len, ..Tally::default() });
+            Arc::new(Old { by_end, first: Some(first), end, bytes, loaded: OnceLock::new() })
+        });
+        Runs { old, recent: recent.into() }
+    }
+
+    pub(crate) fn recent(&self) -> &[Run] {
+        &self.recent
+    }
+
+    pub(crate) fn old(&self) -> Option<OldRuns> {
+        let old = self.old.as_ref()?;
+        Some(OldRuns { len: old.by_end.len(), first: old.first?, end: old.end, bytes: old.bytes })
+    }
+
+    /// Whether a base may have rows for these runs.
+    pub(crate) fn has_old(&self) -> bool {
+        self.old.is_some()
+    }
+
+    pub(crate) fn pending(&self) -> usize {
+        self.old.as_ref().map_or(0, |old| old.by_end.pending())
+    }
+
+    pub(crate) fn write(&self, id: StreamId, out: &mut Changes) {
+        self.old.iter().for_each(|old| old.by_end.write(Tag::Runs.of(id.0), out));
+    }
+
+    /// See [`Layer::rebase`].
+    pub(crate) fn rebase(&mut self, flushed: Option<&Runs>, base: &Arc<dyn Base>, id: StreamId) {
+        if self.has_old() {
+            let flushed = flushed.and_then(|runs| runs.old.as_ref()).map(|old| &old.by_end);
+            self.old_mut().by_end.rebase(flushed, base, Tag::Runs.of(id.0));
+            self.old.take_if(|old| old.by_end.is_unused());
+        }
+    }
+}
+
+/// Access by index or by reference. On a long stream, it loads all runs into memory; [`Runs::scan`],
+/// [`Runs::after`] and [`Runs::before`] do not.
+impl Runs {
     /// The run with this index.
     pub fn get(&self, index: usize) -> Option<&Run> {
-        #[cfg(test)]
-        LOOKUPS.set(LOOKUPS.get() + 1);
-        match &self.list {
-            List::Few(runs) => runs.get(index),
-            List::Many(runs) => runs.get(index),
+        match index.checked_sub(self.len() - self.recent.len()) {
+            Some(index) => self.recent.get(index),
+            None => {
+                let old = self.old.as_ref()?;
+                old.loaded.get_or_init(|| old.after(Position(0)).collect()).get(index)
+            }
         }
     }
 
@@ -73,82 +231,21 @@ impl Runs {
 
     /// The index of the run that contains `position`, or the number of runs if none does.
     pub fn index_of(&self, position: Position) -> usize {
-        let index = self.partition_point(|run| run.end <= position);
-        if self.get(index).is_some_and(|run| run.start <= position) { index } else { self.len() }
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.get(middle).is_some_and(|run| run.end <= position) {
+                low = middle + 1
+            } else {
+                high = middle
+            }
+        }
+        if self.get(low).is_some_and(|run| run.start <= position) { low } else { self.len() }
     }
 
     /// The runs from the one that contains `position` to the last.
     pub fn from(&self, position: Position) -> impl Iterator<Item = &Run> + '_ {
-        self.range(self.index_of(position)..self.len())
-    }
-
-    /// The runs that end after `position`. Unlike [`Runs::from`], it may be in a gap.
-    #[doc(hidden)]
-    pub fn after(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
-        self.range(self.partition_point(|run| run.end <= position)..self.len()).copied()
-    }
-
-    /// The runs that end at or before `position`, last first.
-    #[doc(hidden)]
-    pub fn before(&self, position: Position) -> impl Iterator<Item = Run> + '_ {
-        self.range(0..self.partition_point(|run| run.end <= position)).rev().copied()
-    }
-
-    /// The total size.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Avoids `iter().skip(..)`, which would look up every skipped run.
-    fn range(&self, indexes: Range<usize>) -> impl DoubleEndedIterator<Item = &Run> {
-        indexes.filter_map(|index| self.get(index))
-    }
-
-    /// The number of leading runs that satisfy `is_before`.
-    fn partition_point(&self, is_before: impl Fn(&Run) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            if self.get(middle).is_some_and(&is_before) { low = middle + 1 } else { high = middle }
-        }
-        low
-    }
-
-    pub(crate) fn push(&mut self, run: Run) {
-        self.bytes = self.bytes.wrapping_add(run.bytes());
-        match &mut self.list {
-            List::Few(runs) if runs.len() < FEW => {
-                self.list = List::Few(runs.iter().copied().chain([run]).collect());
-            }
-            List::Few(runs) => {
-                self.list = List::Many(Box::new(runs.iter().copied().chain([run]).collect()));
-            }
-            List::Many(runs) => runs.push_back(run),
-        }
-    }
-
-    /// Replaces the runs that lie within `span` with `new`, and returns them. It removes at most `limit`.
-    pub(crate) fn splice(&mut self, span: Range<Position>, limit: usize, new: &[Run]) -> Vec<Run> {
-        let first = self.partition_point(|run| run.start < span.start);
-        let within = self.range(first..self.len()).take_while(|run| run.end <= span.end);
-        let old: Vec<Run> = within.take(limit).copied().collect();
-        let (end, len) = (first + old.len(), self.len() - old.len() + new.len());
-        if old.is_empty() && new.is_empty() {
-            return old;
-        }
-        self.bytes = self.bytes.wrapping_sub(total_bytes(&old)).wrapping_add(total_bytes(new));
-        match &mut self.list {
-            List::Many(runs) if len > FEW => {
-                let after = runs.split_off(end);
-                runs.truncate(first);
-                runs.extend(new.iter().copied());
-                runs.append(after);
-            }
-            _ => {
-                *self = self.range(0..first).chain(new).chain(self.range(end..self.len())).copied().collect()
-            }
-        }
-        old
+        (self.index_of(position)..self.len()).filter_map(|index| self.get(index))
     }
 }
 
@@ -156,9 +253,15 @@ fn total_bytes(runs: &[Run]) -> u64 {
     runs.iter().map(Run::bytes).fold(0, u64::wrapping_add)
 }
 
+impl fmt::Debug for Runs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.scan()).finish()
+    }
+}
+
 impl PartialEq for Runs {
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len() && self.iter().eq(other.iter())
+        self.len() == other.len() && self.scan().eq(other.scan())
     }
 }
 
@@ -166,20 +269,17 @@ impl Eq for Runs {}
 
 impl FromIterator<Run> for Runs {
     fn from_iter<I: IntoIterator<Item = Run>>(runs: I) -> Self {
-        let all: Vec<Run> = runs.into_iter().collect();
-        let bytes = total_bytes(&all);
-        let list = match all.len() {
-            0 => List::default(),
-            1..=FEW => List::Few(all.into()),
-            _ => List::Many(Box::new(all.into_iter().collect())),
-        };
-        Runs { list, bytes }
+        let mut all = Runs::default();
+        all.set_recent(runs.into_iter().collect());
+        all
     }
 }
 
 impl Serialize for Runs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter())
+        let mut seq = serializer.serialize_seq(Some(self.len()))?;
+        self.scan().try_for_each(|run| seq.serialize_element(&run))?;
+        seq.end()
     }
 }
 

@@ -18,13 +18,15 @@ use crate::health::{Health, LeaseBound};
 use crate::model::*;
 use crate::names::Names;
 use crate::objects::{ObjectRange, References};
-use crate::packed::StreamTable;
 use crate::pin::Pin;
 use crate::records::*;
 use crate::removal::Removal;
 use crate::retention::{TrimEntry, TrimSchedule};
 use crate::runs::Runs;
 use crate::salt::OffsetSalt;
+use crate::storage::Storage;
+use crate::storage::layer::{Index, Layer, Unhashed};
+use crate::storage::streams::StreamTable;
 use crate::subscription::follow::Following;
 use crate::subscription::model::{SigningKey, Subscription};
 use crate::tenant::{Quotas, Usage};
@@ -51,7 +53,7 @@ pub struct State {
     pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
     /// The checkpoints below the one in the stream, oldest first.
-    pub(crate) earlier_checkpoints: Table<StreamId, Arc<[Checkpoint]>>,
+    pub(crate) earlier_checkpoints: Layer<StreamId, Arc<[Checkpoint]>>,
     /// The runs of removed streams that have yet to be dropped.
     pub(crate) discarded: Table<StreamId, Runs>,
     pub(crate) dropping: Table<StreamId, Dropping>,
@@ -68,17 +70,17 @@ pub struct State {
     pub(crate) lease_bounds: Table<Session, LeaseBound>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
-    pub(crate) unlinked: Table<ObjectKey, ()>,
+    pub(crate) unlinked: Layer<ObjectKey, ()>,
     /// Unreferenced bytes in objects that still contain live data.
-    pub(crate) dead: Table<ObjectKey, u64>,
-    pub(crate) unchecked: Table<ObjectRange, Mark>,
-    pub(crate) remnants: Table<RemnantKey, RemnantRow>,
+    pub(crate) dead: Layer<ObjectKey, u64>,
+    pub(crate) unchecked: Layer<ObjectRange, Mark>,
+    pub(crate) remnants: Layer<RemnantKey, RemnantRow>,
     pub(crate) erasure: Schedule,
     pub(crate) loads: Table<NodeId, Reported>,
     /// The limits of the streams that have any.
-    pub(crate) retentions: Table<StreamId, Retention>,
+    pub(crate) retentions: Layer<StreamId, Retention>,
     pub(crate) defaults: Table<String, Defaults>,
-    pub(crate) default_ttls: Table<StreamId, DefaultTtl>,
+    pub(crate) default_ttls: Layer<StreamId, DefaultTtl>,
     pub(crate) quotas: Table<String, Quotas>,
     pub(crate) next_subscription: SubscriptionId,
     /// The log index at which a subscription was last created or linked to a stream.
@@ -94,12 +96,17 @@ pub struct State {
     pub(crate) revocations: u64,
     pub(crate) url_keys: Table<u64, UrlKey>,
     pub(crate) derived: Derived,
+    pub(crate) storage: Storage,
 }
 
-/// Derived indexes, maintained incrementally and rebuilt only when loading a snapshot.
+/// Derived indexes, maintained incrementally. Those in memory follow the streams that are in use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Derived {
     pub(crate) names: Names,
+    /// The streams and bytes below each directory.
+    pub(crate) usage: Layer<Arc<str>, Unhashed<(u64, u64)>>,
+    /// A copy of the limits of open streams, which each append looks up.
+    pub(crate) open_retentions: OrdMap<StreamId, Retention>,
     pub(crate) placed: OrdMap<NodeId, OrdSet<StreamId>>,
     pub(crate) open: OrdMap<Session, OrdSet<StreamId>>,
     pub(crate) refused: OrdSet<StreamId>,
@@ -110,18 +117,17 @@ pub(crate) struct Derived {
     pub(crate) leaving: OrdSet<(NodeId, StreamId)>,
     pub(crate) coming: OrdSet<(NodeId, StreamId)>,
     pub(crate) runs: RunTotals,
-    pub(crate) references: OrdMap<ObjectKey, References>,
+    pub(crate) references: Layer<ObjectKey, Unhashed<References>>,
     /// Objects in which at most a quarter of the bytes is live.
-    pub(crate) sparse: OrdSet<ObjectKey>,
+    pub(crate) sparse: Index<ObjectKey>,
     /// Streams with a run that begins before their first retained position.
-    pub(crate) trimmed: OrdSet<StreamId>,
+    pub(crate) trimmed: Index<StreamId>,
     pub(crate) unrecovered: OrdSet<Session>,
     pub(crate) engines: OrdMap<Digest, u32>,
-    pub(crate) content_types: OrdMap<Arc<str>, u64>,
     /// Pairs of source and fork.
-    pub(crate) forks: OrdSet<(StreamId, StreamId)>,
+    pub(crate) forks: Index<(StreamId, StreamId)>,
     /// Streams that have an expiry and are not open, by expiry time.
-    pub(crate) expiring: OrdSet<(u64, StreamId)>,
+    pub(crate) expiring: Index<(u64, StreamId)>,
     pub(crate) trims: TrimSchedule,
     pub(crate) following: Following,
 }
@@ -176,7 +182,7 @@ impl State {
             history: History::new(),
             groups: Groups::new(),
             streams: StreamTable::default(),
-            earlier_checkpoints: Table::new(),
+            earlier_checkpoints: Layer::new(),
             discarded: Table::new(),
             dropping: Table::new(),
             ambiguous: Table::new(),
@@ -192,15 +198,15 @@ impl State {
             lease_bounds: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
-            unlinked: Table::new(),
-            dead: Table::new(),
-            unchecked: Table::new(),
-            remnants: Table::new(),
+            unlinked: Layer::new(),
+            dead: Layer::new(),
+            unchecked: Layer::new(),
+            remnants: Layer::new(),
             erasure: Schedule::default(),
             loads: Table::new(),
-            retentions: Table::new(),
+            retentions: Layer::new(),
             defaults: Table::new(),
-            default_ttls: Table::new(),
+            default_ttls: Layer::new(),
             quotas: Table::new(),
             next_subscription: SubscriptionId(1),
             interests_index: 0,
@@ -214,6 +220,7 @@ impl State {
             revocations: 0,
             url_keys: Table::new(),
             derived: Derived::default(),
+            storage: Storage::default(),
         }
     }
 
@@ -283,31 +290,23 @@ impl State {
         self.retired.insert(retired.session, retired);
     }
 
-    /// Adds a stream with a fresh id. Streams with equal content types share one string.
+    /// Adds a stream with a fresh id.
     pub(crate) fn add_stream(&mut self, mut stream: Stream) -> StreamId {
         let id = self.next_stream;
         self.next_stream = StreamId(id.0 + 1);
         (stream.id, stream.offsets) = (id, id);
+        self.add_name(&stream.name, id, Usage::of(&stream));
         self.restore_stream(stream);
         id
     }
 
-    /// Adds a stream that already has an id, as when loading a snapshot.
-    pub(crate) fn restore_stream(&mut self, mut stream: Stream) {
-        let id = stream.id;
-        let derived = &mut self.derived;
-        stream.content_type = derived.content_type(&stream.content_type);
-        derived.names.insert(&stream.name, id, Usage::of(&stream));
-        if let Some(fork) = stream.fork {
-            derived.forks.insert((fork.source, id));
-        }
-        if !stream.deleted {
-            derived.count(id, stream.ownership);
-            derived.damaged.extend(stream.damaged.then_some(id));
-        }
-        derived.transferring(id, None, stream.transfer);
+    /// Adds a stream that already has an id, as when loading a snapshot. The caller must add its name.
+    pub(crate) fn restore_stream(&mut self, stream: Stream) {
+        let (id, derived) = (stream.id, &mut self.derived);
+        derived.forks.rekey(None, stream.fork.map(|fork| (fork.source, id)));
+        derived.index_ownership(&stream);
         derived.expiring(id, None, expires_at(&stream));
-        set_member(&mut derived.trimmed, id, false, has_trimmed_run(&stream));
+        derived.trimmed.update(id, false, has_trimmed_run(&stream));
         self.restore_runs(id, &stream.runs);
         stream.checkpoint.into_iter().for_each(|it| self.link(Piece::Checkpoint(it)));
         self.streams.insert(stream);
@@ -319,16 +318,13 @@ impl State {
         id: StreamId,
         change: impl FnOnce(&mut Stream) -> R,
     ) -> Option<R> {
-        let retention = self.retentions.get(&id).copied();
+        let retention = self.limits(id);
         self.streams.modify(id, |stream| {
             let (old_usage, old_trim) = (Usage::of(stream), TrimEntry::of(stream, retention));
             let was_trimmed = has_trimmed_run(stream);
             let result = change(stream);
-            set_member(&mut self.derived.trimmed, id, was_trimmed, has_trimmed_run(stream));
-            let usage = Usage::of(stream);
-            if usage != old_usage {
-                self.derived.names.stored.insert(&stream.name, id, usage);
-            }
+            self.derived.trimmed.update(id, was_trimmed, has_trimmed_run(stream));
+            self.derived.change_usage(&stream.name, old_usage, Usage::of(stream));
             self.derived.trims.update(id, old_trim, TrimEntry::of(stream, retention));
             result
         })
@@ -359,6 +355,9 @@ impl State {
             if !new_deleted {
                 self.derived.count(id, new_owner);
             }
+        }
+        if matches!(owner, Ownership::Opened(_)) != matches!(new_owner, Ownership::Opened(_)) {
+            self.index_retention(id);
         }
         self.groups.update(id, new_owner, new_transfer);
         self.derived.transferring(id, transfer, new_transfer);
@@ -418,11 +417,9 @@ impl State {
         self.derived.expiring(id, expires_at(&stream), None);
         self.default_ttls.remove(&id);
         self.doubts.remove(&id);
-        if let Some(fork) = stream.fork {
-            self.derived.forks.remove(&(fork.source, id));
-        }
-        self.derived.forget_content_type(&stream.content_type);
-        set_member(&mut self.derived.trimmed, id, has_trimmed_run(&stream), false);
+        self.derived.forks.rekey(stream.fork.map(|fork| (fork.source, id)), None);
+        self.derived.trimmed.update(id, has_trimmed_run(&stream), false);
+        self.derived.change_usage(&stream.name, Usage::of(&stream), Usage::default());
         self.mark_remnants(id, None);
         self.discard_contents(&stream);
         self.notify_followers(&stream, true);
@@ -432,6 +429,15 @@ impl State {
 }
 
 impl Derived {
+    /// Adds a stream to the totals and to the indexes in memory.
+    pub(crate) fn index_ownership(&mut self, stream: &Stream) {
+        if !stream.deleted {
+            self.count(stream.id, stream.ownership);
+            self.damaged.extend(stream.damaged.then_some(stream.id));
+        }
+        self.transferring(stream.id, None, stream.transfer);
+    }
+
     fn count(&mut self, id: StreamId, ownership: Ownership) {
         *self.totals.of(ownership) += 1;
         match ownership {
@@ -472,15 +478,7 @@ impl Derived {
     }
 
     fn expiring(&mut self, id: StreamId, old: Option<u64>, new: Option<u64>) {
-        if old == new {
-            return;
-        }
-        if let Some(at) = old {
-            self.expiring.remove(&(at, id));
-        }
-        if let Some(at) = new {
-            self.expiring.insert((at, id));
-        }
+        self.expiring.rekey(old.map(|at| (at, id)), new.map(|at| (at, id)));
     }
 
     fn forget_engine(&mut self, engine: Digest) {
@@ -488,24 +486,6 @@ impl Derived {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
                 self.engines.remove(&engine);
-            }
-        }
-    }
-
-    fn content_type(&mut self, content_type: &Arc<str>) -> Arc<str> {
-        if let Some((shared, count)) = self.content_types.get_key_value_mut(&**content_type) {
-            *count += 1;
-            return shared.clone();
-        }
-        self.content_types.insert(content_type.clone(), 1);
-        content_type.clone()
-    }
-
-    fn forget_content_type(&mut self, content_type: &Arc<str>) {
-        match self.content_types.get_mut(&**content_type) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => {
-                self.content_types.remove(&**content_type);
             }
         }
     }
@@ -537,14 +517,5 @@ pub(crate) fn remove_from_set<K: Ord + Clone, V: Ord + Clone>(
         if set.is_empty() {
             sets.remove(&key);
         }
-    }
-}
-
-/// Updates a set if the membership of `key` has changed. Even a redundant change would copy a path of a shared set.
-pub(crate) fn set_member<K: Ord + Clone>(set: &mut OrdSet<K>, key: K, was_member: bool, is_member: bool) {
-    match (was_member, is_member) {
-        (false, true) => drop(set.insert(key)),
-        (true, false) => drop(set.remove(&key)),
-        _ => {}
     }
 }

@@ -3,15 +3,20 @@
 //! A prefix is a canonical path without a trailing slash, so the root is empty. `/a` covers `/a` and `/a/b`, but
 //! not `/ab`.
 
-use crate::digest::{EntryHash, Sums, hash};
+use crate::digest::{EntryHash, Sums, hash, sha256};
 use crate::model::{Digest, Position, Stream};
-use crate::state::State;
+use crate::state::{Derived, State};
+use crate::storage::layer::Unhashed;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// Maximum number of prefixes on which a quota is set.
 pub(crate) const MAX_QUOTAS: usize = 100_000;
+
+/// A longer directory is abbreviated in its key, so that a deep name does not store many copies of itself.
+const MAX_DIRECTORY_KEY: usize = 128;
 
 /// What the streams of a prefix hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -160,10 +165,39 @@ impl Stream {
     }
 }
 
+/// Abbreviated keys are longer than all others, so the two kinds cannot collide.
+fn directory_key(directory: &str) -> Arc<str> {
+    if directory.len() <= MAX_DIRECTORY_KEY {
+        return directory.into();
+    }
+    let start = &directory[..directory.floor_char_boundary(MAX_DIRECTORY_KEY)];
+    let hex = String::from_iter(sha256(directory.as_bytes()).0.iter().map(|byte| format!("{byte:02x}")));
+    format!("{start}{hex}").into()
+}
+
+impl Derived {
+    /// Updates each directory above a stream whose usage has changed.
+    pub(crate) fn change_usage(&mut self, name: &str, old: Usage, new: Usage) {
+        if old == new {
+            return;
+        }
+        for (at, _) in name.match_indices('/') {
+            let key = directory_key(&name[..at]);
+            let stored = self.usage.get(&key);
+            let Unhashed((streams, bytes)) = stored.unwrap_or_default();
+            let total = Usage { streams, bytes }.minus(old).plus(new);
+            let row = (total != Usage::default()).then_some(Unhashed((total.streams, total.bytes)));
+            self.usage.replace(key, stored.as_ref(), row);
+        }
+    }
+}
+
 impl State {
     /// The usage of a prefix. Takes logarithmic time.
     pub fn usage(&self, prefix: &str) -> Usage {
-        self.derived.names.stored.usage(prefix)
+        let Unhashed((streams, bytes)) = self.derived.usage.get(&directory_key(prefix)).unwrap_or_default();
+        let own = self.derived.names.get(prefix).and_then(|id| self.peek_stream(id));
+        Usage { streams, bytes }.plus(own.as_deref().map(Usage::of).unwrap_or_default())
     }
 
     /// The segments directly below a prefix that have streams, each with the first name in it. Starts at the
@@ -173,15 +207,18 @@ impl State {
         prefix: &str,
         from: &str,
     ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-        let (names, parent) = (&self.derived.names.stored, format!("{prefix}/"));
-        let mut rest = names.iter_from(from.max(&parent));
+        let (names, parent) = (&self.derived.names, format!("{prefix}/"));
+        let names_from = move |first: &str| names.stored.range(Arc::<str>::from(first)..);
+        let mut rest = names_from(from.max(&parent));
         std::iter::from_fn(move || {
             loop {
-                let name = str::from_utf8(rest.next()?.0).ok()?;
+                let name = rest.next()?.0;
+                let bytes = name.len();
+                let name: &str = self.park(name, bytes);
                 let Some(length) = name.strip_prefix(&parent)?.find('/') else { return Some((name, name)) };
                 let segment = &name[..parent.len() + length];
                 // `0` follows `/`.
-                rest = names.iter_from(&format!("{segment}0"));
+                rest = names_from(&format!("{segment}0"));
                 // A stream with the segment's own name has reported it already.
                 if names.get(segment).is_none() {
                     return Some((segment, name));

@@ -237,18 +237,18 @@ impl State {
     /// by their owners.
     pub fn expired(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Stream>> {
         let over = self.derived.expiring.range(..=(now_ms, StreamId(u64::MAX)));
-        over.filter_map(|(_, id)| self.stream(*id))
+        over.filter_map(|((_, id), _)| self.stream(id))
     }
 
     /// The forks of a stream, including deleted ones that are kept for their own forks.
     pub fn forks_of(&self, source: StreamId) -> impl Iterator<Item = &Arc<Stream>> {
         let all = (source, StreamId(0))..=(source, StreamId(u64::MAX));
-        self.derived.forks.range(all).filter_map(|(_, id)| self.stream(*id))
+        self.derived.forks.range(all).filter_map(|((_, id), _)| self.stream(id))
     }
 
     /// A stream's retention limits.
     pub fn retention(&self, stream: StreamId) -> Retention {
-        self.retentions.get(&stream).copied().unwrap_or_default()
+        self.limits(stream).unwrap_or_default()
     }
 
     /// The active policy.

@@ -81,17 +81,18 @@ async fn check(
         }
     }
 
-    let unchecked = objects::referenced(&state, |key| !intact.contains_key(&key));
-    let results = objects::process(store, &unchecked, "checked", progress, async |object| {
+    let (mut suspect_objects, mut checked) = (Vec::new(), Vec::new());
+    let read = async |object: &objects::Referenced<'_>| {
         Ok(object.read(store).await?.map(|bytes| bytes.len() as u64))
-    });
-    let mut suspect_objects = Vec::new();
-    for (key, result) in results.await? {
-        match result {
-            Ok(size) => intact.extend([(key, size)]),
-            Err(damage) => suspect_objects.push((key, damage)),
-        }
-    }
+    };
+    let done = |key, result| match result {
+        Ok(size) => checked.push((key, size)),
+        Err(damage) => suspect_objects.push((key, damage)),
+    };
+    objects::process(store, &state, |key| !intact.contains_key(&key), ("checked", progress), read, done)
+        .await?;
+    intact.extend(checked);
+    suspect_objects.sort_by_key(|(key, _)| *key);
 
     if !suspect_wals.is_empty() || !suspect_objects.is_empty() {
         let (latest, _) = load(store).await?;

@@ -75,9 +75,9 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
 
 /// Up to `limit` unread streams, which differ from one generation to the next.
 fn unread_in_turn(view: &View, subscription: &Subscription, limit: usize) -> Vec<StreamId> {
-    let unread = |first| view.unread_within(subscription.id, first..=StreamId(u64::MAX));
+    let unread = |first| view.unread_from(subscription.id, first);
     let first: Vec<StreamId> = unread(StreamId(0)).take(MAX_COUNTED + 1).collect();
-    let Some(last) = unread(StreamId(0)).next_back().filter(|_| first.len() > MAX_COUNTED) else {
+    let Some(last) = view.last_unread(subscription.id).filter(|_| first.len() > MAX_COUNTED) else {
         return rotate(first.into_iter(), subscription.generation, limit).take(limit).collect();
     };
     // Multiples of the golden ratio spread evenly over the ids.

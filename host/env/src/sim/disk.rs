@@ -40,6 +40,8 @@ struct Volume {
     locks: BTreeMap<PathBuf, u64>,
     /// A path substring, and the number of matching syncs that succeed before one fails.
     failing_sync: Option<(String, u64)>,
+    unreadable: Option<String>,
+    syncs_left: Option<u64>,
     full: bool,
     syncs: u64,
     sync_latency: Duration,
@@ -77,6 +79,8 @@ impl SimDisk {
         volume.process += 1;
         volume.locks.clear();
         volume.failing_sync = None;
+        volume.unreadable = None;
+        volume.syncs_left = None;
         volume.full = false;
         let mut seed = volume.seed;
         for file in volume.files.values() {
@@ -88,6 +92,17 @@ impl SimDisk {
     /// Fails one sync of a file whose path contains `name`, after `after` successful ones.
     pub fn fail_sync(&self, name: &str, after: u64) {
         self.volume.lock().failing_sync = Some((name.to_owned(), after));
+    }
+
+    /// Lets `after` syncs of open files succeed. Later ones fail and leave their writes unflushed, as when the power
+    /// is cut during them.
+    pub fn stop_at_sync(&self, after: u64) {
+        self.volume.lock().syncs_left = Some(after);
+    }
+
+    /// Fails the reads of files whose path contains `name`, until the machine is restarted.
+    pub fn fail_reads(&self, name: &str) {
+        self.volume.lock().unreadable = Some(name.to_owned());
     }
 
     /// Sets whether writes fail with `StorageFull`.

@@ -38,12 +38,8 @@ impl State {
     }
 
     /// Invalidates the offsets that lost records of unarchived first opens may have had.
-    pub fn branch_unopened(&mut self) {
-        let unopened = self.streams.scan().filter(|stream| is_unopened(stream) && !stream.eof);
-        for id in Vec::from_iter(unopened.map(|stream| stream.id)) {
-            self.start_lineage(id);
-            self.rewind_followers(id);
-        }
+    pub fn branch_unopened(&mut self) -> std::io::Result<()> {
+        self.start_lineages(|stream| is_unopened(stream) && !stream.eof)
     }
 
     /// The initial state of a cluster that `node` restores from this state. All sessions await recovery.

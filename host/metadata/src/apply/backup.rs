@@ -7,9 +7,11 @@ use crate::command::StreamRun;
 use crate::digest::Table;
 use crate::model::*;
 use crate::state::State;
+use std::io;
 
 /// More ids than the source of a backup can be expected to use afterwards.
 const MIN_ID_GAP: u64 = 1 << 40;
+const PAGE_STREAMS: usize = if cfg!(test) { 2 } else { 10_000 };
 
 #[doc(hidden)]
 impl State {
@@ -43,7 +45,9 @@ impl State {
         self.lease_bounds = Table::new();
         self.health = Table::new();
         self.derived.unrecovered.clear();
-        self.unlinked = Table::new();
+        for object in Vec::from_iter(self.unlinked()) {
+            self.unlinked.remove(&object);
+        }
         // The destination of a backup is not erased.
         self.erasure.last = None;
         self.clear_pins();
@@ -51,18 +55,32 @@ impl State {
 
     /// Invalidates the offsets and worker tokens that the source issued after this state. Earlier offsets stay
     /// valid. `random` separates clusters that are restored from backups of the same source.
-    pub fn branch(&mut self, random: u64) {
+    pub fn branch(&mut self, random: u64) -> io::Result<()> {
         let gap = MIN_ID_GAP + random % MIN_ID_GAP;
         self.next_stream.0 += gap;
         self.next_subscription.0 += gap;
-        let appendable = self.streams.scan().filter(|stream| !stream.eof && !stream.deleted);
-        for id in Vec::from_iter(appendable.map(|stream| stream.id)) {
-            self.start_lineage(id);
-            // Workers may have acknowledged records that were only in a lost WAL.
-            self.rewind_followers(id);
-        }
+        self.start_lineages(|stream| !stream.eof && !stream.deleted)?;
         for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
             self.change_subscription(id, &[], |subscription| subscription.generation += gap);
+        }
+        Ok(())
+    }
+
+    /// Starts a new offset lineage in each selected stream. Only [spilling](State::spill) can fail.
+    pub(super) fn start_lineages(&mut self, is_selected: impl Fn(&Stream) -> bool) -> io::Result<()> {
+        let mut first = StreamId(0);
+        loop {
+            let selected = self.streams.scan_from(first).filter(|stream| is_selected(stream));
+            let page = Vec::from_iter(selected.map(|stream| stream.id).take(PAGE_STREAMS));
+            let Some(last) = page.last() else { return Ok(()) };
+            first = StreamId(last.0 + 1);
+            for id in page {
+                self.start_lineage(id);
+                // Workers may have acknowledged records that were only in a lost WAL.
+                self.rewind_followers(id);
+            }
+            self.trim_cache();
+            self.spill()?;
         }
     }
 }

@@ -81,6 +81,7 @@ impl State {
     /// batch.
     pub fn apply(&mut self, index: u64, entry: &Entry, placement: &dyn Placement) -> Vec<Outcome> {
         self.advance(index);
+        self.trim_cache();
         match entry {
             Entry::Register(register) => vec![sessions::register(self, index, register).into()],
             Entry::Batch(batch) => self.apply_batch(index, batch, placement),

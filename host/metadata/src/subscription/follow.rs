@@ -6,11 +6,12 @@
 use crate::canonical::{canonical_name, canonical_prefix};
 use crate::model::*;
 use crate::state::{State, remove_from_set};
+use crate::storage::key::Tag;
+use crate::storage::layer::Index;
 use crate::subscription::model::*;
 use crate::version::V18;
 use imbl::{OrdMap, OrdSet};
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Indexes derived from streams and subscriptions.
@@ -22,8 +23,8 @@ pub(crate) struct Following {
     patterns: Anchors,
     /// By the name of a linked stream.
     named: Anchors,
-    /// Streams with committed content that a subscription has not acknowledged.
-    unread: OrdMap<SubscriptionId, OrdSet<StreamId>>,
+    /// For each subscription, the streams with committed content that it has not acknowledged.
+    pub(crate) unread: OrdMap<SubscriptionId, Index<StreamId>>,
     /// When each subscription next needs processing, in Unix milliseconds.
     due: OrdSet<(u64, SubscriptionId)>,
     /// Undelivered wakes, by the delivering session.
@@ -138,13 +139,17 @@ impl State {
 
     /// The streams that a pattern with this anchor may match.
     pub(crate) fn streams_with_prefix(&self, anchor: String) -> impl Iterator<Item = &Arc<Stream>> {
+        self.ids_with_prefix(anchor).filter_map(|id| self.stream(id))
+    }
+
+    fn ids_with_prefix(&self, anchor: String) -> impl Iterator<Item = StreamId> {
         // Unlike a prefix, an anchor ends with a whole segment, which matters for `.`, `..` and a stray `%`.
         let key = self.anchor_key(&anchor);
         let differs = self.normalizes_names() && *key != canonical_prefix(&anchor);
         let whole = differs.then(|| self.resolve_prefix(key, None));
         let mut seen = BTreeSet::new();
         let ids = self.resolve_prefix(anchor.into(), None).chain(whole.into_iter().flatten());
-        ids.filter(move |id| !differs || seen.insert(*id)).filter_map(|id| self.stream(id))
+        ids.filter(move |id| !differs || seen.insert(*id))
     }
 
     /// Whether any subscription links a spelling of this name.
@@ -179,23 +184,27 @@ impl State {
 
     /// Streams with committed content that the subscription has not acknowledged.
     pub fn unread(&self, id: SubscriptionId) -> impl Iterator<Item = &Arc<Stream>> {
-        self.unread_ids(id).filter_map(|id| self.stream(*id))
+        self.unread_from(id, StreamId(0)).filter_map(|id| self.stream(id))
     }
 
-    /// Like `unread`, but returns only ids, because there may be many streams to look up.
+    /// Like `unread`, but returns only ids. It loads all of them at once.
     pub fn unread_ids(&self, id: SubscriptionId) -> impl Iterator<Item = &StreamId> + Clone {
-        self.derived.following.unread.get(&id).into_iter().flat_map(OrdSet::iter)
+        let ids = Vec::from_iter(self.unread_from(id, StreamId(0)));
+        let bytes = size_of_val(&ids[..]);
+        self.park(ids, bytes).iter()
     }
 
-    /// The ids of the unread streams within `ids`.
+    /// The ids of the unread streams, from `first` on.
     #[doc(hidden)]
-    pub fn unread_within(
-        &self,
-        id: SubscriptionId,
-        ids: RangeInclusive<StreamId>,
-    ) -> impl DoubleEndedIterator<Item = StreamId> {
-        let unread = self.derived.following.unread.get(&id);
-        unread.map(|unread| unread.range(ids)).into_iter().flatten().copied()
+    pub fn unread_from(&self, id: SubscriptionId, first: StreamId) -> impl Iterator<Item = StreamId> {
+        let unread = self.derived.following.unread.get(&id).into_iter();
+        unread.flat_map(move |unread| unread.range(first..)).map(|(id, _)| id)
+    }
+
+    /// The highest id of an unread stream.
+    #[doc(hidden)]
+    pub fn last_unread(&self, id: SubscriptionId) -> Option<StreamId> {
+        self.derived.following.unread.get(&id)?.range_back(..).next().map(|(id, _)| id)
     }
 
     /// The followed streams among the linked ones and the first `scanned` that a pattern may match.
@@ -234,17 +243,30 @@ impl State {
 
     /// Adds a subscription from a snapshot.
     pub(crate) fn restore_subscription(&mut self, old: Subscription) {
-        let has_news = |stream: &&Arc<Stream>| stream.end > old.acked(stream);
-        let unread: OrdSet<StreamId> =
-            self.followed(&old.interest).filter(has_news).map(|stream| stream.id).collect();
-        if !unread.is_empty() {
-            self.derived.following.unread.insert(old.id, unread);
+        // First, because `follows` needs its links in the index.
+        self.add_subscription(old.clone());
+        // Unlike `followed`, this keeps no stream in the cache.
+        let candidates = old.interest.anchor().into_iter().flat_map(|anchor| self.ids_with_prefix(anchor));
+        let ids = self.linked(&old.interest).map(|stream| stream.id).chain(candidates);
+        let unread = ids.filter_map(|id| self.peek_stream(id)).filter(|stream| self.is_unread(&old, stream));
+        for id in Vec::from_iter(unread.map(|stream| stream.id)) {
+            self.mark(&old, id, true);
         }
-        self.add_subscription(old);
+    }
+
+    fn is_unread(&self, subscription: &Subscription, stream: &Stream) -> bool {
+        !stream.deleted
+            && self.follows(&subscription.interest, &stream.name)
+            && stream.end > subscription.acked(stream)
     }
 
     /// Adds a subscription that has no unread data.
     pub(crate) fn add_subscription(&mut self, new: Subscription) {
+        self.add_subscription_with(new, Index::new());
+    }
+
+    pub(crate) fn add_subscription_with(&mut self, new: Subscription, unread: Index<StreamId>) {
+        self.derived.following.unread.insert(new.id, unread);
         let keys = self.index_keys(&new.interest);
         let (id, following) = (new.id, &mut self.derived.following);
         following.names.entry(subscription_key(&new.interest.root, &new.name)).or_default().insert(id);
@@ -277,9 +299,7 @@ impl State {
             self.derived.following.bytes -= bytes_of(&old);
         }
         for stream in touched {
-            let news = self.stream(*stream).is_some_and(|stream| {
-                !stream.deleted && self.follows(&new.interest, &stream.name) && stream.end > new.acked(stream)
-            });
+            let news = self.peek_stream(*stream).is_some_and(|stream| self.is_unread(&new, &stream));
             self.derived.following.mark(id, *stream, news);
         }
         self.index_schedule(&new);
@@ -296,6 +316,7 @@ impl State {
         following.cursors -= old.cursors.len() as u64;
         remove_from_set(&mut following.names, subscription_key(&old.interest.root, &old.name), id);
         following.unread.remove(&id);
+        self.storage.cleared.extend([Tag::Cursors.of(id.0), Tag::Unread.of(id.0)]);
         self.subscriptions.remove(&id);
     }
 
@@ -387,7 +408,8 @@ impl State {
         match &subscription.wake {
             Some(wake) => Some(wake.until_ms),
             None => {
-                let unread = self.derived.following.unread.contains_key(&subscription.id);
+                let unread =
+                    self.derived.following.unread.get(&subscription.id).is_some_and(|it| !it.is_empty());
                 unread.then(|| subscription.retry.map_or(0, |retry| retry.at_ms))
             }
         }
@@ -428,16 +450,10 @@ impl Following {
     }
 
     fn mark(&mut self, id: SubscriptionId, stream: StreamId, news: bool) {
-        if news == self.has_unread(id, stream) {
-            return;
-        }
-        if news {
-            self.unread.entry(id).or_default().insert(stream);
-        } else if let Some(unread) = self.unread.get_mut(&id) {
-            unread.remove(&stream);
-            if unread.is_empty() {
-                self.unread.remove(&id);
-            }
+        if news != self.has_unread(id, stream)
+            && let Some(unread) = self.unread.get_mut(&id)
+        {
+            unread.update(stream, !news, news);
         }
     }
 }

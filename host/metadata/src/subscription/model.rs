@@ -4,13 +4,13 @@
 //! derived from its cursors and the streams' committed ends, which every append eventually reaches despite
 //! node failures. The rules are in `apply/subscriptions.rs` and the indexes in `follow.rs`.
 
-use crate::digest::Table;
 use crate::glob;
 use crate::model::*;
+use crate::storage::layer::Layer;
 use bytes::Bytes;
-use imbl::OrdMap;
+use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The streams that a subscription follows.
@@ -180,7 +180,7 @@ pub struct SigningKey {
 /// costs only as much as the change.
 #[derive(Clone, Debug)]
 pub struct Cursors {
-    pub(crate) table: Table<StreamId, Cursor>,
+    pub(crate) table: Layer<StreamId, Cursor>,
     /// Streams with lower ids are older than the subscription. Until they get a cursor, which their next commit
     /// gives them, they are acknowledged up to their end. It is 0 before cluster version 18.
     pub(crate) first_new: StreamId,
@@ -199,17 +199,17 @@ impl Cursors {
 
     /// Iterates over the cursors by stream id.
     pub fn iter(&self) -> impl Iterator<Item = (StreamId, Position)> + '_ {
-        self.table.map().iter().map(|(stream, cursor)| (*stream, cursor.0))
+        self.table.iter().map(|(stream, cursor)| (stream, cursor.0))
     }
 
     /// The number of cursors.
     pub fn len(&self) -> usize {
-        self.table.map().len()
+        self.table.len() as usize
     }
 
     /// Whether there are no cursors.
     pub fn is_empty(&self) -> bool {
-        self.table.map().is_empty()
+        self.table.is_empty()
     }
 
     /// Whether a stream is older than the subscription and has had no data since, so that it needs no cursor.
@@ -229,25 +229,27 @@ impl Cursors {
 
 impl Default for Cursors {
     fn default() -> Self {
-        Cursors { table: Table::new(), first_new: StreamId(0) }
+        Cursors { table: Layer::new(), first_new: StreamId(0) }
     }
 }
 
 impl PartialEq for Cursors {
     fn eq(&self, other: &Self) -> bool {
-        self.table.map() == other.table.map() && self.first_new == other.first_new
+        self.table == other.table && self.first_new == other.first_new
     }
 }
 
 impl Serialize for Cursors {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.table.map().serialize(serializer)
+        let mut map = serializer.serialize_map(Some(self.len()))?;
+        self.table.iter().try_for_each(|(stream, cursor)| map.serialize_entry(&stream, &cursor))?;
+        map.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Cursors {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let map = OrdMap::<StreamId, Cursor>::deserialize(deserializer)?;
+        let map = BTreeMap::<StreamId, Cursor>::deserialize(deserializer)?;
         Ok(Cursors { table: map.into_iter().collect(), ..Cursors::default() })
     }
 }

@@ -35,7 +35,7 @@ fn detach_commits_tails_and_removes_sessions() {
     assert_eq!((state.sessions().count(), state.all_retired().count(), state.totals().opened), (0, 0, 0));
     assert!(!state.is_pinned());
 
-    state.branch(u64::MAX);
+    state.branch(u64::MAX).unwrap();
     invariants::check(&state);
     let stream = state.stream(id).unwrap();
     assert_eq!((&stream.losses[..], stream.damaged), (&[(Position(5), id)][..], false));

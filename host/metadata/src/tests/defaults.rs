@@ -71,7 +71,7 @@ fn a_repeated_create_matches_however_the_defaults_change() {
     }
     assert_eq!([earlier, defaulted].map(|id| cluster.stream(id).expiry), [Expiry::Never, Expiry::Ttl(5)]);
     applied(cluster.delete(ONE, defaulted, 0));
-    assert!(cluster.state.default_ttls.map().is_empty());
+    assert!(cluster.state.default_ttls.is_empty());
 }
 
 #[test]

@@ -2,18 +2,19 @@
 
 use crate::digest::Sums;
 use crate::entry_hash::{hash_run, hash_scalars};
+use crate::tenant::Usage;
 use crate::*;
 use std::collections::BTreeSet;
 
 /// Recomputes all derived state from scratch and checks the invariants.
 pub(crate) fn check(state: &State) {
     let mut sums: Sums = hash_scalars(state);
-    sums.add(state.streams.recomputed());
+    sums.add(state.streams.recount().sums);
     let streams = state.streams.scan().map(|stream| (stream.id, stream.runs.clone()));
     for (id, runs) in streams.chain(state.discarded.map().clone()) {
         runs.iter().for_each(|run| sums.add(hash_run(id, run)));
     }
-    sums.add(state.earlier_checkpoints.recomputed());
+    sums.add(state.earlier_checkpoints.recount().sums);
     sums.add(state.discarded.recomputed());
     sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
@@ -32,14 +33,14 @@ pub(crate) fn check(state: &State) {
     sums.add(state.lease_bounds.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
-    sums.add(state.unlinked.recomputed());
-    sums.add(state.dead.recomputed());
-    sums.add(state.unchecked.recomputed());
-    sums.add(state.remnants.recomputed());
+    sums.add(state.unlinked.recount().sums);
+    sums.add(state.dead.recount().sums);
+    sums.add(state.unchecked.recount().sums);
+    sums.add(state.remnants.recount().sums);
     sums.add(state.loads.recomputed());
-    sums.add(state.retentions.recomputed());
+    sums.add(state.retentions.recount().sums);
     sums.add(state.defaults.recomputed());
-    sums.add(state.default_ttls.recomputed());
+    sums.add(state.default_ttls.recount().sums);
     sums.add(state.quotas.recomputed());
     sums.add(state.subscriptions.recomputed());
     sums.add(state.signing_keys.recomputed());
@@ -56,13 +57,21 @@ pub(crate) fn check(state: &State) {
     }
 
     let again = snapshot::decode(&snapshot::encode(state)).expect("the snapshot decodes");
-    assert_eq!(again.digests(), state.digests());
+    assert_eq!((again.digests(), again.index), (state.digests(), state.index));
+    // From version 18, a snapshot copies the indexes.
+    let again = if state.version >= version::V18 { rebuilt(state) } else { again };
     assert_eq!(again.derived, state.derived, "derived indexes match rebuilt ones");
-    assert_eq!(again.index, state.index);
 
     state.streams.scan().for_each(|stream| check_stream(state, &stream));
-    for stream in state.streams.scan().filter(|stream| stream.name.starts_with('/')) {
-        assert_eq!(state.usage(&stream.name), again.usage(&stream.name), "usage equals a recount");
+    for stream in state.streams.scan().filter(|stream| stream.name.starts_with('/')).take(10) {
+        for prefix in stream.name.match_indices('/').map(|(at, _)| &stream.name[..at]).chain([&*stream.name])
+        {
+            let covers =
+                |name: &str| name.strip_prefix(prefix).is_some_and(|it| it.is_empty() || it.starts_with('/'));
+            let covered = state.streams.scan().filter(|it| covers(&it.name));
+            let expected = covered.map(|it| Usage::of(&it)).fold(Usage::default(), Usage::plus);
+            assert_eq!(state.usage(prefix), expected, "usage equals a recount");
+        }
     }
     assert_eq!(state.usage("").streams, state.derived.totals.total());
     for (session, _) in state.live.map() {
@@ -88,16 +97,42 @@ pub(crate) fn check(state: &State) {
     for object in state.unlinked() {
         assert!(!state.refers_to(object), "an unlinked object is still referenced");
     }
-    for (object, _) in state.dead.map() {
-        assert!(state.refers_to(*object), "only referenced objects have dead bytes");
+    for object in state.dead.keys() {
+        assert!(state.refers_to(object), "only referenced objects have dead bytes");
     }
-    for id in state.earlier_checkpoints.map().keys() {
-        assert!(state.stream(*id).is_some_and(|it| it.checkpoint.is_some()), "layers need a newest one");
+    for id in state.earlier_checkpoints.keys() {
+        assert!(state.stream(id).is_some_and(|it| it.checkpoint.is_some()), "layers need a newest one");
     }
-    for (id, ..) in state.remnants.map().keys() {
-        assert!(state.stream(*id).is_some_and(|it| !it.deleted), "only existing streams have remnants");
+    for (id, ..) in state.remnants.keys() {
+        assert!(state.stream(id).is_some_and(|it| !it.deleted), "only existing streams have remnants");
     }
     check_followers(state);
+}
+
+/// Compares everything but where the states are stored.
+pub(crate) fn assert_same(a: &State, b: &State) {
+    assert_eq!((a.digests(), a.index), (b.digests(), b.index));
+    assert_eq!(a.derived, b.derived);
+    assert!(snapshot::image::encode(a, Vec::new()) == snapshot::image::encode(b, Vec::new()));
+    assert_eq!((&a.unchecked, &a.remnants), (&b.unchecked, &b.remnants));
+    assert_eq!((&a.earlier_checkpoints, a.discarded.map()), (&b.earlier_checkpoints, b.discarded.map()));
+}
+
+/// A state whose indexes were built from the streams.
+fn rebuilt(state: &State) -> State {
+    let image = snapshot::image::encode(
+        &State { subscriptions: crate::digest::Table::new(), ..state.clone() },
+        Vec::new(),
+    );
+    let mut again =
+        snapshot::image::decode_small(state.version, state.index, &image).expect("the image decodes");
+    state.discarded.map().iter().for_each(|(id, runs)| again.restore_runs(*id, runs));
+    for (_, earlier) in state.earlier_checkpoints.iter() {
+        earlier.iter().for_each(|checkpoint| again.link(Piece::Checkpoint(*checkpoint)));
+    }
+    state.dead.iter().for_each(|(object, bytes)| again.set_dead_bytes(object, bytes));
+    state.subscriptions().for_each(|it| again.restore_subscription(Subscription::clone(it)));
+    again
 }
 
 /// The follower indexes agree in both directions, and the unread streams are indexed.
@@ -241,7 +276,7 @@ pub(crate) fn check_step(before: &State, after: &State) {
             continue;
         };
         assert!(new.generation >= old.generation, "generations only grow");
-        let streams = old.cursors.table.map().keys().filter_map(|id| after.stream(*id));
+        let streams = old.cursors.table.keys().filter_map(|id| after.stream(id));
         let lost = |stream: &Stream| before.stream(stream.id).is_some_and(|it| it.offsets != stream.offsets);
         for stream in streams.filter(|stream| !stream.deleted && !lost(stream)) {
             let moved = new.cursors.get(stream.id) >= old.cursors.get(stream.id);

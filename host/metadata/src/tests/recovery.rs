@@ -188,7 +188,7 @@ fn loss_invalidates_later_offsets_and_cursors() {
     subscribe(&mut cluster, ack(8)).expect("acknowledged");
     let mut restored = cluster.state.clone();
     restored.detach(&[], 3);
-    restored.branch(0);
+    restored.branch(0).unwrap();
     let cursor =
         restored.subscription(id).expect("it exists").acked(restored.stream(stream).expect("it exists"));
     assert_eq!(cursor, Position(0), "a restore without the WAL rewinds it too");

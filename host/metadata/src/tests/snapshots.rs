@@ -103,14 +103,6 @@ fn state_round_trips() {
 }
 
 #[test]
-fn decoding_shares_content_types() {
-    let cluster = full();
-    let back = decode(&encode(&cluster.state)).expect("it was just encoded");
-    let types: Vec<_> = back.streams_by_name(None, "").map(|stream| stream.content_type.clone()).collect();
-    assert!(types.windows(2).all(|pair| std::sync::Arc::ptr_eq(&pair[0], &pair[1])));
-}
-
-#[test]
 fn detects_corruption() {
     let bytes = encode(&full().state);
     assert_eq!(decode(&bytes[..20]).err(), Some(DecodeError::NotASnapshot));

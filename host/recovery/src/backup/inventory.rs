@@ -3,6 +3,7 @@
 use super::journal::Entry;
 use anyhow::Result;
 use headwater_metadata::{ObjectKey, State};
+use headwater_node_archive::parts;
 use headwater_store::{Store, collect, layout};
 use object_store::path::Path;
 use std::collections::BTreeSet;
@@ -36,7 +37,7 @@ impl Inventory {
         let mut paths =
             Vec::from_iter(self.objects.into_iter().filter(|key| !state.refers_to(*key)).map(layout::data));
         let objects = paths.len() as u64;
-        paths.extend(self.states.into_iter().filter(|path| Some(path) != current.as_ref()));
+        paths.extend(self.states.into_iter().filter(|path| Some(parts::snapshot_of(path)) != current));
         store.delete_objects(&paths).await?;
         Ok(objects)
     }

@@ -12,8 +12,9 @@ mod tails;
 pub use run::{Pin, Summary, create};
 pub(crate) use tails::TailWriter;
 
-use anyhow::{Context, Result, ensure};
-use headwater_metadata::{State, snapshot};
+use anyhow::{Context, Result, bail, ensure};
+use headwater_metadata::State;
+use headwater_node_archive::{ArchiveError, parts};
 use headwater_store::{Store, layout};
 use inventory::Inventory;
 use journal::{Entry, Event, Manifest};
@@ -27,16 +28,15 @@ pub(crate) async fn read(store: &Store) -> Result<Option<(State, Manifest)>> {
             .manifest
             .context("the first backup to this store has not finished; rerun `headwater backup`")?;
         let path = layout::backup_state(manifest.run);
-        let Some(bytes) = store.read_large_object(&path).await? else {
+        let state = match parts::read(store, &path, parts::scratch(store.env())).await {
             // A concurrent run may have replaced it.
-            ensure!(
-                missing.replace(manifest.run) != Some(manifest.run),
-                "the backup is incomplete: {path} is missing"
-            );
-            continue;
+            Err(ArchiveError::Missing(_)) if missing.replace(manifest.run) != Some(manifest.run) => continue,
+            Err(ArchiveError::Missing(key)) => bail!("the backup is incomplete: {key} is missing"),
+            Err(ArchiveError::Damaged { reason, .. } | ArchiveError::UnsupportedVersion { reason, .. }) => {
+                bail!("cannot read {path}: {reason}")
+            }
+            read => read?,
         };
-        let state = store.env().blocking(move || snapshot::decode(&bytes)).await;
-        let state = state.with_context(|| format!("cannot read {path}"))?;
         ensure!(state.index() == manifest.index, "{path} is damaged: it does not match the backup's journal");
         return Ok(Some((state, manifest)));
     }
@@ -45,7 +45,7 @@ pub(crate) async fn read(store: &Store) -> Result<Option<(State, Manifest)>> {
 /// Returns the initial state of a cluster restored from the store's backup. Changes nothing.
 pub(crate) async fn load(store: &Store) -> Result<Option<State>> {
     let Some((mut state, _)) = read(store).await? else { return Ok(None) };
-    state.branch(store.env().entropy.u64());
+    state.branch(store.env().entropy.u64())?;
     Ok(Some(state))
 }
 

@@ -10,7 +10,7 @@ use crate::scan::{Progress, RECHECK_DELAY, wal};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use headwater_metadata::{State, snapshot};
+use headwater_metadata::State;
 use headwater_node_archive::{self as archive, current_cluster};
 use headwater_store::internal::Stores;
 use headwater_store::{Store, layout};
@@ -26,6 +26,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 const WRONG_SOURCE: &str = "the source is not this cluster's store; pass the store's URL with --store";
 const PIN_EXPIRED: &str =
     "the backup's pin expired, so the cluster may have deleted data that it needs; rerun the backup";
+const CANNOT_WRITE: &str = "cannot write to the destination";
 const SUPERSEDED: &str = "another backup or a restore has taken over the destination";
 
 /// A pin that the source cluster has acknowledged. The caller acquires and releases it.
@@ -79,6 +80,10 @@ pub async fn create(
     }
 }
 
+fn taken(path: &Path) -> String {
+    format!("{path} exists in the destination with other contents; delete it and rerun the backup")
+}
+
 struct Run<'a, P> {
     source: &'a Store,
     destination: &'a Store,
@@ -110,8 +115,9 @@ impl<P: Pin> Run<'_, P> {
         };
 
         progress("writing the metadata");
-        let encoded = source.env().blocking(move || snapshot::encode(&detached)).await;
-        self.put(&layout::backup_state(started.number), encoded.into()).await?;
+        let path = layout::backup_state(started.number);
+        let written = archive::parts::write(destination, &path, &detached).await.context(CANNOT_WRITE)?;
+        ensure!(!written.is_taken, taken(&path));
         inventory.delete_unfinished(destination).await;
         let manifest = Manifest { run: started.number, index: state.index(), started_ms };
         let committed = Entry { manifest: Some(manifest), ..started.next(Event::Committed) };
@@ -145,19 +151,18 @@ impl<P: Pin> Run<'_, P> {
         let TailWriter { runs, mut sizes, .. } = self.copy_tails(state, wals).await?;
         let mut detached = state.clone();
         detached.detach(&runs, self.source.env().now_ms());
-        let (reused, missing): (Vec<_>, Vec<_>) = objects::referenced(&detached, |key| state.refers_to(key))
-            .into_iter()
-            .partition(|object| inventory.objects.contains(&object.key));
-        let copied = objects::process(self.source, &missing, "copied", self.progress, async |object| {
-            self.copy_object(object).await
-        });
-        sizes.extend(copied.await?.into_values());
+        let objects = detached.object_ranges().flat_map(|range| detached.objects_in(range, None));
+        let reused = objects.filter(|key| inventory.objects.contains(key) && state.refers_to(*key)).count();
+        let is_missing = |key| !inventory.objects.contains(&key) && state.refers_to(key);
+        let copy = async |object: &Referenced<'_>| self.copy_object(object).await;
+        let done = |_, size| sizes.push(size);
+        objects::process(self.source, &detached, is_missing, ("copied", self.progress), copy, done).await?;
         let summary = Summary {
             index: state.index(),
             streams: state.totals().total(),
             copied_objects: sizes.len() as u64,
             copied_bytes: sizes.iter().sum(),
-            reused_objects: reused.len() as u64,
+            reused_objects: reused as u64,
             pruned_objects: 0,
         };
         Ok((detached, summary))
@@ -204,12 +209,8 @@ impl<P: Pin> Run<'_, P> {
     }
 
     async fn put(&self, path: &Path, bytes: Bytes) -> Result<()> {
-        let existing =
-            self.destination.create_object(path, bytes).await.context("cannot write to the destination")?;
-        ensure!(
-            existing.is_none(),
-            "{path} exists in the destination with other contents; delete it and rerun the backup"
-        );
+        let existing = self.destination.create_object(path, bytes).await.context(CANNOT_WRITE)?;
+        ensure!(existing.is_none(), taken(path));
         Ok(())
     }
 

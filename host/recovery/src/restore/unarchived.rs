@@ -53,14 +53,15 @@ impl Unarchived {
     }
 
     /// Applies the first opens, so that recovery replays their records.
-    pub fn adopt(&self, state: &mut State) {
+    pub fn adopt(&self, state: &mut State) -> std::io::Result<()> {
         // Planted bug: see tests/simulation/workloads/planted.rs.
         headwater_env::fail_point_blocking!("bug.skip_adoption", {
-            return;
+            return Ok(());
         });
         self.first_opens.iter().for_each(|(session, stream)| state.adopt_first_open(*session, *stream));
         if self.has_unknown_loss {
-            state.branch_unopened();
+            state.branch_unopened()?;
         }
+        Ok(())
     }
 }

@@ -136,7 +136,7 @@ impl Wals {
             "the WAL store is ahead of the store, which ends at log entry {}; rerun with --older-copy",
             state.index()
         );
-        unarchived.adopt(&mut state);
+        unarchived.adopt(&mut state)?;
         Ok(state)
     }
 
@@ -192,7 +192,7 @@ impl Wals {
             }
         }
         state.detach(&writer.runs, store.env().now_ms());
-        state.branch(store.env().entropy.u64());
+        state.branch(store.env().entropy.u64())?;
         Ok(discarded)
     }
 }

@@ -2,14 +2,14 @@
 
 use super::Progress;
 use super::damage::{Damage, affected};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_metadata::{ObjectKey, Piece, State, Stream};
+use headwater_metadata::storage::PieceIndex;
+use headwater_metadata::{ObjectKey, Piece, State, StreamId};
+use headwater_node_archive::parts;
 use headwater_store::object::Inspection;
 use headwater_store::{Store, layout};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -22,16 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Referenced<'a> {
     pub key: ObjectKey,
     state: &'a State,
-    pieces: Vec<(&'a Arc<Stream>, Piece)>,
-}
-
-/// The referenced objects that pass `filter`, in key order.
-pub fn referenced(state: &State, filter: impl Fn(ObjectKey) -> bool) -> Vec<Referenced<'_>> {
-    let mut objects: BTreeMap<ObjectKey, Vec<_>> = BTreeMap::new();
-    for (stream, piece) in state.pieces_in(filter) {
-        objects.entry(piece.object()).or_default().push((stream, piece));
-    }
-    objects.into_iter().map(|(key, pieces)| Referenced { key, state, pieces }).collect()
+    pieces: Vec<(StreamId, Piece)>,
 }
 
 impl Referenced<'_> {
@@ -41,11 +32,12 @@ impl Referenced<'_> {
         let shared = (self.size() as usize * CONCURRENCY).min(MEMORY_BYTES as usize);
         let inspection = Inspection::read(store, self.key, shared).await?;
         let mut damage = None;
-        for (stream, piece) in &self.pieces {
+        for (id, piece) in &self.pieces {
             if let Err(reason) = inspection.check(piece) {
                 let object = layout::data(self.key).to_string();
                 let damage = damage.get_or_insert(Damage { object, reason, streams: [].into() });
-                damage.streams.extend(affected(self.state, stream, piece));
+                let stream = self.state.peek_stream(*id);
+                damage.streams.extend(stream.iter().flat_map(|stream| affected(self.state, stream, piece)));
             }
         }
         Ok(damage.map_or_else(|| Ok(inspection.into_bytes()), Err))
@@ -56,33 +48,40 @@ impl Referenced<'_> {
     }
 }
 
-/// Runs `work` on each object and stops at the first error. `verb` starts the progress messages.
+/// Runs `work` on each referenced object that passes `filter`, and passes the results to `done`. Stops at the first
+/// error. `verb` starts the progress messages.
 pub async fn process<T>(
     store: &Store,
-    objects: &[Referenced<'_>],
-    verb: &str,
-    progress: Progress<'_>,
+    state: &State,
+    filter: impl Fn(ObjectKey) -> bool,
+    (verb, progress): (&str, Progress<'_>),
     work: impl AsyncFn(&Referenced<'_>) -> Result<T>,
-) -> Result<BTreeMap<ObjectKey, T>> {
+    mut done: impl FnMut(ObjectKey, T),
+) -> Result<()> {
+    let index = PieceIndex::new(state, filter, &*parts::scratch(store.env()));
+    let index =
+        index.context("cannot sort the metadata; free space there, or set TMPDIR to another directory")?;
+    let objects = || index.objects().map(|(key, pieces)| Referenced { key, state, pieces });
+    let (count, total) = objects().fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.size()));
     let (memory, work, clock) = (&Semaphore::new(MEMORY_BYTES as usize), &work, &store.env().clock);
-    let tasks = stream::iter(objects).map(|object| async move {
+    let tasks = stream::iter(objects()).map(|object| async move {
         let _permit = memory.acquire_many(object.size().min(MEMORY_BYTES.into()) as u32).await?;
-        anyhow::Ok((object, work(object).await?))
+        let result = work(&object).await?;
+        anyhow::Ok((object, result))
     });
     let mut tasks = tasks.buffer_unordered(CONCURRENCY);
-    let (count, total_mib) = (objects.len(), objects.iter().map(Referenced::size).sum::<u64>() >> 20);
-    let (mut results, mut bytes, mut reported) = (BTreeMap::new(), 0, clock.monotonic());
+    let (mut finished, mut bytes, mut reported) = (0u64, 0, clock.monotonic());
     while let Some((object, result)) = tasks.try_next().await? {
-        results.insert(object.key, result);
-        bytes += object.size();
-        if results.len() == count || clock.monotonic() >= reported + PROGRESS_INTERVAL {
+        done(object.key, result);
+        (finished, bytes) = (finished + 1, bytes + object.size());
+        if finished == count || clock.monotonic() >= reported + PROGRESS_INTERVAL {
             reported = clock.monotonic();
             progress(&format!(
-                "{verb} {} of {count} objects ({} of {total_mib} MiB)",
-                results.len(),
-                bytes >> 20
+                "{verb} {finished} of {count} objects ({} of {} MiB)",
+                bytes >> 20,
+                total >> 20
             ));
         }
     }
-    Ok(results)
+    Ok(())
 }

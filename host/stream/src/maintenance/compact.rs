@@ -114,7 +114,7 @@ impl Inner {
         }
         let view = self.log.view();
         for ((id, _, run), replaced) in runs.iter().zip(replaced) {
-            if view.stream(*id).is_some_and(|stream| stream.runs.from(run.start).next() == Some(run)) {
+            if view.stream(*id).is_some_and(|stream| stream.runs.after(run.start).next() == Some(*run)) {
                 count(&self.counters.compactions);
                 add(&self.counters.compacted_runs, replaced as u64);
             }

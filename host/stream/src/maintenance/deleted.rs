@@ -25,7 +25,7 @@ pub(super) fn with_trimmed_runs(view: &View, current: &View) -> BTreeMap<ObjectK
     for stream in current.with_trimmed_runs().filter_map(|id| current.peek_stream(id)) {
         let Some(earlier) = view.peek_stream(stream.id) else { continue };
         let retained = view.retained_ranges(&earlier);
-        let trimmed = stream.runs.iter().take_while(|run| run.start < earlier.start);
+        let trimmed = stream.runs.scan().take_while(|run| run.start < earlier.start);
         let partial =
             trimmed.filter(|run| !retained.iter().any(|it| it.start <= run.start && run.end <= it.end));
         objects.extend(partial.map(|run| (run.object, stream.id)));

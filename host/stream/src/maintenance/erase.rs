@@ -255,7 +255,7 @@ fn pages(view: &View) -> impl Iterator<Item = Page> + Send {
             && page.done.len() < PAGE_SIZE
             && let Some(&range) = ranges.peek()
         {
-            match view.next_object(range, last) {
+            match view.objects_in(range, last).next() {
                 Some(object) => {
                     page.objects.push(object);
                     last = Some(object);

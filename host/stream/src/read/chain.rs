@@ -27,7 +27,7 @@ pub fn pieces(
     let mut pieces: Vec<Piece> = Vec::new();
     let mut at = position;
     for (part, to) in parts(view, stream, position, end)?.iter().rev() {
-        for run in part.runs.from(at) {
+        for run in part.runs.after(at) {
             let to = run.end.min(*to);
             // A trimmed stream has gaps between the ranges that its forks need.
             if at >= to || run.start > at {
@@ -36,7 +36,7 @@ pub fn pieces(
             if !pieces.is_empty() && to.0 - position.0 > limit {
                 return Some(pieces);
             }
-            pieces.push(Piece { run: *run, from: at, to });
+            pieces.push(Piece { run, from: at, to });
             at = to;
         }
         if at != *to {

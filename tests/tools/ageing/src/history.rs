@@ -18,6 +18,9 @@ pub const COMMIT_SECONDS: u64 = 10;
 pub const OBJECT_BYTES: u64 = 32 << 20;
 pub const OBJECT_RUNS: usize = 2_000;
 
+/// About 2 GB of memory.
+const MAX_PENDING_ROWS: usize = 3_000_000;
+
 /// The built-in placement rule.
 struct Native;
 
@@ -79,6 +82,10 @@ impl History {
     }
 
     fn apply(&mut self, entry: Entry) -> Result<Vec<Answer>> {
+        // Each flush rewrites the parts of the name index that it touches, so few and large ones are faster.
+        if self.batches.is_multiple_of(64) && self.state.pending_rows() > MAX_PENDING_ROWS {
+            self.state.spill()?;
+        }
         let outcomes = self.state.apply(self.state.index() + 1, &entry, &Native);
         let answer = |outcome| match outcome {
             Outcome::Rejected(why) => bail!("the state machine rejected a command: {why}"),

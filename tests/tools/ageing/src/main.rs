@@ -13,10 +13,12 @@ use clap::{Parser, ValueEnum};
 use headwater_env::Env;
 use headwater_metadata::{NodeId, State, version};
 use headwater_node_archive::Archive;
+use headwater_node_engine::Engine;
 use headwater_raft::{ClusterId, DataDir};
 use headwater_store::{Generation, Store};
 use history::History;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
@@ -70,6 +72,7 @@ async fn main() -> Result<()> {
 
     let start = env.now_ms() / 1_000 - seconds;
     let mut history = History::new(store.clone(), args.cluster_version, start)?;
+    history.state.spill_to(Arc::new(Engine::scratch(&env, args.data.clone())));
     let (end, every) = (start + seconds, args.sample_every);
     let sample = match args.workload {
         Workload::Chats => chats::run(&mut history, args.streams.unwrap_or(1_000_000), end, every).await?,

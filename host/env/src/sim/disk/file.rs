@@ -122,7 +122,10 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.disk.access(&self.path, |_| {
+        self.disk.access(&self.path, |volume| {
+            if volume.unreadable.as_ref().is_some_and(|name| self.path.to_string_lossy().contains(name)) {
+                return Err(io::Error::other("input/output error"));
+            }
             self.disk.record(format_args!("read@{offset}+{}", buffer.len()), &self.path, &[]);
             let file = self.file.lock();
             if index(offset).saturating_add(buffer.len()) > file.current.len {
@@ -144,6 +147,9 @@ impl DiskFile for SimFile {
     fn sync(&self) -> io::Result<()> {
         self.disk.access(&self.path, |volume| {
             self.disk.record("sync", &self.path, &[]);
+            if let Some(left) = &mut volume.syncs_left {
+                *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the disk has stopped"))?;
+            }
             // As on Linux, a failed sync marks the pages clean: later syncs succeed, and the next power
             // cut loses the data.
             let result = volume.flush(&self.path);

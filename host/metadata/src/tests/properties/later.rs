@@ -115,7 +115,7 @@ fn pin(state: &State, x: u8, y: u8) -> PinCommand {
 
 fn erasure(state: &State, stream: StreamId, x: u8, y: u8) -> ErasureCommand {
     let index = state.index().saturating_sub((y % 3).into());
-    let objects = || state.object_ranges().flat_map(|range| state.objects_in(range));
+    let objects = || state.object_ranges().flat_map(|range| state.objects_in(range, None));
     let position = Position((y % 8).into());
     match x % 4 {
         0 => ErasureCommand::SetDeadline(MIN_DEADLINE * u32::from(y)),

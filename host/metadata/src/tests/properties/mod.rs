@@ -10,6 +10,7 @@ mod later;
 
 use super::*;
 use crate::decision::{Config, OnFailure, Settings, Trigger};
+use crate::storage::{Flushed, MemorySink, Sink};
 use coverage::kind_of;
 use proptest::prelude::*;
 
@@ -361,7 +362,48 @@ proptest! {
         }
         invariants::check(&State { version: version::LATEST, ..state.clone() });
         prop_assert_eq!(state.digests(), cluster.state.digests());
-        prop_assert_eq!(snapshot::encode(&state), snapshot::encode(&cluster.state));
+        invariants::assert_same(&state, &cluster.state);
+    }
+
+    /// The model keeps everything in memory. Its twin is flushed while it goes on, and restarted from its base.
+    #[test]
+    fn a_stored_state_equals_one_in_memory(
+        steps in steps(),
+        enforced in any::<bool>(),
+        actions in proptest::collection::vec(0..8u8, 1..50),
+    ) {
+        let (cluster, Writer { entries, .. }) = run_steps(&steps, enforced);
+        let (mut model, mut stored, mut flushing) = (State::new(), State::new(), None);
+        let mut views = Vec::new();
+        for ((index, entry), action) in (1..).zip(&entries).zip(actions.iter().cycle()) {
+            let outcomes = model.apply(index, entry, &cluster.placement);
+            prop_assert_eq!(stored.apply(index, entry, &cluster.placement), outcomes);
+            match (action, flushing.take()) {
+                (0..3, None) => {
+                    let base = MemorySink.write(stored.changes()).expect("memory does not fail");
+                    flushing = Some(Flushed::new(stored.clone(), base));
+                }
+                (0..4, Some(flushed)) => {
+                    stored.rebase(flushed);
+                    invariants::assert_same(&stored, &model);
+                    views.push((stored.view(), model.view()));
+                }
+                (4, None) if stored.version >= version::V18 => {
+                    let base = MemorySink.write(stored.changes()).expect("memory does not fail");
+                    stored = State::open(base).expect("it was just flushed");
+                }
+                (_, unfinished) => flushing = unfinished,
+            }
+        }
+        invariants::check(&stored);
+        invariants::assert_same(&stored, &model);
+        views.iter().for_each(|(stored, model)| invariants::assert_same(stored, model));
+        if flushing.is_none() {
+            stored.flush(&MemorySink).expect("memory does not fail");
+            prop_assert_eq!(stored.pending_rows(), 0);
+            // Nothing that was removed remains in the base.
+            prop_assert_eq!(stored.changes().into_rows().count(), model.changes().into_rows().count());
+        }
     }
 
     /// Fencing state is the same for any policy result. After a reset, so is all other state.

@@ -2,10 +2,13 @@
 //!
 //! Snapshots store rows from cluster version 15, so a change needs a new version.
 
-use crate::model::{Stream, StreamId};
+use crate::model::{Run, Stream, StreamId};
+use crate::runs::Runs;
+use serde::Serialize;
 use std::sync::Arc;
 
-pub(crate) fn encode(stream: &Stream) -> Vec<u8> {
+/// Appends the row of a stream with `runs` in place of its own.
+pub(crate) fn append(stream: &Stream, runs: impl Serialize, out: Vec<u8>) -> Vec<u8> {
     let Stream {
         id,
         name,
@@ -19,7 +22,7 @@ pub(crate) fn encode(stream: &Stream) -> Vec<u8> {
         start,
         end,
         eof,
-        runs,
+        runs: _,
         checkpoint,
         damaged,
         offsets,
@@ -32,11 +35,14 @@ pub(crate) fn encode(stream: &Stream) -> Vec<u8> {
     let identity = (id, name, created_ms, touched_ms.wrapping_sub(*created_ms), offsets.0.wrapping_sub(id.0));
     let owner = (expiry, ownership, epoch, transfer);
     let content = (start, end, eof, runs, checkpoint, damaged, losses, fork, forks, deleted);
-    postcard::to_extend(&(identity, owner, content), Vec::with_capacity(128))
-        .expect("serializing to memory cannot fail")
+    postcard::to_extend(&(identity, owner, content), out).expect("serializing to memory cannot fail")
 }
 
-pub(crate) fn decode(row: &[u8], content_type: Arc<str>) -> postcard::Result<Stream> {
+pub(crate) fn decode(
+    row: &[u8],
+    content_type: Arc<str>,
+    to_runs: impl FnOnce(Vec<Run>) -> Runs,
+) -> postcard::Result<Stream> {
     let ((identity, owner, content), rest) = postcard::take_from_bytes(row)?;
     if !rest.is_empty() {
         return Err(postcard::Error::DeserializeBadEncoding);
@@ -57,7 +63,7 @@ pub(crate) fn decode(row: &[u8], content_type: Arc<str>) -> postcard::Result<Str
         start,
         end,
         eof,
-        runs,
+        runs: to_runs(runs),
         checkpoint,
         damaged,
         offsets: StreamId(id.0.wrapping_add(offsets)),

@@ -1,0 +1,186 @@
+//! A file for redb in which every page has a checksum, because redb verifies none when it reads.
+//!
+//! The file starts with two copies of redb's header. Then come groups, each with one block of checksums and the
+//! pages that it covers. redb never overwrites a page that its last commit needs, so after a crash a page and its
+//! checksum disagree only if the page is free. The header is overwritten, so one copy is always left intact.
+
+use crate::Stats;
+use headwater_env::{DiskFile, add, count};
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+const PAGE: u64 = 4_096;
+const CHECKSUM: u64 = 4;
+const GROUP_PAGES: u64 = PAGE / CHECKSUM;
+/// The part of page 0 that redb may use.
+const HEADER_BYTES: usize = 1_020;
+const HEADER_OFFSETS: [u64; 2] = [0, PAGE];
+const GROUPS_OFFSET: u64 = 2 * PAGE;
+
+/// What the engine shares with the file that it has handed to redb.
+#[derive(Debug, Default)]
+pub(crate) struct Condition {
+    /// A read has failed, or a checksum did not match.
+    pub is_damaged: AtomicBool,
+    /// Another engine may have the file by now.
+    pub is_closed: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pages {
+    file: Arc<dyn DiskFile>,
+    header: Mutex<Header>,
+    condition: Arc<Condition>,
+    stats: Arc<Stats>,
+}
+
+#[derive(Debug)]
+struct Header {
+    bytes: [u8; HEADER_BYTES],
+    is_changed: bool,
+}
+
+/// Covers the page's number, so that a write to the wrong place is noticed.
+fn checksum(page: u64, bytes: &[u8]) -> [u8; CHECKSUM as usize] {
+    (crc_fast::crc32_iscsi(bytes) ^ page as u32).to_le_bytes()
+}
+
+/// The offsets of a page and of its checksum.
+fn locate(page: u64) -> (u64, u64) {
+    let (group, index) = (page / GROUP_PAGES, page % GROUP_PAGES);
+    let start = GROUPS_OFFSET + group * (GROUP_PAGES + 1) * PAGE;
+    (start + (index + 1) * PAGE, start + index * CHECKSUM)
+}
+
+/// Splits whole pages at the ends of groups. Yields each part's first page and its range within the buffer.
+fn parts(offset: u64, len: usize) -> io::Result<impl Iterator<Item = (u64, std::ops::Range<usize>)>> {
+    if !offset.is_multiple_of(PAGE) || !(len as u64).is_multiple_of(PAGE) {
+        return Err(io::Error::other(format!("{len} bytes at offset {offset} are not whole pages")));
+    }
+    let mut start = 0;
+    Ok(std::iter::from_fn(move || {
+        let page = (offset + start as u64) / PAGE;
+        let end = len.min(start + ((GROUP_PAGES - page % GROUP_PAGES) * PAGE) as usize);
+        (start < len).then(|| (page, std::mem::replace(&mut start, end)..end))
+    }))
+}
+
+fn header_range(offset: u64, len: usize) -> io::Result<std::ops::Range<usize>> {
+    let range = offset as usize..offset as usize + len;
+    if range.end <= HEADER_BYTES { Ok(range) } else { Err(io::Error::other("the header is too long")) }
+}
+
+impl Pages {
+    /// Takes an empty file.
+    pub(crate) fn create(file: Arc<dyn DiskFile>, condition: Arc<Condition>, stats: Arc<Stats>) -> Pages {
+        let header = Mutex::new(Header { bytes: [0; HEADER_BYTES], is_changed: false });
+        Pages { file, header, condition, stats }
+    }
+
+    pub(crate) fn open(
+        file: Arc<dyn DiskFile>,
+        condition: Arc<Condition>,
+        stats: Arc<Stats>,
+    ) -> io::Result<Pages> {
+        let pages = Pages::create(file, condition, stats);
+        // The first copy is written first, so it is never the older one.
+        let [first, second] = HEADER_OFFSETS;
+        pages.header.lock().bytes =
+            pages.note_damage(pages.read_header(first).or_else(|_| pages.read_header(second)))?;
+        Ok(pages)
+    }
+
+    fn read_header(&self, offset: u64) -> io::Result<[u8; HEADER_BYTES]> {
+        let mut copy = [0; HEADER_BYTES + CHECKSUM as usize];
+        self.file.read_at(offset, &mut copy)?;
+        let header = copy.split_first_chunk().filter(|(bytes, stored)| checksum(0, &bytes[..]) == **stored);
+        header.map(|(bytes, _)| *bytes).ok_or_else(|| io::Error::other("checksum mismatch in the header"))
+    }
+
+    fn read_pages(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        for (first, range) in parts(offset, out.len())? {
+            let (bytes, (at, checksums_at)) = (&mut out[range], locate(first));
+            let mut stored = vec![0; bytes.len() / GROUP_PAGES as usize];
+            self.file.read_in_place(at, bytes)?;
+            self.file.read_in_place(checksums_at, &mut stored)?;
+            for ((page, bytes), stored) in
+                (first..).zip(bytes.chunks(PAGE as usize)).zip(stored.as_chunks().0)
+            {
+                if checksum(page, bytes) != *stored {
+                    return Err(io::Error::other(format!("checksum mismatch in page {page}")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_damage<T>(&self, read: io::Result<T>) -> io::Result<T> {
+        read.inspect_err(|_| self.condition.is_damaged.store(true, Relaxed))
+    }
+
+    fn check_open(&self) -> io::Result<()> {
+        if self.condition.is_closed.load(Relaxed) {
+            Err(io::Error::other("the engine is closed"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl redb::StorageBackend for Pages {
+    fn len(&self) -> io::Result<u64> {
+        let blocks = self.file.len()?.saturating_sub(GROUPS_OFFSET) / PAGE;
+        Ok((blocks - blocks.div_ceil(GROUP_PAGES + 1)) * PAGE)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if offset < PAGE {
+            out.copy_from_slice(&self.header.lock().bytes[header_range(offset, out.len())?]);
+            return Ok(());
+        }
+        count(&self.stats.reads);
+        self.note_damage(self.read_pages(offset, out))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.check_open()?;
+        let last = len.div_ceil(PAGE).checked_sub(1);
+        self.file.set_len(last.map_or(0, |page| locate(page).0 + PAGE))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.check_open()?;
+        let mut header = self.header.lock();
+        if !header.is_changed {
+            return self.file.sync();
+        }
+        let copy = [&header.bytes[..], &checksum(0, &header.bytes)].concat();
+        for offset in HEADER_OFFSETS {
+            self.file.write_at(offset, &copy)?;
+            self.file.sync()?;
+        }
+        header.is_changed = false;
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.check_open()?;
+        if offset < PAGE {
+            let mut header = self.header.lock();
+            header.bytes[header_range(offset, data.len())?].copy_from_slice(data);
+            header.is_changed = true;
+            return Ok(());
+        }
+        for (first, range) in parts(offset, data.len())? {
+            let (bytes, (at, checksums_at)) = (&data[range], locate(first));
+            let checksums =
+                (first..).zip(bytes.chunks(PAGE as usize)).flat_map(|(page, bytes)| checksum(page, bytes));
+            self.file.write_at(at, bytes)?;
+            self.file.write_at(checksums_at, &Vec::from_iter(checksums))?;
+        }
+        add(&self.stats.written_bytes, data.len() as u64);
+        Ok(())
+    }
+}

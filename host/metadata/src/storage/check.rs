@@ -1,0 +1,77 @@
+//! Checks a state against the totals in its head, by reading every row once.
+
+use super::head::catch_failure;
+use super::layer::Tally;
+use crate::command::Piece;
+use crate::contents::RunTotals;
+use crate::digest::EntryHash;
+use crate::model::{ObjectKey, StreamId};
+use crate::objects::References;
+use crate::runs::Runs;
+use crate::snapshot::DecodeError;
+use crate::state::State;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Sums that do not depend on the order of their terms, so that an index can be compared with what it indexes.
+#[derive(Default, PartialEq)]
+struct Fingerprint {
+    names: u64,
+    references: u64,
+}
+
+impl Fingerprint {
+    fn add_name(&mut self, name: &str, id: StreamId) {
+        self.names = self.names.wrapping_add(hash((name, id)));
+    }
+
+    fn add_references(&mut self, object: ObjectKey, References { count, bytes }: References) {
+        let terms = [hash((object, 0)).wrapping_mul(count.into()), hash((object, 1)).wrapping_mul(bytes)];
+        self.references = terms.into_iter().fold(self.references, u64::wrapping_add);
+    }
+
+    fn add_piece(&mut self, piece: Piece) {
+        self.add_references(piece.object(), References { count: 1, bytes: piece.bytes() });
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl State {
+    /// Recomputes the digests, and the indexes of names and of references. Garbage collection relies on the latter.
+    pub(crate) fn check_rows(&self) -> Result<(), DecodeError> {
+        catch_failure(|| {
+            let (mut streams, mut runs, mut expected) =
+                (Tally::default(), RunTotals::default(), Fingerprint::default());
+            let mut add_runs = |id: StreamId, all: &Runs, expected: &mut Fingerprint| {
+                for run in all.scan() {
+                    runs.add(id, &run);
+                    expected.add_piece(Piece::Run(run));
+                }
+            };
+            for stream in self.streams.scan() {
+                streams.add(stream.hash_entry(&stream.id));
+                expected.add_name(&stream.name, stream.id);
+                add_runs(stream.id, &stream.runs, &mut expected);
+                stream.checkpoint.into_iter().for_each(|it| expected.add_piece(Piece::Checkpoint(it)));
+            }
+            self.discarded.map().iter().for_each(|(id, all)| add_runs(*id, all, &mut expected));
+            for (_, earlier) in self.earlier_checkpoints.iter() {
+                earlier.iter().for_each(|it| expected.add_piece(Piece::Checkpoint(*it)));
+            }
+            let mut indexed = Fingerprint::default();
+            self.derived.names.stored.iter().for_each(|(name, id)| indexed.add_name(&name, id.0));
+            self.derived.references.iter().for_each(|(object, it)| indexed.add_references(object, it.0));
+
+            let is_intact = (streams, runs) == (self.streams.tally(), self.derived.runs)
+                && indexed == expected
+                && self.recount_layers() == self.layer_tallies()
+                && self.subscriptions().all(|it| it.cursors.table.recount() == it.cursors.table.tally())
+                && self.derived.following.unread.values().all(|unread| unread.recount() == unread.tally());
+            if is_intact { Ok(()) } else { Err(DecodeError::Digests) }
+        })
+    }
+}
