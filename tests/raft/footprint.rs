@@ -7,26 +7,24 @@ use headwater_metadata::{Command, CreateStream, Outcome};
 use std::sync::Arc;
 
 #[test]
-fn streams_decoded_by_reads_are_freed_while_the_log_is_idle() {
+fn streams_that_reads_have_loaded_are_freed_while_the_log_is_idle() {
     run(async {
         let world = World::new(1);
-        let (nodes, _) = bootstrap(&world, 1, |_| {}).await;
-        let node = &nodes[0];
-        for batch in 0..40 {
-            let create_stream = (0..250).map(|n| node.metadata.propose(create(&format!("/{batch}/{n}"))));
-            assert!(
-                join_all(create_stream)
-                    .await
-                    .iter()
-                    .all(|outcome| matches!(outcome, Ok(Outcome::Applied(_))))
-            );
+        let (nodes, _) = bootstrap(&world, 1, |options| options.snapshot_every = 1).await;
+        let metadata = &nodes[0].metadata;
+        // Together they exceed the cache.
+        let created = join_all((0..1_200).map(|n| metadata.propose(create(&format!("/{n:04000}"))))).await;
+        assert!(created.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
+        while metadata.view().pending_rows() > 0 {
+            metadata.propose(Command::Forget { objects: Vec::new() }).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         }
-        let index = node.metadata.view().index();
-        let decoded: Vec<_> = node.metadata.view().streams_by_name(None, "").map(Arc::downgrade).collect();
-        assert_eq!(decoded.len(), 10_000);
-        until(|| decoded.iter().filter(|stream| stream.strong_count() > 0).count() == 8_192).await;
-        assert_eq!(node.metadata.view().index(), index);
-        assert_eq!(node.metadata.view().streams_by_name(None, "").count(), 10_000);
+        let index = metadata.view().index();
+        let loaded: Vec<_> = metadata.view().streams_by_name(None, "").map(Arc::downgrade).collect();
+        assert_eq!(loaded.iter().filter(|stream| stream.strong_count() > 0).count(), 1_200);
+        until(|| loaded.iter().all(|stream| stream.strong_count() == 0)).await;
+        assert_eq!(metadata.view().index(), index);
+        assert_eq!(metadata.view().streams_by_name(None, "").count(), 1_200);
     });
 }
 

@@ -323,6 +323,8 @@ fn set_unknown_version(bytes: &mut Vec<u8>) {
 #[test]
 fn files_of_another_version_are_kept() {
     run(async {
+        // The second half alters what the others send, which is their snapshot file only below version 18.
+        assert!(headwater_env::faults::set("raft.bootstrap.v15", "error"));
         let world = World::new(110);
         let (mut nodes, setup) = three(&world, small).await;
         fill(&nodes[0], "a", 150).await;

@@ -71,7 +71,7 @@ service:
   port: 4437
   annotations: {}
 
-# Holds the Raft log and snapshots, but no stream data.
+# Holds the Raft log and the metadata, but no stream data. See "Sizing" in docs/performance.md.
 persistence:
   size: 10Gi
   storageClassName: ""

@@ -307,6 +307,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="HeadwaterMemoryNearLimit",job="headwater",instance="a"}', value: 1 }
 
+  - name: a data disk needs room for a second copy
+    interval: 1m
+    input_series:
+      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="a"}', values: '4e9x10' }
+      - { series: 'headwater_metadata_bytes{job="headwater",instance="a"}', values: '4e9x10' }
+      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="b"}', values: '5e9x10' }
+      - { series: 'headwater_metadata_bytes{job="headwater",instance="b"}', values: '4e9x10' }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterDataDiskLow",job="headwater",instance="a"}', value: 1 }
+
   - name: background work
     interval: 1m
     input_series:

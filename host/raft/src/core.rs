@@ -3,6 +3,7 @@
 use crate::archive::ArchiveProgress;
 use crate::callbacks::Callbacks;
 use crate::consistency::Consistency;
+use crate::consistency::fetch::Served;
 use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::{Member, Paths};
@@ -19,7 +20,7 @@ use crate::propose::InFlight;
 use crate::quorum::NoQuorum;
 use crate::settings::Settings;
 use crate::state_machine::publish::Published;
-use crate::state_machine::snapshot::SnapshotFile;
+use crate::state_machine::snapshots::Snapshots;
 use crate::types::{Config, Raft, point};
 use headwater_env::{Env, Histogram};
 use headwater_node_transport::{Peer, Transport};
@@ -42,10 +43,8 @@ pub(crate) struct Core {
     pub raft: Raft,
     pub log: LogStore,
     pub published: Arc<Published>,
-    /// The current snapshot.
-    pub snapshots: Arc<Mutex<Option<SnapshotFile>>>,
-    /// Its size, which can be read while the next one is written.
-    pub snapshot_len: AtomicU64,
+    pub snapshots: Arc<Snapshots>,
+    pub served: Served,
     pub transport: Transport,
     pub client: Arc<Client>,
     pub book_file: BookFile,

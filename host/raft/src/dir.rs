@@ -4,6 +4,7 @@
 //! new member, and never votes under an identity whose log and vote it has lost.
 
 use crate::error::{DirError, StartError};
+use crate::state_machine::recover::ArchiveLoader;
 use headwater_env::{Env, Lock};
 use headwater_metadata::{LockIdentity, NodeId};
 use headwater_node_transport::{self as transport, ClusterId};
@@ -16,6 +17,8 @@ pub struct DataDir {
     pub(crate) paths: Paths,
     pub(crate) identity: Identity,
     pub(crate) env: Env,
+    pub(crate) engine: headwater_node_engine::Options,
+    pub(crate) archive: Option<ArchiveLoader>,
     lock: Box<dyn Lock>,
 }
 
@@ -69,9 +72,25 @@ impl DataDir {
         if identity.node != node {
             return Err(DirError::ForeignNode { path: path.to_owned(), found: identity.node, wanted: node });
         }
-        let dir = DataDir { paths, identity, env: env.clone(), lock };
+        let dir =
+            DataDir { paths, identity, env: env.clone(), engine: Default::default(), archive: None, lock };
         dir.save()?;
         Ok(dir)
+    }
+
+    /// Sets the memory for the pages of the metadata.
+    #[doc(hidden)]
+    pub fn set_cache_bytes(&mut self, bytes: usize) {
+        self.engine.cache_bytes = bytes;
+        headwater_env::fail_point_blocking!("raft.engine.tiny", {
+            self.engine.cache_bytes = 16 << 10;
+        });
+    }
+
+    /// Sets where damaged metadata is repaired from if no peer can provide it.
+    #[doc(hidden)]
+    pub fn set_archive(&mut self, archive: ArchiveLoader) {
+        self.archive = Some(archive);
     }
 
     fn exists(env: &Env, path: &Path) -> bool {

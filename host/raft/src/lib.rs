@@ -25,6 +25,7 @@ mod consistency;
 mod core;
 mod counters;
 mod dir;
+mod disk_use;
 mod error;
 mod fatal;
 mod health;

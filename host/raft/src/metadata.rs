@@ -105,12 +105,12 @@ impl Metadata {
                 Ok::<_, DirError>((dir, marker, log, book_file, machine, peers))
             }
         };
-        let (dir, marker, log, book_file, machine, peers) = env.blocking(open).await?;
+        let (dir, marker, log, book_file, mut machine, peers) = env.blocking(open).await?;
         let listener = env.net.bind(settings.listen).await.map_err(StartError::Listen)?;
         let listening = listener.local();
         let address = settings.advertise.clone().unwrap_or_else(|| listening.to_string());
 
-        let (published, snapshots) = (machine.published(), machine.snapshots());
+        let (published, snapshots, flushed) = (machine.published(), machine.snapshots(), machine.flushed());
         // Start this before Raft: replay may call policies, which are compiled when they are announced.
         let stop = watch::Sender::new(false);
         let announcing =
@@ -119,6 +119,8 @@ impl Metadata {
         let (client, epoch) = (peers.client.clone(), transport.identity().process);
         let peer = Peer { member: me.member, node: me.node, epoch, address: address.clone() };
         hello::check_not_copy(&client, transport.book(), &peer).await?;
+        let recovered = Box::pin(machine.recover(dir.archive.clone(), settings.join_deadline)).await;
+        recovered.map_err(StartError::Raft)?;
         let network = Network { client: client.clone(), env: env.clone(), counters: counters.clone() };
         // A restored directory starts with a snapshot and no log.
         let pristine = log.is_pristine() && published.applied() == 0;
@@ -128,7 +130,7 @@ impl Metadata {
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
 
-        let receiver = Receiver::new(dir.paths.clone(), peers.clone(), fatal.clone());
+        let receiver = Receiver::new(snapshots.receiving_path(), peers.clone(), fatal.clone());
         let bootstrapped = dir.is_founder();
         let core = Arc::new(Core {
             raft,
@@ -146,7 +148,7 @@ impl Metadata {
             peers,
             consistency: Consistency::new(marker),
             archive: ArchiveProgress::default(),
-            snapshot_len: Default::default(),
+            served: Default::default(),
             forwarded: InFlight::default(),
             membership_lock: tokio::sync::RwLock::default(),
             env,
@@ -173,7 +175,7 @@ impl Metadata {
             listening,
             dir: Arc::new(Mutex::new(Some(dir))),
         };
-        match metadata.bootstrap_or_join(listener, bootstrapped, pristine).await {
+        match metadata.bootstrap_or_join(listener, flushed, bootstrapped, pristine).await {
             Ok(()) => Ok(metadata),
             Err(error) => {
                 metadata.shutdown().await;
@@ -186,6 +188,7 @@ impl Metadata {
     async fn bootstrap_or_join(
         &self,
         listener: Box<dyn Listener>,
+        flushed: crate::state_machine::FlushSlot,
         bootstrapped: bool,
         pristine: bool,
     ) -> Result<(), StartError> {
@@ -197,7 +200,7 @@ impl Metadata {
         spawn_critical("raft-heartbeat", timing::heartbeat_loop(core.clone()));
         spawn_critical("snapshot", keep_replays_short(core.clone()));
         spawn_critical("log-purge", purge::run(core.clone()));
-        spawn_critical("stream-cache", cache::trim_loop(core.clone()));
+        spawn_critical("stream-cache", cache::run(core.clone(), flushed));
         spawn_critical("catch-up", catch_up(core.clone()));
         let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
         if bootstraps && pristine {
@@ -501,6 +504,8 @@ impl Metadata {
                 tracing::warn!(%error, "raft did not shut down cleanly");
             }
             self.core.log.close().await;
+            let snapshots = self.core.snapshots.clone();
+            self.core.env.blocking(move || snapshots.close()).await;
         };
         let closed = self.core.env.timeout(CLOSE_TIMEOUT, closed).await;
         self.core.transport.disconnect();

@@ -6,22 +6,15 @@
 //! snapshots indefinitely.
 
 use crate::core::Core;
+use crate::state_machine::snapshot::{Snapshot, Source};
 use crate::types::{Config, LogId};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-/// Entries are retained for a lagging member for at most this many snapshots.
+/// Entries are retained for a lagging member for at most this many snapshots, unless the snapshot is large.
 const MAX_LAG_SNAPSHOTS: u64 = 10;
-
-impl crate::Metadata {
-    /// The size of this member's latest snapshot, or 0 if it has none.
-    #[doc(hidden)]
-    pub fn snapshot_bytes(&self) -> u64 {
-        self.core.snapshot_len.load(Relaxed)
-    }
-}
+const LARGE_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// Compacts the log until shutdown.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -30,11 +23,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let (mut deleted, mut requested) = (0, 0);
     loop {
         let (covered, applied) = (index(metrics.borrow_watched().snapshot), core.published.applied());
-        // The builder holds the lock during disk I/O, which this task must not wait for.
-        if let Some(current) = core.snapshots.try_lock() {
-            core.snapshot_len.store(current.as_ref().map_or(0, |file| file.len), Relaxed);
-        }
-        let replay_limit = replay_limit(core.snapshot_len.load(Relaxed)).min(core.settings.snapshot_bytes);
+        let replay_limit = replay_limit(core.snapshots.current()).min(core.settings.snapshot_bytes);
         if core.log.bytes_between(covered.max(requested), applied) > replay_limit {
             requested = applied;
             if let Err(error) = core.raft.trigger().snapshot().await {
@@ -57,10 +46,11 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// The log growth that triggers a snapshot. Keeps replay shorter than loading a large snapshot, and snapshot
-/// writes proportional to log writes.
-fn replay_limit(snapshot_len: u64) -> u64 {
-    (snapshot_len / 4).max(8 << 20)
+/// The log growth that triggers a snapshot. Where a snapshot rewrites everything, this keeps its writes proportional
+/// to those of the log.
+fn replay_limit(snapshot: Option<Snapshot>) -> u64 {
+    let rewritten = snapshot.filter(|it| matches!(it.source, Source::File(_))).map_or(0, |it| it.len);
+    (rewritten / 4).max(8 << 20)
 }
 
 fn index(id: Option<LogId>) -> u64 {
@@ -74,14 +64,14 @@ fn purge_point(metrics: &RaftMetrics<Config>, core: &Core) -> u64 {
     let needed = members.map(|(_, has)| index(*has)).min();
     let (covered, settings) = (index(metrics.snapshot), &core.settings);
     let retaining = |entries, bytes| covered.saturating_sub(entries).max(core.log.beyond(covered, bytes));
-    limit(
-        needed,
-        retaining(settings.keep_entries, settings.snapshot_bytes / 4),
-        retaining(
-            settings.snapshot_every.saturating_mul(MAX_LAG_SNAPSHOTS),
-            settings.snapshot_bytes.saturating_mul(MAX_LAG_SNAPSHOTS),
-        ),
-    )
+    let overdue = retaining(
+        settings.snapshot_every.saturating_mul(MAX_LAG_SNAPSHOTS),
+        settings.snapshot_bytes.saturating_mul(MAX_LAG_SNAPSHOTS),
+    );
+    // A large snapshot takes long to install. Until the log is as large, it is also the cheaper one to send.
+    let large = core.snapshots.current().map(|it| it.len).filter(|len| *len > LARGE_SNAPSHOT_BYTES);
+    let overdue = large.map_or(overdue, |len| overdue.min(core.log.beyond(covered, len)));
+    limit(needed, retaining(settings.keep_entries, settings.snapshot_bytes / 4), overdue)
 }
 
 /// `needed` is the lowest index replicated to all reachable members. Entries up to `upto` are purged unless

@@ -6,7 +6,7 @@ use crate::error::DirError;
 use crate::fatal::FatalCell;
 use crate::log_store::LogStore;
 use crate::peer::client::Client;
-use crate::state_machine::snapshot;
+use crate::state_machine::snapshots::{Loaded, Snapshots};
 use crate::types::{LeaderId, LogId, MemberInfo, SnapshotMeta, StoredMembership};
 use crate::wire;
 use headwater_env::Env;
@@ -108,7 +108,8 @@ impl DataDir {
             for file in disk.list(&snapshots)?.into_iter().chain([self.paths.book()]) {
                 disk.remove(&file)?;
             }
-            snapshot::build(&self.env, &self.paths, meta, state).map(drop)
+            let snapshots = Snapshots::new(self, FatalCell::new());
+            snapshots.build(meta, Loaded { state: state.clone(), home: snapshots.new_engine() }, 0).map(drop)
         };
         write().map_err(|error| DirError::io(&snapshots, error))
     }

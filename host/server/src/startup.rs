@@ -216,7 +216,8 @@ impl Startup {
         if let Some(url) = settings.wal_store() {
             stores = wal_store::open(env, &stores, url, dir.has_log()).await?;
         }
-        Ok(Storage { archive: Archive::new(&stores.main, cluster), stores, peers, reached })
+        let archive = Archive::new(&stores.main, cluster).with_scratch(self.settings.node.data.clone());
+        Ok(Storage { archive, stores, peers, reached })
     }
 
     /// Starts the peer transport and Raft, and joins the cluster if necessary.
@@ -255,6 +256,14 @@ impl Startup {
             compiled: Arc::default(),
         });
         let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
+        dir.set_cache_bytes(settings.process.memory_limit.budget().metadata_cache() as usize);
+        let archive = storage.archive.clone();
+        dir.set_archive(Arc::new(move |sink| {
+            let archive = archive.clone();
+            Box::pin(async move {
+                archive.load_into(sink).await.map(|it| it.state).map_err(|error| error.to_string())
+            })
+        }));
         let mut raft = settings.raft(storage.peers.clone())?;
         raft.reached = storage.reached;
         let metadata = Metadata::open(

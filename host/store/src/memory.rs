@@ -52,6 +52,12 @@ impl MemoryBudget {
         self.divisible() / 16
     }
 
+    /// Cached pages of the metadata on the local disk.
+    #[doc(hidden)]
+    pub fn metadata_cache(self) -> u64 {
+        self.divisible() / 16
+    }
+
     /// Bytes fetched for readers and not yet sent, including read-ahead.
     pub fn reads(self) -> u64 {
         self.queue(8)

@@ -9,8 +9,8 @@ use super::{cost, system_clock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::faults::Scope;
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, RngSeed, Runtime, RuntimeMetrics, UnhandledPanic};
 use tokio::sync::Notify;
@@ -26,6 +26,7 @@ const STACK_BYTES: usize = 16 << 20;
 
 thread_local! {
     static PROCESSES: RefCell<Vec<ProcessRuntime>> = RefCell::default();
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `test` on simulated time.
@@ -33,7 +34,9 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
     let _clock = system_clock::simulate();
     let ready = Arc::new(Notify::new());
     let notify = ready.clone();
+    watch_panics();
     let main = builder(0)
+        .unhandled_panic(UnhandledPanic::ShutdownRuntime)
         // Waking `block_on` here keeps tokio from advancing the clock.
         .on_thread_park(move || {
             if PROCESSES.with_borrow(|all| all.iter().any(|process| process.is_ready())) {
@@ -79,11 +82,7 @@ enum Event<T> {
 
 fn builder(seed: u64) -> Builder {
     let mut builder = Builder::new_current_thread();
-    builder
-        .enable_time()
-        .start_paused(true)
-        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
-        .unhandled_panic(UnhandledPanic::ShutdownRuntime);
+    builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()));
     builder
 }
 
@@ -129,8 +128,23 @@ impl ProcessRuntime {
             }
             self.idle.notified().await;
         };
+        HAS_PANICKED.set(false);
         cost::count(|| self.fail_points.enter(|| self.runtime.block_on(step)));
+        // An aborted process runs on until it is idle. Without its disk, it cannot read its metadata.
+        assert!(!HAS_PANICKED.get() || self.state.aborted.load(Relaxed), "a simulated process has panicked");
     }
+}
+
+/// Makes every panic set [`HAS_PANICKED`]. tokio can stop a runtime instead, but not while it has connections.
+fn watch_panics() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            HAS_PANICKED.set(true);
+            print(info);
+        }));
+    });
 }
 
 /// Whether a process may run.
@@ -138,6 +152,7 @@ impl ProcessRuntime {
 pub struct ProcessState {
     paused: AtomicBool,
     exited: AtomicBool,
+    aborted: AtomicBool,
 }
 
 impl ProcessState {
@@ -172,6 +187,7 @@ impl Process {
         let (notify, aborted) = (idle.clone(), state.clone());
         let runtime = builder(seed).on_thread_park(move || notify.notify_one()).build().unwrap();
         let fail_points = Scope::new(move || {
+            aborted.aborted.store(true, Relaxed);
             aborted.exit();
             on_abort();
         });

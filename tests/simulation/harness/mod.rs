@@ -242,6 +242,8 @@ impl Cluster {
         }
         let (world, aborted) = (self.world.clone(), machine.to_owned());
         let process = Process::new(env.entropy.u64(), move || world.kill(&aborted));
+        // A cache of a few pages and frequent flushes, so that every test reads its metadata from the disk.
+        arm(&process, "raft.engine.tiny", "error");
         for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
             arm(&process, &name, &action);
         }

@@ -31,6 +31,7 @@ mod helpers;
 mod history;
 mod in_flight;
 mod memory;
+mod metadata_disk;
 mod no_quorum;
 mod operations;
 mod overload;

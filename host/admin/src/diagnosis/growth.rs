@@ -7,6 +7,9 @@ use std::time::Duration;
 /// How long garbage collection or the archive's snapshots may fail before that is a problem.
 const TOLERANCE: Duration = Duration::from_secs(15 * 60);
 
+/// Room for the Raft log and for the next flushes.
+const DISK_RESERVE: u64 = 256 << 20;
+
 /// What a node knows about its size and its background work.
 #[derive(Default)]
 pub struct Growth {
@@ -15,6 +18,8 @@ pub struct Growth {
     /// Whether the node refuses requests for lack of memory, which has a finding of its own.
     pub is_refusing: bool,
     pub metadata_bytes: u64,
+    /// The free and total bytes of the data directory's file system.
+    pub disk: Option<(u64, u64)>,
     /// On the leader, how long deleted data may have remained, and what holds the erasure up.
     pub erasure: Option<(Duration, Vec<String>)>,
     pub erasure_deadline: Duration,
@@ -36,7 +41,7 @@ pub fn findings(growth: &Growth) -> Vec<Finding> {
             "correct the cause in the store; until then the archive grows, and a restore takes longer";
         warning("archive_snapshot_failing", message, remedy)
     });
-    [erasure(growth), collection, archive, memory(growth)].into_iter().flatten().collect()
+    [erasure(growth), collection, archive, memory(growth), disk(growth)].into_iter().flatten().collect()
 }
 
 /// An erasure is due after half the deadline.
@@ -55,13 +60,22 @@ fn erasure(growth: &Growth) -> Option<Finding> {
 fn memory(growth: &Growth) -> Option<Finding> {
     let limit = growth.memory_limit.filter(|_| !growth.is_refusing)?;
     (growth.used_memory > limit / 4 * 3).then(|| {
-        let [used, limit, metadata] =
-            [growth.used_memory, limit, growth.metadata_bytes].map(|bytes| bytes >> 20);
-        let message = format!(
-            "it uses {used} of its {limit} MiB of memory, and refuses new streams at 87.5%; the metadata is \
-             {metadata} MiB when stored"
-        );
+        let [used, limit] = [growth.used_memory, limit].map(|bytes| bytes >> 20);
+        let message =
+            format!("it uses {used} of its {limit} MiB of memory, and refuses new streams at 87.5%");
         warning("memory_high", message, "raise --memory-limit")
+    })
+}
+
+/// Sending the metadata to another node, or repairing it, takes a second copy.
+fn disk(growth: &Growth) -> Option<Finding> {
+    let (free, total) = growth.disk?;
+    let needed = growth.metadata_bytes + DISK_RESERVE.min(total / 10);
+    (free < needed).then(|| {
+        let [free, needed] = [free, needed].map(|bytes| bytes >> 20);
+        let message =
+            format!("its data directory has {free} MiB free and should have {needed}; a full disk stops it");
+        warning("data_disk_low", message, "enlarge the volume of --data")
     })
 }
 
@@ -97,6 +111,14 @@ mod tests {
         assert_eq!(codes(&failing(TOLERANCE / 2)), []);
         let expected = [("gc_stalled".into(), false), ("archive_snapshot_failing".into(), false)];
         assert_eq!(codes(&failing(TOLERANCE)), expected);
+    }
+
+    #[test]
+    fn a_disk_without_room_for_a_second_copy_is_reported() {
+        let with =
+            |free| Growth { metadata_bytes: 4 << 30, disk: Some((free, 20 << 30)), ..Growth::default() };
+        assert_eq!(codes(&with(5 << 30)), []);
+        assert_eq!(codes(&with(4 << 30)), [("data_disk_low".into(), false)]);
     }
 
     #[test]

@@ -222,6 +222,7 @@ impl Diagnosis {
             memory_limit: stores.main.memory().limit(),
             is_refusing: frontend.overload().writes,
             metadata_bytes: metadata.snapshot_bytes(),
+            disk: metadata.disk_space(),
             erasure: movement.erasure_age(&view, env.now_ms()).filter(|_| metadata.status().is_leader),
             erasure_deadline: view.erasure_deadline(),
             collection: movement.collection_outage(now),

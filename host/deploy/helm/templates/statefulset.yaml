@@ -118,6 +118,8 @@ spec:
             - name: POD_INDEX
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            # For `headwater backup` and `verify` in this pod, whose root is read-only.
+            - { name: TMPDIR, value: /var/lib/headwater }
             {{- if $postgres.passwordSecretName }}
             - { name: PGPASSFILE, value: /etc/headwater/postgres-password/password }
             {{- end }}

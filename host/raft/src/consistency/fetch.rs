@@ -5,13 +5,15 @@ use super::opposing_majority;
 use super::rpc::{DigestRequest, DigestResponse, StateClient};
 use crate::core::Core;
 use crate::membership::Members;
-use crate::state_machine::snapshot::{self, SnapshotFile};
+use crate::state_machine::file::SnapshotFile;
+use crate::state_machine::snapshot::Snapshot;
+use crate::state_machine::snapshots::{Loaded, Snapshots};
 use crate::types::SnapshotMeta;
 use crate::wire;
 use bytes::Bytes;
-use headwater_env::count;
-use headwater_metadata::State;
+use headwater_env::{DiskFile, count};
 use headwater_node_transport::Lane;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,15 +42,39 @@ const CHUNK_BYTES: usize = 1 << 20;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const BUILD_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long a snapshot is kept after a request for it.
+const SERVED_LIFETIME: Duration = Duration::from_secs(120);
+
+/// The snapshot that a peer is fetching, and when it last asked. A large one outlasts several newer ones.
+#[derive(Default)]
+pub(crate) struct Served(Mutex<Option<(Snapshot, Duration)>>);
+
+impl Served {
+    pub(crate) fn expire(&self, now: Duration) {
+        self.0.lock().take_if(|(_, requested)| now > *requested + SERVED_LIFETIME);
+    }
+
+    /// The served or the current snapshot, if it is wanted.
+    fn find(core: &Core, is_wanted: impl Fn(&Snapshot) -> bool) -> Option<Snapshot> {
+        let (mut served, current) = (core.served.0.lock(), core.snapshots.current()?);
+        // A repair since then has replaced the state that it was taken from.
+        let earlier =
+            served.as_ref().map(|(it, _)| it.clone()).filter(|it| it.generation == current.generation);
+        let found = earlier.into_iter().chain([current]).find(is_wanted)?;
+        *served = Some((found.clone(), core.env.clock.monotonic()));
+        Some(found)
+    }
+}
 
 impl StateClient {
     /// Fetches a state that covers `min_index`, preferring the members in `sources`.
     pub(crate) async fn fetch_state(
         &self,
+        snapshots: &Arc<Snapshots>,
         members: &Members,
         sources: &BTreeSet<u64>,
         min_index: u64,
-    ) -> Result<State, String> {
+    ) -> Result<Loaded, String> {
         let responses = self.collect_digests(members, DigestRequest::new(min_index, None)).await;
         let reaches = |response: &DigestResponse| match response {
             DigestResponse::Digests(_) => true,
@@ -60,11 +86,15 @@ impl StateClient {
         candidates.sort_by_key(|member| !sources.contains(member));
         let mut last_error = format!("no peer can provide the state at index {min_index}");
         for member in candidates {
-            match self.fetch_from(member, members, min_index).await {
-                Ok(state) => {
+            match self.fetch_from(snapshots, member, members, min_index).await {
+                Ok(loaded) => {
                     count(&self.counters.states_taken);
-                    tracing::warn!(member, index = state.index(), "fetched metadata state from a peer");
-                    return Ok(state);
+                    tracing::warn!(
+                        member,
+                        index = loaded.state.index(),
+                        "fetched metadata state from a peer"
+                    );
+                    return Ok(loaded);
                 }
                 Err(why) => last_error = format!("member {member}: {why}"),
             }
@@ -72,9 +102,40 @@ impl StateClient {
         Err(last_error)
     }
 
-    async fn fetch_from(&self, member: u64, members: &Members, min_index: u64) -> Result<State, String> {
+    async fn fetch_from(
+        &self,
+        snapshots: &Arc<Snapshots>,
+        member: u64,
+        members: &Members,
+        min_index: u64,
+    ) -> Result<Loaded, String> {
+        let (file, snapshots) = (self.download(snapshots, member, min_index).await?, snapshots.clone());
+        let load = move || snapshots.load(&SnapshotFile::open(file)?).map_err(|why| why.to_string());
+        let loaded = self.env.blocking(load).await?;
+        let (index, digests) = (loaded.state.index(), loaded.state.digests());
+        if index < min_index {
+            return Err(format!("snapshot ends at index {index}, before the requested index"));
+        }
+        let responses = self.collect_digests(members, DigestRequest::new(index, None)).await;
+        if opposing_majority(&digests, &responses, members).is_some() {
+            count(&self.counters.states_refused);
+            return Err(format!("state differs from the majority at index {index}"));
+        }
+        Ok(loaded)
+    }
+
+    /// Copies a member's snapshot into a file without a name.
+    async fn download(
+        &self,
+        snapshots: &Snapshots,
+        member: u64,
+        min_index: u64,
+    ) -> Result<Arc<dyn DiskFile>, String> {
+        let (disk, path) = (self.env.disk.clone(), snapshots.temporary_path());
+        let create = move || disk.open(&path, true).and_then(|file| disk.remove(&path).map(|()| file));
+        let file: Arc<dyn DiskFile> =
+            self.env.blocking(create).await.map_err(|error| error.to_string())?.into();
         let mut request = SnapshotChunkRequest { min_index, of: None, offset: 0 };
-        let mut bytes = Vec::new();
         loop {
             let timeout = if request.of.is_some() { CHUNK_TIMEOUT } else { BUILD_TIMEOUT };
             let call = self.client.request(
@@ -86,27 +147,18 @@ impl StateClient {
             );
             let response = call.await.map_err(|error| error.to_string())?;
             let chunk = wire::read_message::<Result<SnapshotChunk, String>>(&response)??;
-            bytes.extend_from_slice(&chunk.data);
-            request.offset = bytes.len() as u64;
+            let (target, offset, data) = (file.clone(), request.offset, chunk.data.clone());
+            self.env
+                .blocking(move || target.write_at(offset, &data))
+                .await
+                .map_err(|error| error.to_string())?;
+            request.offset += chunk.data.len() as u64;
             request.of = Some(chunk.meta);
             if request.offset >= chunk.len {
-                break;
+                return Ok(file);
             }
             if chunk.data.is_empty() {
                 return Err("snapshot is truncated".to_owned());
-            }
-        }
-        let state =
-            self.env.blocking(move || snapshot::decode(&bytes)).await.map_err(|why| why.to_string())?;
-        if state.index() < min_index {
-            return Err(format!("snapshot ends at index {}, before the requested index", state.index()));
-        }
-        let responses = self.collect_digests(members, DigestRequest::new(state.index(), None)).await;
-        match opposing_majority(&state.digests(), &responses, members) {
-            None => Ok(state),
-            Some(_) => {
-                count(&self.counters.states_refused);
-                Err(format!("state differs from the majority at index {}", state.index()))
             }
         }
     }
@@ -120,10 +172,9 @@ pub(crate) async fn serve_chunk(
     if core.consistency.is_diverged() {
         return Err("state has diverged and is being repaired".to_owned());
     }
-    let current = || core.snapshots.lock().clone();
-    let file = match &request.of {
+    let snapshot = match &request.of {
         Some(meta) => {
-            current().filter(|file| file.meta == *meta).ok_or("snapshot was replaced by a newer one")?
+            Served::find(core, |it| it.meta == *meta).ok_or("snapshot was replaced by a newer one")?
         }
         None => core
             .env
@@ -131,25 +182,21 @@ pub(crate) async fn serve_chunk(
             .await
             .ok_or("timed out waiting for a snapshot")?,
     };
-    let left = file.len.saturating_sub(request.offset);
-    let size = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-    let (from, offset) = (file.file.clone(), request.offset);
-    let read = move || {
-        let mut data = vec![0; size];
-        from.read_at(offset, &mut data).map(|()| data)
-    };
+    let file = snapshot.file(&core.env).await.map_err(|error| error.to_string())?;
+    let (len, read) = (file.len, move || file.read(request.offset, CHUNK_BYTES));
     let data = core.env.blocking(read).await.map_err(|error| error.to_string())?;
-    Ok(SnapshotChunk { meta: file.meta, len: file.len, data: data.into() })
+    if request.offset + data.len() as u64 >= len {
+        core.served.0.lock().take();
+    }
+    Ok(SnapshotChunk { meta: snapshot.meta, len, data: data.into() })
 }
 
 /// Waits for a snapshot that covers `index`.
-async fn snapshot_covering(core: &Core, index: u64) -> SnapshotFile {
+async fn snapshot_covering(core: &Core, index: u64) -> Snapshot {
     core.published.wait_applied(index).await;
     loop {
-        let current = core.snapshots.lock().clone();
-        let reaches = |file: &SnapshotFile| file.meta.last_log_id.is_some_and(|id| id.index >= index);
-        if let Some(file) = current.filter(reaches) {
-            return file;
+        if let Some(snapshot) = Served::find(core, |it| it.index() >= index) {
+            return snapshot;
         }
         // Ignored while a snapshot is being built.
         if let Err(error) = core.raft.trigger().snapshot().await {

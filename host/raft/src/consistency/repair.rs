@@ -34,14 +34,15 @@ async fn try_repair(core: &Arc<Core>) -> Result<(), String> {
         return Err("cannot transfer leadership: no other voter can take over".to_owned());
     }
     let sources = core.consistency.known.lock().sources.clone();
-    let state = core.peers.fetch_state(&core.members(), &sources, core.published.applied()).await?;
-    let adopted = core.raft.with_state_machine(|machine| Box::pin(machine.adopt(state))).await;
+    let loaded =
+        core.peers.fetch_state(&core.snapshots, &core.members(), &sources, core.published.applied()).await?;
+    let adopted = core.raft.with_state_machine(|machine| Box::pin(machine.adopt(loaded))).await;
     let adopted = adopted.map_err(|error| error.to_string())?;
     let generation = adopted.map_err(|error| error.to_string())?;
     // Persist the new state so that a restart cannot restore the old one. A snapshot from the leader may have
     // superseded it meanwhile.
     loop {
-        if core.snapshots.lock().as_ref().is_some_and(|file| file.generation >= generation) {
+        if core.snapshots.current().is_some_and(|snapshot| snapshot.generation >= generation) {
             break;
         }
         core.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;

@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::receive::{InstallChunkRequest, InstallChunkResponse};
 use crate::counters::Counters;
-use crate::state_machine::snapshot::SnapshotFile;
+use crate::state_machine::snapshot::Snapshot;
 use crate::types::{Config, MemberInfo, Vote};
 use crate::wire;
 use bytes::Bytes;
@@ -29,6 +29,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The last chunk gets its response only after the snapshot is installed.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// In bytes per second. A larger snapshot gets more time.
+const MIN_INSTALL_RATE: u64 = 2 << 20;
 
 /// Creates the RPC client of each member.
 pub(crate) struct Network {
@@ -88,8 +90,13 @@ impl Link {
     async fn send_chunks(
         &self,
         vote: Vote,
-        file: &SnapshotFile,
+        snapshot: &Snapshot,
     ) -> Result<SnapshotResponse<Config>, RPCError<Config>> {
+        let file = snapshot.file(&self.env).await.map_err(|error| {
+            tracing::warn!(%error, "cannot export the metadata for another node; check the space in --data");
+            RPCError::Unreachable(Unreachable::from_string(error))
+        })?;
+        let install_timeout = INSTALL_TIMEOUT + Duration::from_secs(file.len / MIN_INSTALL_RATE);
         let mut chunk = InstallChunkRequest {
             vote,
             meta: file.meta.clone(),
@@ -101,7 +108,7 @@ impl Link {
         loop {
             // The first chunk is empty and queries how much the peer already has.
             let last = chunk.offset + chunk.data.len() as u64 == file.len;
-            let timeout = if last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
+            let timeout = if last { install_timeout } else { CHUNK_TIMEOUT };
             let response: InstallChunkResponse =
                 self.call(Lane::Bulk, "/raft/snapshot", &chunk, timeout).await?;
             count(&self.counters.snapshot_chunks_sent);
@@ -118,13 +125,8 @@ impl Link {
                 return Err(RPCError::Unreachable(Unreachable::from_string(why)));
             }
             headwater_env::fail_point!("raft.snapshot.send");
-            let size = usize::try_from(file.len - have).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-            let from = file.file.clone();
-            let read = move || {
-                let mut data = vec![0; size];
-                from.read_at(have, &mut data).map(|()| data)
-            };
-            let data = self.env.blocking(read).await;
+            let from = file.clone();
+            let data = self.env.blocking(move || from.read(have, CHUNK_BYTES)).await;
             let data = data.map_err(|e| RPCError::Unreachable(Unreachable::from_string(e)))?;
             chunk.offset = have;
             chunk.data = data.into();
@@ -133,7 +135,7 @@ impl Link {
 }
 
 impl RaftNetworkV2<Config> for Link {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = Snapshot;
 
     async fn append_entries(
         &mut self,
@@ -163,7 +165,7 @@ impl RaftNetworkV2<Config> for Link {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: SnapshotOf<Config, SnapshotFile>,
+        snapshot: SnapshotOf<Config, Snapshot>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Config>, StreamingError<Config>> {

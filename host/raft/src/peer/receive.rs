@@ -4,17 +4,19 @@
 use crate::consistency::opposing_majority;
 use crate::consistency::rpc::{DigestRequest, StateClient};
 use crate::core::Core;
-use crate::dir::{Paths, check_disk_full};
+use crate::dir::check_disk_full;
 use crate::error::{DecodeError, Fatal};
 use crate::fatal::FatalCell;
 use crate::membership::Members;
-use crate::state_machine::snapshot::{self, SnapshotFile};
+use crate::state_machine::file::SnapshotFile;
+use crate::state_machine::snapshot::Snapshot;
 use crate::types::{Raft, SnapshotMeta, Vote};
 use bytes::Bytes;
 use headwater_env::{DiskFile, count};
+use headwater_metadata::snapshot::peek;
 use openraft::async_runtime::WatchReceiver;
-use openraft::storage::Snapshot;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// One chunk of a snapshot. The first is empty.
@@ -41,7 +43,7 @@ pub(crate) enum InstallChunkResponse {
 
 /// Receives snapshots, one at a time.
 pub(crate) struct Receiver {
-    paths: Paths,
+    path: PathBuf,
     peers: Arc<StateClient>,
     fatal: FatalCell,
     current: tokio::sync::Mutex<Option<Receiving>>,
@@ -65,8 +67,8 @@ pub(crate) async fn handle_chunk(
 }
 
 impl Receiver {
-    pub(crate) fn new(paths: Paths, peers: Arc<StateClient>, fatal: FatalCell) -> Receiver {
-        Receiver { paths, peers, fatal, current: tokio::sync::Mutex::new(None) }
+    pub(crate) fn new(path: PathBuf, peers: Arc<StateClient>, fatal: FatalCell) -> Receiver {
+        Receiver { path, peers, fatal, current: tokio::sync::Mutex::new(None) }
     }
 
     async fn receive(&self, raft: &Raft, chunk: InstallChunkRequest) -> Result<InstallChunkResponse, String> {
@@ -104,19 +106,20 @@ impl Receiver {
             }
         }
         // The snapshot is complete.
-        let checked = self.check(&chunk.meta).await;
+        let checked = self.check(receiving.file.clone(), &chunk.meta).await;
         *current = None;
         if let Err(DecodeError::OtherVersion(why)) = &checked {
             // The local state is kept, but the leader has no entries that could follow it.
             self.fatal.report(Fatal::Version(why.clone()));
         }
-        let snapshot = Snapshot { meta: chunk.meta, snapshot: checked.map_err(|why| why.to_string())? };
+        let snapshot = Snapshot::of_file(checked.map_err(|why| why.to_string())?, 0);
+        let snapshot = openraft::storage::Snapshot { meta: chunk.meta, snapshot };
         let response = raft.install_full_snapshot(chunk.vote, snapshot).await.map_err(|e| e.to_string())?;
         Ok(InstallChunkResponse::Done { vote: response.vote })
     }
 
     async fn begin(&self, chunk: &InstallChunkRequest) -> Result<Receiving, String> {
-        let (env, path) = (self.peers.env.clone(), self.paths.snapshots().join("receiving.tmp"));
+        let (env, path) = (self.peers.env.clone(), self.path.clone());
         let open = move || {
             env.disk.remove(&path)?;
             env.disk.open(&path, true)
@@ -125,17 +128,20 @@ impl Receiver {
         Ok(Receiving { meta: chunk.meta.clone(), len: chunk.len, have: 0, file: file.into() })
     }
 
-    async fn check(&self, meta: &SnapshotMeta) -> Result<SnapshotFile, DecodeError> {
-        let (env, path) = (self.peers.env.clone(), self.paths.snapshots().join("receiving.tmp"));
-        let file = self.peers.env.blocking(move || snapshot::check(&env, &path)).await?;
+    async fn check(&self, file: Arc<dyn DiskFile>, meta: &SnapshotMeta) -> Result<SnapshotFile, DecodeError> {
+        let open = move || {
+            let file = SnapshotFile::open(file)?;
+            let start = file.body_start(1 << 10).map_err(|error| error.to_string())?;
+            Ok::<_, DecodeError>((file, peek(&start)?))
+        };
+        let (file, (digests, index)) = self.peers.env.blocking(open).await?;
         if file.meta != *meta {
             return Err("snapshot does not match its announced metadata".into());
         }
         // The leader itself may have diverged.
         let members = Members::of(&meta.last_membership);
-        let index = meta.last_log_id.map_or(0, |id| id.index);
         let responses = self.peers.collect_digests(&members, DigestRequest::new(index, None)).await;
-        if let Some(majority) = opposing_majority(&file.digests, &responses, &members) {
+        if let Some(majority) = opposing_majority(&digests, &responses, &members) {
             count(&self.peers.counters.states_refused);
             tracing::error!(index, ?majority, "rejected the leader's snapshot: it differs from the majority");
             return Err(format!("state differs from the majority at index {index}").into());

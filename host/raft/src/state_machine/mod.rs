@@ -1,36 +1,43 @@
 //! The Raft state machine: applies entries, publishes views, and builds and installs snapshots.
 //!
-//! Apply is pure and in memory (`headwater_metadata`); a restart loads the snapshot and replays the log. Only
-//! entries that call a policy can block, and they run off the async workers.
+//! Apply is pure (`headwater_metadata`); a restart opens the snapshot and replays the log. Entries that call a policy
+//! run off the async workers, and a read of the engine that has to wait hands its worker's other tasks on.
 
 pub(crate) mod cache;
 mod creations;
+pub(crate) mod file;
 #[cfg(feature = "faults")]
 mod planted;
 pub(crate) mod publish;
 mod recent;
+pub(crate) mod recover;
 pub(crate) mod snapshot;
+pub(crate) mod snapshots;
 
 use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
-use crate::dir::{DataDir, Paths};
-use crate::error::{DecodeError, DirError, Fatal};
+use crate::dir::DataDir;
+use crate::error::{DirError, Fatal};
 use crate::log_store::LogStore;
 use crate::membership::Members;
 use crate::types::{Applied, Config, Entry, LogId, SnapshotMeta, StoredMembership};
 use futures_util::{Stream, StreamExt};
 use headwater_env::{Env, add, count};
+use headwater_metadata::snapshot::{DecodeError, LoadError};
+use headwater_metadata::storage::Flushed;
 use headwater_metadata::{self as metadata, Command, Outcome, Placement, State};
 use openraft::entry::RaftEntry;
-use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use publish::Published;
-use snapshot::SnapshotFile;
+use snapshot::{Snapshot, Source};
+use snapshots::{Found, Loaded, Numbered, Snapshots};
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Maximum entries applied between two published views.
@@ -38,10 +45,11 @@ const CHUNK: usize = 64;
 /// Minimum interval between state fetches.
 const FETCH_COOLDOWN: Duration = Duration::from_secs(10);
 
+pub(crate) type FlushSlot = Arc<Mutex<Option<(u64, Flushed)>>>;
+
 /// The state machine.
 pub(crate) struct StateMachine {
     env: Env,
-    paths: Paths,
     #[cfg(feature = "faults")]
     node: metadata::NodeId,
     placement: Arc<dyn Placement>,
@@ -49,7 +57,13 @@ pub(crate) struct StateMachine {
     peers: Arc<StateClient>,
     log: LogStore,
     published: Arc<Published>,
-    current: Arc<Mutex<Option<SnapshotFile>>>,
+    snapshots: Arc<Snapshots>,
+    /// The engine that the state is flushed to.
+    home: Numbered,
+    /// The last flush and its generation, until the state has switched to it.
+    flushed: FlushSlot,
+    /// Why the snapshot could not be opened, until the state is recovered.
+    damage: Option<String>,
     /// May be ahead of `last_applied` if it was fetched from another member. It then already contains the
     /// entries up to its index.
     state: State,
@@ -74,24 +88,24 @@ impl StateMachine {
         placement: Arc<dyn Placement>,
         peers: Arc<StateClient>,
     ) -> Result<StateMachine, DirError> {
-        let found = snapshot::open_current(&dir.env, &dir.paths)?;
-        let covered = found.as_ref().and_then(|(file, _)| file.meta.last_log_id);
-        if covered < log.purged() {
+        let snapshots = Arc::new(Snapshots::new(dir, log.fatal().clone()));
+        let empty = || Loaded { state: State::new(), home: snapshots.new_engine() };
+        let (meta, Loaded { state, home }, damage) = match snapshots.open()? {
+            Found::Nothing => (SnapshotMeta::default(), empty(), None),
+            Found::Intact(snapshot, loaded) => (snapshot.meta, *loaded, None),
+            Found::Damaged(meta, cause) => (meta, empty(), Some(cause)),
+        };
+        if meta.last_log_id < log.purged() {
             let folder = dir.paths.snapshots();
             return Err(DirError::damaged(folder, "the snapshot covering the purged log is missing"));
         }
-        let (current, state) = match found {
-            Some((file, state)) => (Some(file), state),
-            None => (None, State::new()),
-        };
-        let meta = current.as_ref().map(|file| file.meta.clone()).unwrap_or_default();
+        snapshots.watch(&home);
         log.version().raise(state.version());
         // Replay may call a policy before it is announced to the callbacks.
         state.policies().for_each(|policy| placement.arrived(policy.digest, &policy.component));
         let published = Published::new(&state, meta.last_log_id);
         Ok(StateMachine {
             env: dir.env.clone(),
-            paths: dir.paths.clone(),
             #[cfg(feature = "faults")]
             node: dir.node(),
             placement,
@@ -99,7 +113,10 @@ impl StateMachine {
             peers,
             log,
             published: Arc::new(published),
-            current: Arc::new(Mutex::new(current)),
+            snapshots,
+            home,
+            flushed: FlushSlot::default(),
+            damage,
             state,
             generation: 0,
             last_fetch: None,
@@ -113,19 +130,22 @@ impl StateMachine {
         self.published.clone()
     }
 
-    /// Watches the current snapshot.
-    pub(crate) fn snapshots(&self) -> Arc<Mutex<Option<SnapshotFile>>> {
-        self.current.clone()
+    pub(crate) fn snapshots(&self) -> Arc<Snapshots> {
+        self.snapshots.clone()
+    }
+
+    pub(crate) fn flushed(&self) -> FlushSlot {
+        self.flushed.clone()
     }
 
     /// Replaces the state with a peer's and reapplies the later local entries. Returns the new generation.
-    pub(crate) async fn adopt(&mut self, state: State) -> io::Result<u64> {
-        let (from, end) = (state.index() + 1, self.last_applied.map_or(0, |id| id.index) + 1);
+    pub(crate) async fn adopt(&mut self, loaded: Loaded) -> io::Result<u64> {
+        let (from, end) = (loaded.state.index() + 1, self.last_applied.map_or(0, |id| id.index) + 1);
         let entries = self.log.try_get_log_entries(from..end.max(from)).await?;
         if entries.len() as u64 != end.saturating_sub(from) {
             return Err(io::Error::other("log entries after the fetched state were purged"));
         }
-        self.replace(state);
+        self.replace(loaded);
         for entry in entries {
             self.apply_one(entry).await?;
         }
@@ -133,7 +153,17 @@ impl StateMachine {
         Ok(self.generation)
     }
 
-    fn replace(&mut self, state: State) {
+    /// Drops what the last snapshot has written to the engine from memory.
+    fn rebase(&mut self) {
+        let flushed = self.flushed.lock().take();
+        if let Some((_, flushed)) = flushed.filter(|(generation, _)| *generation == self.generation) {
+            self.state.rebase(flushed);
+        }
+    }
+
+    fn replace(&mut self, Loaded { state, home }: Loaded) {
+        self.snapshots.watch(&home);
+        self.home = home;
         self.log.version().raise(state.version());
         for policy in state.policies() {
             self.placement.arrived(policy.digest, &policy.component);
@@ -229,12 +259,12 @@ impl StateMachine {
             return false;
         }
         let members = Members::of(&self.membership);
-        let taken = self.peers.fetch_state(&members, &BTreeSet::new(), index).await;
+        let taken = self.peers.fetch_state(&self.snapshots, &members, &BTreeSet::new(), index).await;
         // Start the cooldown now, since fetching a large state can outlast it.
         self.last_fetch = Some(self.env.clock.monotonic());
         match taken {
-            Ok(state) => {
-                self.replace(state);
+            Ok(loaded) => {
+                self.replace(loaded);
                 self.publish(true);
                 true
             }
@@ -286,7 +316,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<Config> for StateMachine {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = Snapshot;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -309,7 +339,7 @@ impl RaftStateMachine<Config> for StateMachine {
                 }
                 responses.extend(responder.map(|responder| (responder, applied)));
             }
-            self.state.trim_cache();
+            self.rebase();
             // Publish before responding, so that callers can read their writes.
             self.publish(false);
             for (responder, applied) in responses {
@@ -326,93 +356,75 @@ impl RaftStateMachine<Config> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        // Raft builds one snapshot at a time, so the previous flush is complete.
+        self.rebase();
         Builder {
             env: self.env.clone(),
-            paths: self.paths.clone(),
             counters: self.counters.clone(),
-            current: self.current.clone(),
-            state: self.state.clone(),
+            snapshots: self.snapshots.clone(),
+            flushed: self.flushed.clone(),
+            loaded: Loaded { state: self.state.clone(), home: self.home.clone() },
             generation: self.generation,
             meta: self.meta(),
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, received: SnapshotFile) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, received: Snapshot) -> io::Result<()> {
         headwater_env::fail_point!(&format!("raft.snapshot.install.{}", self.node));
-        let (env, paths, fatal) = (self.env.clone(), self.paths.clone(), self.log.fatal().clone());
-        let work = move || {
-            let (file, state) = snapshot::load(&env, &received.path).map_err(|error| {
-                if let DecodeError::OtherVersion(why) = &error {
-                    fatal.report(Fatal::Version(why.clone()));
-                }
-                io::Error::other(error)
-            })?;
-            let file = snapshot::adopt(&env, &paths, &file)?;
-            headwater_env::fail_point_blocking!("raft.snapshot.installed");
-            snapshot::remove_older(&env, &paths, &file.path)?;
-            Ok::<_, io::Error>((file, state))
-        };
-        let (file, state) = self.env.blocking(work).await?;
-        if &file.meta != meta {
+        let (Source::File(file), true) = (received.source, received.meta == *meta) else {
             return Err(io::Error::other("snapshot does not match its announced metadata"));
+        };
+        let (snapshots, generation) = (self.snapshots.clone(), self.generation + 1);
+        let installed = self.env.blocking(move || snapshots.install(file, generation)).await;
+        if let Err(LoadError::Decode(error @ DecodeError::Version { .. })) = &installed {
+            self.log.fatal().report(Fatal::Version(error.to_string()));
         }
-        self.replace(state);
+        self.replace(installed.map_err(io::Error::other)?);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        *self.current.lock() = Some(SnapshotFile { generation: self.generation, ..file });
         count(&self.counters.snapshots_installed);
         self.publish(true);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
-        Ok(self.current.lock().clone().map(offer))
+        Ok(self.snapshots.current().map(offer))
     }
 }
 
-type RaftSnapshot = openraft::alias::SnapshotOf<Config, SnapshotFile>;
+type RaftSnapshot = openraft::alias::SnapshotOf<Config, Snapshot>;
 
-fn offer(file: SnapshotFile) -> RaftSnapshot {
-    Snapshot { meta: file.meta.clone(), snapshot: file }
+fn offer(snapshot: Snapshot) -> RaftSnapshot {
+    RaftSnapshot { meta: snapshot.meta.clone(), snapshot }
 }
 
 /// Builds a snapshot from a copy of the state, off the apply path.
 pub(crate) struct Builder {
     env: Env,
-    paths: Paths,
     counters: Arc<Counters>,
-    current: Arc<Mutex<Option<SnapshotFile>>>,
-    state: State,
+    snapshots: Arc<Snapshots>,
+    flushed: FlushSlot,
+    loaded: Loaded,
     generation: u64,
     meta: SnapshotMeta,
 }
 
 impl RaftSnapshotBuilder<Config> for Builder {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
-        let (env, paths, meta) = (self.env.clone(), self.paths.clone(), self.meta.clone());
-        let (state, current, generation) = (self.state.clone(), self.current.clone(), self.generation);
-        let work = move || {
-            let file = SnapshotFile { generation, ..snapshot::build(&env, &paths, meta, &state)? };
-            let mut current = current.lock();
-            // A snapshot that was installed meanwhile may be newer.
-            if current.as_ref().is_none_or(|old| old.meta.last_log_id <= file.meta.last_log_id) {
-                *current = Some(file.clone());
-            }
-            if let Some(current) = current.as_ref() {
-                snapshot::remove_older(&env, &paths, &current.path)?;
-            }
-            Ok::<_, io::Error>(file)
-        };
-        let file = self.env.blocking(work).await?;
+        let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
+        let (loaded, generation) = (self.loaded.clone(), self.generation);
+        let written = || self.snapshots.options().stats.written_bytes.load(Relaxed);
+        let before = written();
+        let (snapshot, flushed) =
+            self.env.blocking(move || snapshots.build(meta, loaded, generation)).await?;
+        *self.flushed.lock() = flushed.map(|flushed| (generation, flushed));
+        let bytes =
+            written() - before + if matches!(snapshot.source, Source::File(_)) { snapshot.len } else { 0 };
         count(&self.counters.snapshots_built);
-        add(&self.counters.snapshot_bytes_built, file.len);
-        tracing::info!(
-            index = file.meta.last_log_id.map_or(0, |id| id.index),
-            bytes = file.len,
-            "built a snapshot"
-        );
-        Ok(offer(file))
+        add(&self.counters.snapshot_bytes_built, bytes);
+        tracing::info!(index = snapshot.index(), bytes, "built a snapshot");
+        Ok(offer(snapshot))
     }
 }

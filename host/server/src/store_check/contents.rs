@@ -57,7 +57,8 @@ pub async fn find_missing(parts: &Components) -> Result<Option<String>, StoreErr
         return Ok(None);
     }
     // If the store's own archive knows an object, the store is damaged and not old. The other streams can be served.
-    match Archive::new(&parts.stores.main, parts.metadata.status().cluster).load().await {
+    let archive = Archive::new(&parts.stores.main, parts.metadata.status().cluster);
+    match archive.with_scratch(parts.settings.node.data.clone()).load().await {
         Ok(archived) => missing.retain(|it| !it.is_known_to(&archived.state)),
         Err(ArchiveError::Store(error)) => return Err(error),
         Err(_) => {}

@@ -12,10 +12,14 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     for (name, help, value) in [
         ("headwater_runs", "Contiguous pieces of streams in data objects.", view.run_count()),
         ("headwater_data_objects", "Data objects that streams refer to.", view.object_count()),
-        ("headwater_metadata_bytes", "The stored size of this node's metadata.", metadata.snapshot_bytes()),
+        (
+            "headwater_metadata_bytes",
+            "The size of this node's metadata on disk, or 0 before its first snapshot.",
+            metadata.snapshot_bytes(),
+        ),
         (
             "headwater_erasure_age_seconds",
-            "Time since the last successful erasure began, or 0 below cluster version 18.",
+            "Time since the last successful erasure began. 0 before the first attempt at cluster version 18.",
             erasure_age,
         ),
         (
@@ -41,4 +45,10 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     ] {
         scrape.gauge(name, help).set(value);
     }
+    let help = "Reads of the metadata from the local disk, which its cache could not serve.";
+    scrape.counter("headwater_metadata_reads_total", help).set(metadata.engine_reads());
+    let free = metadata.disk_space().map_or(0, |(free, _)| free);
+    scrape
+        .gauge("headwater_data_disk_free_bytes", "Free space for the data directory, or 0 if unknown.")
+        .set(free);
 }

@@ -1,0 +1,63 @@
+//! Replaces a damaged engine at startup, with a peer's state or the archive's. The log and the vote are unaffected.
+
+use super::StateMachine;
+use super::snapshots::Loaded;
+use crate::membership::Members;
+use headwater_env::BoxFuture;
+use headwater_metadata::State;
+use headwater_metadata::storage::Sink;
+use openraft::RaftSnapshotBuilder;
+use openraft::storage::RaftStateMachine;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Loads the archived state into an empty sink.
+pub type ArchiveLoader =
+    Arc<dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<State, String>> + Send + Sync>;
+
+impl StateMachine {
+    /// Does nothing unless the engine is damaged. No attempt starts after `patience`.
+    pub(crate) async fn recover(
+        &mut self,
+        archive: Option<ArchiveLoader>,
+        patience: Duration,
+    ) -> Result<(), String> {
+        let Some(damage) = self.damage.take() else { return Ok(()) };
+        tracing::warn!(damage, "the local metadata is damaged; fetching it from a peer or the archive");
+        let deadline = self.env.clock.monotonic() + patience;
+        while let Err(why) = self.try_recover(archive.as_ref()).await {
+            if self.env.clock.monotonic() >= deadline {
+                return Err(format!(
+                    "the metadata is damaged ({damage}) and cannot be repaired: {why}. Start the other nodes or \
+                     restore access to the store, and then start this node again"
+                ));
+            }
+            self.env.clock.sleep(RETRY_DELAY).await;
+        }
+        self.get_snapshot_builder().await.build_snapshot().await.map_err(|error| error.to_string())?;
+        // A state that is ahead of the log gets a snapshot that others accept once the log has caught up.
+        self.published.snapshot_due.send_replace(self.state.index());
+        tracing::warn!(index = self.state.index(), "repaired the local metadata");
+        Ok(())
+    }
+
+    async fn try_recover(&mut self, archive: Option<&ArchiveLoader>) -> Result<(), String> {
+        let (members, index) = (Members::of(&self.membership), self.last_applied.map_or(0, |id| id.index));
+        // A peer also has the placements of the policy, which the archive is replayed without.
+        let loaded =
+            match (self.peers.fetch_state(&self.snapshots, &members, &BTreeSet::new(), index).await, archive)
+            {
+                (Ok(loaded), _) => loaded,
+                (Err(why), None) => return Err(why),
+                (Err(why), Some(archive)) => {
+                    let home = self.snapshots.new_engine();
+                    let state = archive(Arc::new(home.engine.clone())).await;
+                    Loaded { state: state.map_err(|error| format!("{why}; {error}"))?, home }
+                }
+            };
+        self.adopt(loaded).await.map(drop).map_err(|error| error.to_string())
+    }
+}

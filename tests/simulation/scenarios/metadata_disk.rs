@@ -1,0 +1,164 @@
+//! The metadata is on each node's disk. A bad disk stops the node and deletes nothing.
+
+use super::helpers::{BINARY, NODES, sleep_ms, url};
+use super::scenario_on;
+use crate::harness::{Cluster, Wal, machine, until};
+use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
+use http::Method;
+use std::path::PathBuf;
+
+const STREAMS: u64 = 300;
+
+fn name(number: u64) -> String {
+    format!("/idle/{number:0100}")
+}
+
+/// Creates streams that each have a data object, and waits until they have left the memory.
+async fn fill(cluster: &Cluster, nodes: &[u64]) -> Result<()> {
+    let client = cluster.client();
+    let create =
+        |number| client.put(url(1, &name(number))).content_type(BINARY).body(number.to_string()).create();
+    try_join_all((0..STREAMS).map(create)).await?;
+    for node in nodes {
+        until(|| cluster.parts(*node).metadata.view().pending_rows() <= 20).await;
+    }
+    Ok(())
+}
+
+fn engine(cluster: &Cluster, node: u64) -> Result<PathBuf> {
+    let mut files = cluster.world.disk(&machine(node)).files().into_iter();
+    let is_engine = |path: &PathBuf| {
+        path.starts_with("/data/snapshots") && path.extension().is_some_and(|it| it == "redb")
+    };
+    files.find(is_engine).context("no engine")
+}
+
+/// Flips a bit in each page with the name of a stream, which a start does not read.
+fn flip_bits(cluster: &Cluster, node: u64) -> Result<()> {
+    let name = name(STREAMS / 2);
+    cluster.world.disk(&machine(node)).damage(&engine(cluster, node)?, |bytes| {
+        for page in bytes.chunks_mut(4_096) {
+            if let Some(at) = page.windows(name.len()).position(|it| it == name.as_bytes()) {
+                page[at + name.len() - 1] ^= 0x40;
+            }
+        }
+    });
+    Ok(())
+}
+
+async fn expect_everything(cluster: &Cluster, node: u64) -> Result<()> {
+    // Garbage collection has had its turn.
+    sleep_ms(90_000).await;
+    ensure!(cluster.stored("data/").await.len() as u64 == STREAMS, "data objects were deleted");
+    for number in (0..STREAMS).step_by(10) {
+        ensure!(cluster.read(node, &name(number)).await == number.to_string());
+    }
+    let files = cluster.world.disk(&machine(node)).files();
+    ensure!(!files.iter().any(|path| path.ends_with("damaged.redb")), "the damaged file was kept");
+    cluster.assert_converged().await;
+    Ok(())
+}
+
+/// Asks for a stream, which must stop the node instead of getting a response.
+async fn expect_stop(cluster: &mut Cluster, node: u64) -> Result<()> {
+    let response = cluster.client().get(url(node, &name(STREAMS / 2))).send().await;
+    ensure!(response.is_err(), "{}", response?.describe());
+    cluster.wait_for_crash(node).await;
+    Ok(())
+}
+
+#[test]
+fn a_node_with_a_flipped_bit_stops_and_repairs_itself_from_a_peer() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start_three(3).await?;
+        fill(cluster, &NODES).await?;
+        cluster.stop(2).await;
+        flip_bits(cluster, 2)?;
+        cluster.restart(2).await?;
+        expect_stop(cluster, 2).await?;
+        cluster.restart(2).await?;
+        ensure!(cluster.parts(2).metadata.status().counters.states_taken == 1);
+        expect_everything(cluster, 2).await
+    });
+}
+
+#[test]
+fn a_single_node_with_read_errors_stops_and_repairs_itself_from_the_archive() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start(1).await;
+        fill(cluster, &[1]).await?;
+        cluster.stop(1).await;
+        cluster.start(1).await;
+        cluster.world.disk(&machine(1)).fail_reads("snapshots");
+        expect_stop(cluster, 1).await?;
+        cluster.start(1).await;
+        expect_everything(cluster, 1).await
+    });
+}
+
+#[test]
+fn all_nodes_repair_their_lost_or_truncated_engines_together() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start_three(3).await?;
+        fill(cluster, &NODES).await?;
+        NODES.into_iter().for_each(|node| cluster.power_cut(node));
+        let disk = |node| cluster.world.disk(&machine(node));
+        disk(1).delete(&engine(cluster, 1)?);
+        disk(2).damage(&engine(cluster, 2)?, |bytes| bytes.truncate(20_000));
+        disk(3).damage(&engine(cluster, 3)?, |bytes| bytes.fill(0));
+        let starting = NODES.map(|node| cluster.launch(&machine(node), cluster.config(node)));
+        try_join_all(starting).await?.into_iter().for_each(|running| cluster.adopt(running));
+        expect_everything(cluster, 1).await
+    });
+}
+
+#[test]
+fn a_power_cut_at_any_flush_of_the_engine_needs_no_repair() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start(1).await;
+        fill(cluster, &[1]).await?;
+        let (first, mut created) = (engine(cluster, 1)?, Vec::new());
+        for syncs in 0..12 {
+            for number in 0..12 {
+                created.push(format!("/{syncs}/{number}"));
+                cluster.create(1, &created[created.len() - 1]).await;
+            }
+            cluster.world.disk(&machine(1)).stop_at_sync(syncs);
+            sleep_ms(600).await;
+            cluster.power_cut(1);
+            cluster.start(1).await;
+            ensure!(engine(cluster, 1)? == first, "the engine was replaced");
+        }
+        for name in created {
+            ensure!(cluster.retry(1, Method::HEAD, &name, "").await.status == 200, "{name} is lost");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn appends_to_an_open_stream_read_nothing_from_the_disk() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start(1).await;
+        let client = cluster.client();
+        let limited = client.put(url(1, "/open")).content_type(BINARY);
+        limited.header("headwater-retain-age", "3600").create().await?;
+        let append = async |cluster: &Cluster| {
+            cluster.client().post(url(1, "/open")).content_type(BINARY).body("x").send().await?.expect(204)
+        };
+        append(cluster).await?;
+        fill(cluster, &[1]).await?;
+        // Everything has been committed and flushed, and the cache has only the pages of the last reads.
+        sleep_ms(12_000).await;
+        let view = cluster.parts(1).metadata.view();
+        ensure!(view.all_streams().count() as u64 == STREAMS + 1);
+        let reads = |cluster: &Cluster| cluster.parts(1).metadata.engine_reads();
+        let before = reads(cluster);
+        for _ in 0..20 {
+            append(cluster).await?;
+        }
+        ensure!(reads(cluster) == before, "{} reads", reads(cluster) - before);
+        Ok(())
+    });
+}
