@@ -127,6 +127,20 @@ class Testbed(ExitStack):
             f"--cluster-secret-file={self.path / 'secret'}",
         ]
 
+    def join(self, binary: Path, number: int, member: Server, *flags: str) -> Server:
+        """Adds a node to the cluster of `member`, without waiting for it."""
+        port, admin = free_port(), free_port()
+        peer = next(flag for flag in member.command if flag.startswith("--peer="))
+        command = [
+            *self.serve(binary, number),
+            f"--listen=127.0.0.1:{port}",
+            f"--admin=127.0.0.1:{admin}",
+            f"--peer=127.0.0.1:{free_port()}",
+            peer.replace("--peer=", "--join="),
+            *flags,
+        ]
+        return self.spawn(f"node{number}", command, port, admin)
+
     async def cluster(
         self, binary: Path, size: int, *flags: str, joining: Sequence[str] = ()
     ) -> list[Server]:
