@@ -73,7 +73,10 @@ service:
 
 # Holds the Raft log and the metadata, but no stream data. See "Sizing" in docs/performance.md.
 persistence:
-  size: 10Gi
+  # If empty, an existing release keeps its size, and a new one gets 300Gi, for a year of a million chats a day.
+  # `helm template` and Argo CD cannot see which it is, and use 10Gi. To change it, see "Grow the volumes" in
+  # docs/deploying.md.
+  size: ""
   storageClassName: ""
 
 # A node sizes its caches from the memory limit.
@@ -98,6 +101,10 @@ podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
+# `preferred` or `required`: whether a pod may start where it makes the zones uneven. With `required`, pods run only on
+# machines with the label topology.kubernetes.io/zone.
+zoneSpread: preferred
+# Replaces zoneSpread.
 topologySpreadConstraints: []
 # By default, pods prefer different machines.
 affinity: {}

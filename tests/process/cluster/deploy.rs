@@ -180,8 +180,11 @@ fn the_helm_chart_renders_a_secured_cluster() {
                 }
                 mounts.push((text(&mount["mountPath"]), local));
             }
-            let expand =
-                |arg| text(arg).replace("$(POD_NAME)", &name).replace("$(POD_INDEX)", &index.to_string());
+            let expand = |arg| {
+                let arg = text(arg).replace("$(POD_NAME)", &name).replace("$(POD_INDEX)", &index.to_string());
+                // As on a machine without a zone.
+                arg.replace("$(POD_ZONE)", "")
+            };
             let host = format!("{name}.{}.apps.svc.cluster.local", text(&spec["serviceName"]));
             let (client, peer) = (format!("{host}:4437"), format!("{host}:4637"));
             let args = items(&container["args"]).map(expand).collect();
@@ -281,6 +284,47 @@ fn the_helm_chart_delays_shutdown_and_can_leave_restarts_to_evictions() {
                 "{version} {values:?}"
             );
             ensure!(spec["updateStrategy"]["type"] == strategy, "{spec}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_helm_chart_passes_the_zone_and_keeps_the_labels_of_the_user() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        fs::write(directory.path().join("node.toml"), "label = { rack = '7' }")?;
+        let variable = |name: &str, value: &str| format!("extraEnv[0].name={name},extraEnv[0].value={value}");
+        let args = |list: &str| format!("extraArgs={{{list}}}");
+        let (rack, both) = (json!({ "rack": "7" }), json!({ "rack": "7", "zone": "a" }));
+        for (version, values, expected) in [
+            ("1.35.0", "replicas=3".to_owned(), json!({ "zone": "a" })),
+            ("1.32.0", args("--label=rack=7"), rack.clone()),
+            ("1.35.0", args("--label=rack=7"), both.clone()),
+            ("1.35.0", args("--label=subzone=x"), json!({ "subzone": "x", "zone": "a" })),
+            ("1.35.0", args("--label=zone=x"), json!({ "zone": "x" })),
+            ("1.35.0", args(r"--label,rack=7\,zone=x"), json!({ "rack": "7", "zone": "x" })),
+            ("1.35.0", args("--config=node.toml"), rack.clone()),
+            ("1.35.0", variable("HEADWATER_CONFIG", "node.toml"), rack.clone()),
+            ("1.35.0", variable("HEADWATER_LABEL", "rack=7"), rack),
+            ("1.35.0", variable("HEADWATER_LABEL", r"rack=7\,zone=$(POD_ZONE)"), both),
+        ] {
+            let template = ["template", "prod", "--kube-version", version];
+            let objects = parse_yaml(&helm(directory.path(), &template, &[values.as_str()]).await?).await?;
+            let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
+            let container = &set["spec"]["template"]["spec"]["containers"][0];
+            let expand = |value: &Value| text(value).replace("$(POD_ZONE)", "a");
+            let mut node = Command::new(BINARY);
+            node.env_clear().current_dir(directory.path());
+            node.args(["serve", "--node-id=1", "--data=data", "--store=memory://", "--dump-config"]);
+            // The earlier arguments name files that exist only in a pod.
+            let is_earlier = |arg: &String| !arg.starts_with("--label") && !arg.starts_with("--config");
+            node.args(items(&container["args"]).map(expand).skip_while(is_earlier));
+            for entry in items(&container["env"]).filter(|it| text(&it["name"]).starts_with("HEADWATER_")) {
+                node.env(text(&entry["name"]), expand(&entry["value"]));
+            }
+            let config: Value = serde_json::from_str(&output(&mut node).await?)?;
+            ensure!(config["labels"] == expected, "{version} {values}: {}", config["labels"]);
         }
         Ok(())
     });

@@ -23,6 +23,28 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{/*
+Who sets the node label `zone`: "user", "chart" or "nobody". The chart's flag must not be added to a user's own zone,
+because a node rejects a repeated label, nor to labels in a variable or a file, because a flag replaces them all.
+*/}}
+{{- define "headwater.zoneSource" -}}
+{{- $args := .Values.extraArgs | default list | join "\n" }}
+{{- $variables := dict }}
+{{- range .Values.extraEnv }}
+{{- $_ := set $variables .name (.value | default "" | toString) }}
+{{- end }}
+{{- $hasFlag := regexMatch "(?m)^--label(=|$)" $args }}
+{{- $hasFile := or (regexMatch "(?m)^--config(=|$)" $args) (hasKey $variables "HEADWATER_CONFIG") }}
+{{- $labels := ternary $args (get $variables "HEADWATER_LABEL" | print "--label=") $hasFlag }}
+{{- if regexMatch "(?m)^--label[=\n](.*,)? *zone *=" $labels -}}
+user
+{{- else if and (not $hasFlag) (or $hasFile (hasKey $variables "HEADWATER_LABEL")) -}}
+nobody
+{{- else -}}
+{{ semverCompare ">=1.33.0-0" .Capabilities.KubeVersion.Version | ternary "chart" "nobody" }}
+{{- end }}
+{{- end }}
+
 {{/* Arguments: the volume's name, the Secret's name, and its keys. */}}
 {{- define "headwater.secretVolume" -}}
 - name: {{ first . }}

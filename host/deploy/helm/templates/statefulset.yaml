@@ -59,6 +59,15 @@ spec:
       {{- dict $key $value | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
+      {{- if not .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ eq (toString .Values.zoneSpread) "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+          labelSelector:
+            matchLabels:
+              {{- include "headwater.selector" . | nindent 14 }}
+      {{- end }}
       {{- if not .Values.affinity }}
       affinity:
         podAntiAffinity:
@@ -108,6 +117,9 @@ spec:
             - --peer-tls-key=/etc/headwater/peer-tls/tls.key
             - --peer-tls-ca=/etc/headwater/peer-tls/ca.crt
             {{- end }}
+            {{- if eq (include "headwater.zoneSource" .) "chart" }}
+            - --label=zone=$(POD_ZONE)
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
@@ -118,6 +130,10 @@ spec:
             - name: POD_INDEX
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            # Empty unless Kubernetes copies the machine's zone to the pod.
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             # For `headwater backup` and `verify` in this pod, whose root is read-only.
             - { name: TMPDIR, value: /var/lib/headwater }
             {{- if $postgres.passwordSecretName }}
@@ -221,4 +237,4 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size }}
+            storage: {{ include "headwater.volumeSize" . }}
