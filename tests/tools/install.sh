@@ -81,6 +81,21 @@ install_minio() {
     install_from_conda_forge minio minio-server=2025.01.20.14.49.07
 }
 
+install_helm() {
+    install_from_conda_forge helm kubernetes-helm=4.2.0
+}
+
+# What tests/tools/kubernetes needs.
+install_kubernetes_tools() {
+    local version=1.34.3
+    has openssl || install_package openssl
+    install_helm
+    install_from_conda_forge etcd etcd=3.4.16
+    install_from_conda_forge kubectl "kubernetes-client=$version"
+    install_from_conda_forge kube-apiserver "kubernetes-server=$version"
+    PATH=$TOOLS/helm/bin:$TOOLS/etcd/bin:$TOOLS/kubectl/bin:$TOOLS/kube-apiserver/bin:$PATH
+}
+
 # Building it takes minutes, so prefer conda-forge's build.
 install_cargo_deny() {
     local version=0.19.0
@@ -179,7 +194,7 @@ install_test_tools() {
     unpack_program prometheus /usr/bin/promtool
     install_postgresql
     install_minio
-    install_from_conda_forge helm kubernetes-helm=4.2.0
+    install_helm
 }
 
 # Runs before every test command, so it must stay cheap.
