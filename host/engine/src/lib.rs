@@ -15,7 +15,9 @@ use headwater_env::{DiskFile, Env};
 use headwater_metadata::storage::{Base, Changes, Sink};
 use pages::{Condition, Pages};
 use parking_lot::Mutex;
-use redb::{Database, ReadableDatabase, Table, TableDefinition};
+use redb::{CursorError, Database, ReadableDatabase, Table, TableDefinition};
+use std::iter::Peekable;
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -228,15 +230,21 @@ impl Engine {
 
     fn failure(&self, error: &redb::Error) -> Failure {
         let is_io = matches!(error, redb::Error::Io(_) | redb::Error::PreviousIo);
-        Failure { is_damage: !is_io || self.0.condition.is_damaged.load(Relaxed), ..self.damage(error) }
+        Failure {
+            cause: self.describe(error),
+            is_damage: !is_io || self.0.condition.is_damaged.load(Relaxed),
+        }
     }
 
     fn damage(&self, cause: impl fmt::Display) -> Failure {
-        let cause = match &*self.0.place.lock() {
+        Failure { cause: self.describe(cause), is_damage: true }
+    }
+
+    fn describe(&self, cause: impl fmt::Display) -> String {
+        match &*self.0.place.lock() {
             Place::Unnamed(directory) => format!("a temporary file in {}: {cause}", directory.display()),
             Place::Temporary(path) | Place::Durable(path) => format!("{}: {cause}", path.display()),
-        };
-        Failure { cause, is_damage: true }
+        }
     }
 
     fn is_scratch(&self) -> bool {
@@ -254,11 +262,12 @@ fn copy(database: &Database, changes: Changes, note: &[u8]) -> Result<(), redb::
     loop {
         transact(database, note, |table| {
             let mut bytes = 0;
-            while let Some((key, value)) = rows.next_if(|_| bytes < COPY_BYTES) {
+            let batch = std::iter::from_fn(|| {
+                let (key, value) = rows.next_if(|_| bytes < COPY_BYTES)?;
                 bytes += key.len() + value.len();
-                table.insert(&*key, &*value)?;
-            }
-            Ok(())
+                Some((key, Some(value)))
+            });
+            write_sorted(table, batch)
         })?;
         if rows.peek().is_none() {
             return Ok(());
@@ -266,21 +275,49 @@ fn copy(database: &Database, changes: Changes, note: &[u8]) -> Result<(), redb::
     }
 }
 
+type Change = (Vec<u8>, Option<Vec<u8>>);
 type Rows<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
 fn apply(table: &mut Rows<'_>, changes: Changes) -> Result<(), redb::Error> {
-    for (key, value) in changes.rows {
-        match value {
-            Some(value) => table.insert(&*key, &*value)?,
-            None => table.remove(&*key)?,
-        };
-    }
+    write_sorted(table, changes.rows.into_iter())?;
     for prefix in changes.cleared {
         // No key continues with this byte.
         let end = [&prefix[..], &[u8::MAX]].concat();
         table.retain_in(&prefix[..]..&end[..], |_, _| false)?;
     }
     Ok(())
+}
+
+/// Writes rows in key order. `None` removes a row.
+fn write_sorted(table: &mut Rows<'_>, rows: impl Iterator<Item = Change>) -> Result<(), redb::Error> {
+    let mut rows = rows.peekable();
+    while let Some((key, value)) = rows.next() {
+        let is_new = match value {
+            Some(value) => table.insert(&*key, &*value)?.is_none(),
+            None => table.remove(&*key).map(|_| false)?,
+        };
+        if is_new {
+            fill_gap(table, &key, &mut rows)?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes the rows that belong between `after` and the next stored key. A cursor inserts them several times as fast.
+fn fill_gap(
+    table: &mut Rows<'_>,
+    after: &[u8],
+    rows: &mut Peekable<impl Iterator<Item = Change>>,
+) -> Result<(), redb::Error> {
+    let mut cursor = table.upper_bound_mut(Bound::Included(after))?;
+    while let Some((key, Some(value))) = rows.peek() {
+        match cursor.insert_before(&**key, &**value) {
+            Err(CursorError::UnorderedKey) => break,
+            result => result?,
+        }
+        rows.next();
+    }
+    Ok(cursor.close()?)
 }
 
 fn transact(

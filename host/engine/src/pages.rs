@@ -102,7 +102,7 @@ impl Pages {
     fn read_pages(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         for (first, range) in parts(offset, out.len())? {
             let (bytes, (at, checksums_at)) = (&mut out[range], locate(first));
-            let mut stored = vec![0; bytes.len() / GROUP_PAGES as usize];
+            let mut stored = vec![0; bytes.len() / PAGE as usize * CHECKSUM as usize];
             self.file.read_in_place(at, bytes)?;
             self.file.read_in_place(checksums_at, &mut stored)?;
             for ((page, bytes), stored) in
