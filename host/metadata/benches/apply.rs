@@ -139,7 +139,7 @@ fn long_streams(c: &mut Criterion) {
     }
     // As many runs as one batch of compaction replaces.
     for n in 100..116 {
-        apply(&mut state, vec![commit(2..2_002, n, n + 1)]);
+        apply(&mut state, vec![commit(2..1_252, n, n + 1)]);
     }
     let merged = |id| (StreamId(id), epoch, Run { object: run(0, 2 * RUNS).object, ..run(100, 116) });
     let last = Run { object: run(0, 2 * RUNS).object, ..run(RUNS - 16, RUNS) };
@@ -160,7 +160,7 @@ fn long_streams(c: &mut Criterion) {
         ("replace the last of a million runs", Command::Replace { stream: long, epoch, run: last }),
         ("trim a million runs", Command::Trim { stream: long, start: Position(RUNS) }),
         ("delete a million runs", Command::DeleteStream { stream: long, epoch }),
-        ("merge 16 runs of 2,000 streams", Command::Merge { runs: (2..2_002).map(merged).collect() }),
+        ("merge 16 runs of 1,250 streams", Command::Merge { runs: (2..1_252).map(merged).collect() }),
         ("subscribe to 20,000 streams", Command::Subscribe(subscribe)),
     ] {
         let prepare = || (state.clone(), vec![command.clone()]);

@@ -11,7 +11,7 @@ use headwater_store::MemoryBudget;
 use headwater_store::object::{self, Object, ReadError, Times};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
-pub const MAX_INPUTS: usize = 40_000;
+pub const MAX_INPUTS: usize = 20_000;
 /// Indexes that are read, or objects that are uploaded, at once.
 pub const CONCURRENCY: usize = 16;
 
