@@ -161,7 +161,7 @@ impl State {
         self.unlink(pieces);
     }
 
-    fn link_run(&mut self, id: StreamId, run: &Run) {
+    pub(crate) fn link_run(&mut self, id: StreamId, run: &Run) {
         self.derived.runs.add(id, run);
         self.link(Piece::Run(*run));
     }

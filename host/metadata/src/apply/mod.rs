@@ -10,6 +10,7 @@ mod addresses;
 mod archive;
 mod auto_rebalance;
 mod backup;
+mod bulk;
 mod commit;
 mod defaults;
 mod erasure;

@@ -1,7 +1,7 @@
 //! Long-lived streams that each get 200 bytes every 5 seconds.
 //!
 //! A year of all their commits would take days to apply. They all have the same runs, so one device is followed commit
-//! by commit, and its final runs are committed for each.
+//! by commit, and its final runs are added to each.
 
 use crate::history::{COMMIT_SECONDS, EPOCH, History, OBJECT_BYTES, OBJECT_RUNS, Part};
 use anyhow::{Context, Result};
@@ -25,16 +25,28 @@ pub async fn run(history: &mut History, count: u64, end: u64, sample_every: u64)
     // A node checks the newest object when it starts, so the sample comes last.
     let sampled = count.div_ceil(sample_every) as usize;
     let (sample, others) = streams.split_at(sampled);
-    for run in runs {
-        history.now = run.written.into();
-        let per_object = OBJECT_RUNS.min(OBJECT_BYTES.div_ceil(run.bytes()) as usize);
-        for (streams, is_stored) in [(others, false), (sample, true)] {
-            for streams in streams.chunks(per_object) {
-                history.commit(&Vec::from_iter(streams.iter().map(|id| part(*id, &run))), is_stored).await?;
-            }
+    for (streams, is_stored) in [(others, false), (sample, true)] {
+        for streams in streams.chunks(OBJECT_RUNS) {
+            add_runs(history, streams, &runs, is_stored).await?;
         }
     }
+    history.now = end;
     Ok(names[..sampled].to_vec())
+}
+
+/// Gives each stream runs like these, in objects that they share.
+async fn add_runs(history: &mut History, streams: &[StreamId], runs: &[Run], is_stored: bool) -> Result<()> {
+    let mut by_stream = vec![Vec::new(); streams.len()];
+    for run in runs {
+        let mut placed = Vec::new();
+        for streams in streams.chunks(OBJECT_BYTES.div_ceil(run.bytes()) as usize) {
+            let parts = Vec::from_iter(streams.iter().map(|id| part(*id, run)));
+            placed.extend(history.object(&parts, is_stored).await?);
+        }
+        by_stream.iter_mut().zip(placed).for_each(|(runs, run)| runs.push(run));
+    }
+    streams.iter().zip(by_stream).for_each(|(id, runs)| history.state.add_runs(*id, &runs));
+    history.settle()
 }
 
 fn part(stream: StreamId, run: &Run) -> Part {

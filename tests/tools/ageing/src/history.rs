@@ -18,8 +18,7 @@ pub const COMMIT_SECONDS: u64 = 10;
 pub const OBJECT_BYTES: u64 = 32 << 20;
 pub const OBJECT_RUNS: usize = 2_000;
 
-/// About 2 GB of memory.
-const MAX_PENDING_ROWS: usize = 3_000_000;
+const MAX_PENDING_ROWS: usize = 200_000;
 
 /// The built-in placement rule.
 struct Native;
@@ -59,6 +58,15 @@ pub struct History {
 
 impl History {
     pub fn new(store: Store, cluster_version: u32, now: u64) -> Result<History> {
+        let (state, keys) = (State::new(), Keys::new(OWNER, 1));
+        let mut history = History { state, now, figures: BTreeMap::new(), store, keys, batches: 0 };
+        history.register(OWNER, cluster_version)?;
+        history.apply(Entry::Upgrade(cluster_version))?;
+        Ok(history)
+    }
+
+    /// Registers a session. It lasts until the history is finished.
+    pub fn register(&mut self, session: Session, cluster_version: u32) -> Result<()> {
         let info = NodeInfo {
             address: "http://127.0.0.1".into(),
             slots: 1,
@@ -69,11 +77,7 @@ impl History {
             lock: LockIdentity { boot: "ageing".into(), device: 1, inode: 1 },
             evict_after: Duration::from_secs(5),
         };
-        let (state, keys) = (State::new(), Keys::new(OWNER, 1));
-        let mut history = History { state, now, figures: BTreeMap::new(), store, keys, batches: 0 };
-        history.apply(Entry::Register(Register { session: OWNER, nonce: 1, continues: None, info }))?;
-        history.apply(Entry::Upgrade(cluster_version))?;
-        Ok(history)
+        self.apply(Entry::Register(Register { session, nonce: 1, continues: None, info })).map(drop)
     }
 
     /// Another history that starts now and shares nothing.
@@ -82,10 +86,6 @@ impl History {
     }
 
     fn apply(&mut self, entry: Entry) -> Result<Vec<Answer>> {
-        // Each flush rewrites the parts of the name index that it touches, so few and large ones are faster.
-        if self.batches.is_multiple_of(64) && self.state.pending_rows() > MAX_PENDING_ROWS {
-            self.state.spill()?;
-        }
         let outcomes = self.state.apply(self.state.index() + 1, &entry, &Native);
         let answer = |outcome| match outcome {
             Outcome::Rejected(why) => bail!("the state machine rejected a command: {why}"),
@@ -152,18 +152,22 @@ impl History {
         Ok(object.runs)
     }
 
-    /// Commits one object.
-    pub async fn commit(&mut self, parts: &[Part], is_stored: bool) -> Result<()> {
+    /// Returns the runs of one new object, in the order of `parts`.
+    pub async fn object(&self, parts: &[Part], is_stored: bool) -> Result<Vec<Run>> {
         let runs = if is_stored { self.store(parts).await? } else { self.imagine(parts) };
-        self.propose(vec![Command::Commit { runs, trim: WalSeq(0) }])?;
+        Ok(runs.into_iter().filter_map(|it| it.run).collect())
+    }
+
+    /// Checks the new objects as an erasure does, and flushes the state if it has grown.
+    pub fn settle(&mut self) -> Result<()> {
         if self.state.version() >= version::V18 {
-            // An erasure has checked the objects of the past.
             let (index, done) = (self.state.index(), self.state.unchecked().collect());
-            self.propose(vec![Command::Erasure(ErasureCommand::Check(Checked {
-                index,
-                done,
-                ..Checked::default()
-            }))])?;
+            let checked = Checked { index, done, ..Checked::default() };
+            self.propose(vec![Command::Erasure(ErasureCommand::Check(checked))])?;
+        }
+        if self.state.pending_rows() > MAX_PENDING_ROWS {
+            self.state.trim_cache();
+            self.state.spill()?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Builds the cluster that a workload leaves behind after some days. See `docs/performance.md`.
 //!
-//! The metadata comes from the real state machine and compaction rules. Only a sample of the data objects is
+//! The metadata has the real tables and digests, and its runs follow the real compaction rules. Only a sample of the data objects is
 //! stored, so `headwater verify` and backups fail on the result unless `--sample-every` is 1.
 
 mod chats;
@@ -11,7 +11,7 @@ mod history;
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use headwater_env::Env;
-use headwater_metadata::{NodeId, State, version};
+use headwater_metadata::{Epoch, NodeId, Session, State, version};
 use headwater_node_archive::Archive;
 use headwater_node_engine::Engine;
 use headwater_raft::{ClusterId, DataDir};
@@ -54,6 +54,9 @@ struct Args {
     /// Write the names of the streams that can be read to this file.
     #[arg(long)]
     sample: Option<PathBuf>,
+    /// The number of nodes that have joined and departed, with ids from 1,000.
+    #[arg(long, default_value_t = 0)]
+    departed: u64,
     /// Use 17 for a cluster that the previous release can open.
     #[arg(long, default_value_t = version::LATEST, value_parser = clap::value_parser!(u32).range(17..=version::LATEST.into()))]
     cluster_version: u32,
@@ -79,6 +82,9 @@ async fn main() -> Result<()> {
         Workload::Devices => devices::run(&mut history, args.streams.unwrap_or(50_000), end, every).await?,
         Workload::Feeds => feeds::run(&mut history, args.streams.unwrap_or(20), end).await?,
     };
+    for node in (1_000..1_000 + args.departed).map(NodeId) {
+        history.register(Session { node, epoch: Epoch(1) }, args.cluster_version)?;
+    }
     let mut summary = history.summary();
     summary["sample"] = sample.len().into();
     if let Some(path) = &args.sample {
