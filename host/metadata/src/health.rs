@@ -46,6 +46,13 @@ pub enum Evidence {
     FailingStore,
     /// It applies the metadata log long after the other nodes.
     LaggingLog,
+    /// Its process has crashed several times in a row. From cluster version 18.
+    Crashing {
+        /// How long the last process ran.
+        uptime_ms: u64,
+    },
+    /// A write to its data directory does not complete. From cluster version 18.
+    StalledDisk,
 }
 
 impl Evidence {
@@ -57,6 +64,8 @@ impl Evidence {
             Evidence::SlowStore { .. } => "slow_store",
             Evidence::FailingStore => "failing_store",
             Evidence::LaggingLog => "lagging_log",
+            Evidence::Crashing { .. } => "crashing",
+            Evidence::StalledDisk => "stalled_disk",
         }
     }
 
@@ -76,11 +85,14 @@ impl fmt::Display for Evidence {
             }
             Evidence::FailingStore => f.write_str("its store writes fail, and those of other nodes succeed"),
             Evidence::LaggingLog => f.write_str("it lags behind the metadata log"),
+            Evidence::Crashing { .. } => f.write_str("its process keeps crashing"),
+            Evidence::StalledDisk => f.write_str("writes to its data directory are stalled"),
         }
     }
 }
 
-/// The leader's latest verdict on a node. It outlasts a session, but not the node's process.
+/// The leader's latest verdict on a node. It outlasts a session, but not the node's process, unless it is
+/// about crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Health {
@@ -97,8 +109,15 @@ pub struct Health {
 impl Health {
     /// How long the node must be free of faults before it returns.
     pub fn steady_period(&self) -> Duration {
-        let first = if self.grade == Grade::Unfit { UNFIT_PERIOD } else { DOUBTFUL_PERIOD };
-        first * (1 << self.relapses.min(MAX_DOUBLINGS))
+        let factor = 1 << self.relapses.min(MAX_DOUBLINGS);
+        match self.evidence {
+            // Only a process that has clearly outlived the last one is likely to stay.
+            Evidence::Crashing { uptime_ms } => {
+                (UNFIT_PERIOD * factor).max(Duration::from_millis(uptime_ms) * 2)
+            }
+            _ if self.grade == Grade::Unfit => UNFIT_PERIOD * factor,
+            _ => DOUBTFUL_PERIOD * factor,
+        }
     }
 }
 

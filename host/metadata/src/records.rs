@@ -35,6 +35,13 @@ impl Node {
         self.live.as_ref().map(|live| live.session)
     }
 
+    /// Its `zone` label, or else the one that its running process was started with. Empty if there is neither.
+    #[doc(hidden)]
+    pub fn zone(&self) -> &str {
+        let from_flag = self.live.as_ref().and_then(|live| live.info.labels.get("zone"));
+        self.labels.get("zone").filter(|zone| !zone.is_empty()).or(from_flag).map_or("", String::as_str)
+    }
+
     /// Whether it can be assigned streams: registered, not draining, leaving or set aside, and with at least one slot.
     pub fn takes_streams(&self) -> bool {
         self.live.as_ref().is_some_and(|live| live.added.grade == Grade::Healthy)

@@ -3,6 +3,7 @@
 use crate::access::{AccessCommand, V15_PERMISSIONS};
 use crate::command::Command;
 use crate::extension::is_default;
+use crate::health::Evidence;
 use crate::model::{NodeInfo, StreamId};
 use crate::state::State;
 
@@ -105,6 +106,7 @@ impl Command {
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,
             SetDefaults { .. } => V16,
+            SetHealth { evidence: Evidence::Crashing { .. } | Evidence::StalledDisk, .. } => V18,
             SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
             ActivateOnProbation { .. } | EndProbation { .. } | SetQuota { .. } => V17,
             DropRuns { .. } | CommitLayered { .. } | Erasure(_) => V18,

@@ -132,6 +132,12 @@ impl State {
         self.nodes.map().values()
     }
 
+    /// The nodes that have a session, by id. Its cost does not depend on the nodes that have left.
+    #[doc(hidden)]
+    pub fn registered_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.live.map().keys().filter_map(|session| self.node(session.node))
+    }
+
     /// The registered session of a node.
     pub fn session_of(&self, node: NodeId) -> Option<Session> {
         self.node(node)?.session()
@@ -139,7 +145,7 @@ impl State {
 
     /// The registered sessions, by node.
     pub fn sessions(&self) -> impl Iterator<Item = &Arc<Live>> {
-        self.nodes().filter_map(|node| node.live.as_ref())
+        self.registered_nodes().filter_map(|node| node.live.as_ref())
     }
 
     /// The state of a session.
@@ -294,8 +300,9 @@ impl State {
     /// reported.
     pub fn candidates(&self, needs: Needs) -> Vec<Candidate> {
         let serves = |node: &Node| node.takes_streams() && self.reported(node.id).is_some();
-        let any = self.nodes().any(serves);
-        let takers = self.nodes().filter(|node| if any { serves(node) } else { node.takes_streams() });
+        let any = self.registered_nodes().any(serves);
+        let takers =
+            self.registered_nodes().filter(|node| if any { serves(node) } else { node.takes_streams() });
         takers.map(|node| self.candidate(node, needs)).collect()
     }
 
@@ -311,7 +318,7 @@ impl State {
 
     /// Whether any node may be given streams.
     pub fn has_candidate(&self) -> bool {
-        self.nodes().any(Node::takes_streams)
+        self.registered_nodes().any(Node::takes_streams)
     }
 
     /// A stream's effective ownership, for routing.

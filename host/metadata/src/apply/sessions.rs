@@ -6,6 +6,7 @@
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Register, Rejection, SessionState};
 use crate::digest::digest_of;
+use crate::health::Evidence;
 use crate::model::*;
 use crate::records::*;
 use crate::state::State;
@@ -45,7 +46,7 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
         None => (info.slots, Arc::new(info.labels.clone()), false),
     };
     // A restart may have been the repair, so a new process starts without a record.
-    if register.continues.is_none() {
+    if register.continues.is_none() && !has_crashed_again(state, session.node) {
         state.health.remove(&session.node);
     }
     let added = LiveExtension { grade: state.set_aside(session.node).map(|it| it.grade).unwrap_or_default() };
@@ -56,6 +57,14 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
     state.live.insert(session, Progress::default());
     state.choose_salt();
     Ok(Done::Applied(Answer::Done))
+}
+
+/// Whether the node is set aside for its crashes, and its last session did not end in a shutdown either.
+fn has_crashed_again(state: &State, node: NodeId) -> bool {
+    let is_crashing =
+        state.set_aside(node).is_some_and(|it| matches!(it.evidence, Evidence::Crashing { .. }));
+    let last = state.node(node).and_then(|it| state.retired(Session { node, epoch: it.highest }));
+    is_crashing && last.is_some_and(|last| last.why != RetiredBy::Evicted)
 }
 
 /// Ends the registered session of a node.

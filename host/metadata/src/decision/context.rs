@@ -221,7 +221,7 @@ impl State {
 
     /// Like [`State::context`], for any policy and a known group. Loads are the nodes' last reports.
     pub fn context_for(&self, needs: Needs, inputs: Inputs, group: Option<Arc<str>>) -> Context {
-        let nodes = self.nodes().filter(|node| node.live.is_some()).map(|node| NodeContext {
+        let nodes = self.registered_nodes().map(|node| NodeContext {
             id: node.id,
             labels: if needs.labels { (*node.labels).clone() } else { BTreeMap::new() },
             groups: self.groups.others_on(node.id, group.as_ref()),

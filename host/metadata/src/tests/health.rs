@@ -55,3 +55,21 @@ fn a_grade_survives_an_eviction_but_not_a_restart() {
     applied(cluster.register(registration(2, 300)));
     assert_eq!((role(&cluster), cluster.state.set_aside(NodeId(2))), ((true, false), None));
 }
+
+#[test]
+fn a_grade_for_crashes_survives_a_crash_but_not_a_shutdown() {
+    let mut cluster = two_nodes();
+    cluster.entry(&Entry::Upgrade(version::V18));
+    let evidence = Evidence::Crashing { uptime_ms: 60_000 };
+    let command = Command::SetHealth { session: session(2, 100), grade: Grade::Doubtful, evidence };
+    assert_eq!(command.since(), version::V18);
+    applied(cluster.propose(session(1, 100), command));
+
+    applied(cluster.register(registration(2, 200)));
+    assert_eq!(role(&cluster), (false, false));
+    assert_eq!(cluster.state.set_aside(NodeId(2)).unwrap().steady_period().as_secs(), 120);
+
+    applied(cluster.propose(session(2, 200), Command::Evict { session: session(2, 200), silent: false }));
+    applied(cluster.register(registration(2, 300)));
+    assert_eq!(role(&cluster), (true, false));
+}

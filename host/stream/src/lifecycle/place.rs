@@ -99,8 +99,10 @@ fn explain_no_candidate(view: &View) -> String {
         Some(_) if node.draining => "is draining",
         Some(_) => "has no slots",
     };
+    // Running nodes first, because a cluster may know many that have left.
+    let nodes = view.registered_nodes().chain(view.nodes().filter(|node| node.live.is_none()));
     let nodes =
-        view.nodes().filter(|node| !node.takes_streams() && !view.is_removed(node.id)).take(MAX_LISTED_NODES);
+        nodes.filter(|node| !node.takes_streams() && !view.is_removed(node.id)).take(MAX_LISTED_NODES);
     let nodes: Vec<_> = nodes.map(|node| format!("node {} {}", node.id, why(node))).collect();
     format!("no node accepts streams: {}", nodes.join(", "))
 }

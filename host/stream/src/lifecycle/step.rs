@@ -84,7 +84,7 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
 
 /// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.
 pub fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
-    let candidates = view.nodes().filter(|node| node.takes_streams()).map(|node| node.id);
+    let candidates = view.registered_nodes().filter(|node| node.takes_streams()).map(|node| node.id);
     view.version() >= V16
         && stream.ownership == Ownership::Unplaced
         && stream.transfer.is_none()
