@@ -32,6 +32,9 @@ pub struct Node {
     /// Whether the responding node has lost contact with the quorum, so that this entry may be out of date.
     #[serde(default)]
     pub stale: bool,
+    /// Whether it is evicted, recovered and no longer a Raft member. It may still return.
+    #[serde(default)]
+    pub departed: bool,
     /// Number of streams assigned to the node.
     pub assigned: u64,
     /// Assigned streams that are not open yet.
@@ -57,7 +60,8 @@ pub struct Node {
 pub struct SetAside {
     /// What happens to its streams.
     pub grade: SetAsideGrade,
-    /// `broken_link`, `unreachable`, `slow_store`, `failing_store` or `lagging_log`. Later versions may add more.
+    /// `broken_link`, `unreachable`, `slow_store`, `failing_store`, `lagging_log`, `stalled_disk` or `crashing`. Later
+    /// versions may add more.
     pub evidence: String,
     /// The evidence in words.
     pub message: String,

@@ -33,7 +33,7 @@ pub fn measure(
 /// How far the highest load per slot is above the mean of the nodes that accept streams.
 fn imbalance(view: &View, loads: &BTreeMap<NodeId, f64>) -> f64 {
     let (mut total, mut slots, mut highest) = (0.0, 0.0, 0.0_f64);
-    for node in view.nodes().filter(|node| node.takes_streams()) {
+    for node in view.registered_nodes().filter(|node| node.takes_streams()) {
         let load = loads.get(&node.id).copied().unwrap_or(0.0);
         total += load;
         slots += f64::from(node.slots);

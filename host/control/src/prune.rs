@@ -1,11 +1,12 @@
 //! Drops the records of recovered sessions from the metadata, and deletes data that they upload afterwards.
+//! Also deletes the published addresses of departed nodes.
 
 use crate::Controller;
 use crate::orphans::delete_orphans;
 use headwater_metadata::version::V15;
 use headwater_metadata::{Command, NodeId, Session};
 use headwater_store::collect;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ const BATCH_SIZE: usize = 32;
 pub async fn run(controller: Arc<Controller>) {
     let mut prunable_since = BTreeMap::new();
     let mut sweep = None;
+    let mut unpublished = BTreeSet::new();
     loop {
         controller.env.clock.sleep(INTERVAL).await;
         let view = controller.metadata.view();
@@ -32,6 +34,25 @@ pub async fn run(controller: Arc<Controller>) {
             .step(&controller)
             .await;
         prune(&controller, &mut prunable_since).await;
+        unpublish_departed(&controller, &mut unpublished).await;
+    }
+}
+
+/// Deletes the addresses of departed nodes, which each starting node would read and try. `done` identifies
+/// the nodes that need no further attempt by their last sessions.
+async fn unpublish_departed(controller: &Controller, done: &mut BTreeSet<Session>) {
+    let (view, present) = (controller.metadata.view(), controller.metadata.present_nodes());
+    let departed = view.nodes().filter(|node| !present.contains(&node.id));
+    let departed = BTreeSet::from_iter(departed.map(|node| Session { node: node.id, epoch: node.highest }));
+    if departed.is_subset(done) {
+        return;
+    }
+    // A node may return during the listing.
+    let has_departed =
+        |node| view.node(node).is_some() && !controller.metadata.present_nodes().contains(&node);
+    match controller.stores.main.delete_peers(has_departed).await {
+        Ok(()) => *done = departed,
+        Err(why) => tracing::debug!(%why, "failed to delete the addresses of departed nodes; will retry"),
     }
 }
 

@@ -128,7 +128,17 @@ async fn run(
     }
 }
 
-async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
+/// Requests the commit index. A result also proves that there is a quorum.
+pub(crate) async fn read_index(core: &Arc<Core>) -> ReadIndexResponse {
+    let sent = core.env.clock.monotonic();
+    let response = ask_leader(core).await;
+    if matches!(response, ReadIndexResponse::Index { .. }) {
+        core.record_quorum(sent);
+    }
+    response
+}
+
+async fn ask_leader(core: &Arc<Core>) -> ReadIndexResponse {
     match core.leader() {
         None => ReadIndexResponse::Rejected("there is no leader".to_owned()),
         Some(leader) if leader == core.me.member => on_leader(core).await,

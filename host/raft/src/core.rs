@@ -12,12 +12,13 @@ use crate::fatal::FatalCell;
 use crate::health::Observations;
 use crate::liveness::Leader;
 use crate::log_store::LogStore;
-use crate::membership::Members;
+use crate::membership::{Members, StopNotices};
 use crate::peer::book_file::BookFile;
 use crate::peer::client::Client;
+use crate::peer::reach::Obstacle;
 use crate::peer::receive::Receiver;
 use crate::propose::InFlight;
-use crate::quorum::NoQuorum;
+use crate::quorum::{NoQuorum, Quorum};
 use crate::settings::Settings;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshots::Snapshots;
@@ -66,8 +67,10 @@ pub(crate) struct Core {
     pub counters: Arc<Counters>,
     pub proposal_latency: Histogram,
     pub fatal: FatalCell,
-    /// Result of the latest probe of the voters.
-    pub no_quorum: Mutex<Option<NoQuorum>>,
+    pub quorum: Mutex<Quorum>,
+    pub stop_notices: StopNotices,
+    /// Why this process does not register yet.
+    pub obstacle: Mutex<Option<Obstacle>>,
     /// Monotonic time of the last message from a leader, in milliseconds.
     pub last_leader_contact: AtomicU64,
     /// The local log is behind the watermark seen at startup (`Settings::reached`).
@@ -162,7 +165,7 @@ impl Core {
 
     /// Describes a lagging log, a divergence or a lost quorum if there is one; otherwise returns `other`.
     pub(crate) fn root_cause_or(&self, other: String) -> String {
-        let other = self.no_quorum.lock().as_ref().map_or(other, NoQuorum::to_string);
+        let other = self.quorum.lock().missing.as_ref().map_or(other, NoQuorum::to_string);
         match self.behind() {
             Some(behind) => behind.to_string(),
             None => self.consistency.root_cause_or(other),

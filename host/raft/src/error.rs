@@ -180,15 +180,21 @@ pub enum StartError {
 #[error(
     "the local metadata log ends at entry {own}, but the store records entry {reached}: the data \
      directory is an older copy, or the nodes with newer entries are down. Nothing is served, recovered \
-     or deleted until you start one of them or restore the newest data directory. If neither exists, run \
-     `headwater restore`. A cluster that was never finalized has no archive to restore: delete everything \
-     under `reached/` in the store and restart to continue without the later entries"
+     or deleted until you start one of them or put the newest data directory back"
 )]
 pub struct Behind {
     /// Last local log index.
     pub own: u64,
     /// Log index recorded in the store.
     pub reached: u64,
+}
+
+impl Behind {
+    /// The remedy once it is certain that no node has the newer entries.
+    #[doc(hidden)]
+    pub const LAST_RESORT: &str = "if the newest data directory is lost, run `headwater restore`. A cluster that was \
+        never finalized has no archive to restore: delete everything under `reached/` in the store and restart to \
+        continue without the later entries";
 }
 
 /// Why a session did not start.

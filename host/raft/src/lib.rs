@@ -10,7 +10,7 @@
 //! - `liveness/`, `quorum`: heartbeats, leases, eviction and unreachable voters
 //! - `health/`: probes between nodes, fast failover and setting nodes aside
 //! - `consistency/`: divergence detection and repair
-//! - `peer/`, `membership`, `removal`, `timing`: messages, voters and learners, Raft timeouts
+//! - `peer/`, `membership/`, `removal`, `timing`: messages, voters and learners, Raft timeouts
 //! - `archive`, `restore`: the interfaces to the archiver and to `headwater restore`
 //! - `dir`, `wire`, `stored`: the data directory and byte formats
 //! - `upgrade/`: cluster versions
@@ -48,7 +48,6 @@ mod stored;
 mod timing;
 mod types;
 mod upgrade;
-mod votes;
 mod wire;
 
 #[doc(hidden)]
@@ -65,6 +64,8 @@ pub use headwater_node_transport::{ClusterId, Peer};
 pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
 #[doc(hidden)]
 pub use log::Log;
+#[doc(hidden)]
+pub use membership::{LostVoters, PendingVote};
 pub use metadata::Metadata;
 pub use propose::{as_request, in_request};
 #[doc(hidden)]
@@ -82,14 +83,14 @@ pub use upgrade::{
     finalize::FinalizeError,
     status::{NodeVersions, UpgradeStatus, VersionRange},
 };
-#[doc(hidden)]
-pub use votes::{LostVoters, PendingVote};
 pub use wire::PROTOCOL;
 
 /// For the other crates of the host. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::health::{
-        LinkProblem, StoreSample, is_cut_off, link_problems, report_store, wants_store_samples,
+        LinkProblem, StoreSample, disk_stall, is_cut_off, link_problems, report_store, wants_store_samples,
     };
+    pub use crate::membership::MAX_RESTART_GRACE;
+    pub use crate::peer::reach::{Obstacle, obstacle, wait_for_peers};
 }

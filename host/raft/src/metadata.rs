@@ -157,7 +157,9 @@ impl Metadata {
             counters,
             proposal_latency: Default::default(),
             fatal,
-            no_quorum: Mutex::default(),
+            quorum: Mutex::default(),
+            stop_notices: Default::default(),
+            obstacle: Mutex::default(),
             last_leader_contact: AtomicU64::new(0),
             lagging: AtomicBool::new(lagging),
             resigning: AtomicBool::new(false),
@@ -218,7 +220,7 @@ impl Metadata {
         spawn_critical("address-announcer", hello::announce_loop(core.clone()));
         spawn_critical("membership", membership::reconcile_loop(core.clone()));
         spawn_critical("lease", self.lease.clone().renew_loop(self.proposer.clone()));
-        spawn_critical("quorum-monitor", quorum::monitor(core.clone(), self.lease()));
+        spawn_critical("quorum-monitor", quorum::monitor(core.clone()));
         spawn_critical("liveness", liveness::watch(core.clone()));
         if core.settings.probe {
             spawn_critical("health", health::run(core.clone(), self.proposer.clone()));
@@ -414,7 +416,7 @@ impl Metadata {
             me: core.me,
             leader,
             is_leader: metrics.current_leader == Some(core.me.member),
-            quorum: self.lease.has_quorum(),
+            quorum: core.has_quorum(),
             term: metrics.current_term,
             voters,
             learners,
@@ -484,6 +486,20 @@ impl Metadata {
     /// this member is not the leader afterwards.
     pub fn hand_over(&self) -> BoxFuture<'_, bool> {
         Box::pin(membership::transfer_leadership(&self.core))
+    }
+
+    /// Tells the other members that this process stops on purpose, and passes its vote to a learner if there is
+    /// one. Call it before [`Metadata::shutdown`].
+    #[doc(hidden)]
+    pub fn announce_stop(&self) -> BoxFuture<'_, ()> {
+        let session = *self.proposer.session().borrow();
+        Box::pin(membership::announce_stop(&self.core, session))
+    }
+
+    /// The nodes that are Raft members, have a session, or have a WAL to recover. All others have departed.
+    #[doc(hidden)]
+    pub fn present_nodes(&self) -> BTreeSet<NodeId> {
+        membership::present_nodes(&self.core)
     }
 
     /// Transfers leadership, stops the member and its listener, and waits until the log is closed and the

@@ -1,9 +1,8 @@
-//! Finds out which voters are unreachable while there is no quorum, so that errors can name them.
+//! Tracks whether there is a quorum. If not, finds out which voters are unreachable, so that errors can name them.
 
-use crate::core::Core;
+use crate::core::{Core, MAX_MISSED_HEARTBEATS};
 use crate::dir::Member;
-use crate::liveness::Lease;
-use crate::{Metadata, membership, upgrade};
+use crate::{Metadata, barrier, membership, upgrade};
 use futures_util::future::join_all;
 use headwater_metadata::NodeId;
 use std::collections::BTreeSet;
@@ -13,8 +12,47 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Allows for connecting and one request at the longest supported round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A leader probes its voters after this long without an acknowledgement from a quorum.
-const ACK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Voters that all respond elect a leader within this time, if they can.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What this member knows about the quorum. All times are monotonic.
+#[derive(Default)]
+pub(crate) struct Quorum {
+    /// When a quorum is last known to have confirmed a leader.
+    proven_at: Option<Duration>,
+    /// The result of the latest probe of the voters.
+    pub missing: Option<NoQuorum>,
+    /// Since when all voters respond without forming a quorum.
+    stuck_since: Option<Duration>,
+}
+
+impl Core {
+    /// Records that a quorum confirmed a leader at this monotonic time or later.
+    pub(crate) fn record_quorum(&self, at: Duration) {
+        let mut quorum = self.quorum.lock();
+        quorum.proven_at = quorum.proven_at.max(Some(at));
+    }
+
+    /// Whether there is recent proof of a quorum. Messages from a leader are none, because a leader without a quorum
+    /// goes on sending them.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.has_leader() && self.proof_age() < self.proof_lifetime()
+    }
+
+    fn proof_lifetime(&self) -> Duration {
+        self.settings.raft_heartbeat * MAX_MISSED_HEARTBEATS
+    }
+
+    fn proof_age(&self) -> Duration {
+        let now = self.env.clock.monotonic();
+        let own =
+            self.leader_state().and_then(|it| if it.alone { Some(Duration::ZERO) } else { it.quorum_acked });
+        if let Some(age) = own {
+            self.record_quorum(now.saturating_sub(age));
+        }
+        self.quorum.lock().proven_at.map_or(Duration::MAX, |at| now.saturating_sub(at))
+    }
+}
 
 /// This node reaches neither a working leader nor a majority of voters.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,39 +66,57 @@ impl Metadata {
     /// The unreachable voters, if they prevent a quorum. `None` during an ordinary election.
     #[doc(hidden)]
     pub fn no_quorum(&self) -> Option<NoQuorum> {
-        let probed = self.core.no_quorum.lock().clone();
-        probed.filter(|_| is_in_doubt(&self.core, &self.lease()))
+        let missing = self.core.quorum.lock().missing.clone();
+        missing.filter(|_| !self.core.has_quorum())
+    }
+
+    /// Whether all voters run and still elect no leader, so that starting another node cannot help.
+    #[doc(hidden)]
+    pub fn is_stuck(&self) -> bool {
+        let since = self.core.quorum.lock().stuck_since;
+        since.is_some_and(|since| self.core.env.clock.monotonic() >= since + ELECTION_TIMEOUT)
     }
 }
 
-/// Probes the voters whenever the quorum is in doubt.
-pub(crate) async fn monitor(core: Arc<Core>, lease: Lease) {
+/// Keeps the proof of a quorum fresh, and probes the voters while there is none.
+pub(crate) async fn monitor(core: Arc<Core>) {
     let mut stop = core.stop.subscribe();
-    loop {
-        let check = async {
+    let renew = async {
+        loop {
             core.env.clock.sleep(CHECK_INTERVAL).await;
-            if is_in_doubt(&core, &lease) { probe(&core).await } else { None }
-        };
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            result = check => *core.no_quorum.lock() = result,
+            // Leases usually bring a proof, but not without a session or with a long eviction timeout.
+            if core.proof_age() > core.proof_lifetime() / 3 && core.has_leader() {
+                core.env.timeout(core.proof_lifetime() / 2, barrier::read_index(&core)).await;
+            }
         }
+    };
+    let watch = async {
+        loop {
+            core.env.clock.sleep(CHECK_INTERVAL).await;
+            check(&core).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => {}
+        () = renew => {}
+        () = watch => {}
     }
 }
 
-fn is_in_doubt(core: &Core, lease: &Lease) -> bool {
-    match core.leader_state() {
-        Some(leader) => !leader.alone && leader.quorum_acked.is_none_or(|age| age > ACK_TIMEOUT),
-        None => !lease.has_quorum(),
+async fn check(core: &Core) {
+    if core.has_quorum() {
+        let mut quorum = core.quorum.lock();
+        (quorum.missing, quorum.stuck_since) = (None, None);
+        return;
     }
-}
-
-async fn probe(core: &Core) -> Option<NoQuorum> {
     let (voters, _) = membership::list(core);
     let probes = join_all(voters.iter().map(|voter| if_unreachable(core, *voter))).await;
     let down: Vec<NodeId> = probes.into_iter().flatten().collect();
-    (!down.is_empty() && down.len() * 2 >= voters.len()).then(|| NoQuorum(down.into_iter().collect()))
+    let mut quorum = core.quorum.lock();
+    quorum.stuck_since = down.is_empty().then(|| quorum.stuck_since.unwrap_or(core.env.clock.monotonic()));
+    let prevents_quorum = !down.is_empty() && down.len() * 2 >= voters.len();
+    quorum.missing = prevents_quorum.then(|| NoQuorum(down.into_iter().collect()));
 }
 
 pub(crate) async fn if_unreachable(core: &Core, voter: Member) -> Option<NodeId> {

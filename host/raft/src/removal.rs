@@ -1,6 +1,6 @@
 //! Node removal: checks that the quorum survives it, and tells a removed member when it may stop.
 //!
-//! `membership.rs` makes the changes. A removed member keeps voting until the leader rejects its hello. Its own
+//! `membership/` makes the changes. A removed member keeps voting until the leader rejects its hello. Its own
 //! state cannot decide this: replication to it ends, so it sees neither the last change nor a readmission.
 
 use crate::core::Core;

@@ -5,7 +5,7 @@ use crate::session::Registration;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
-use headwater_metadata::{Command, Digest, Live, LockIdentity, NodeId, NodeInfo};
+use headwater_metadata::{Command, Digest, LockIdentity, NodeId, NodeInfo, Session, View};
 use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources};
 use headwater_node_api::Phase;
 use headwater_node_control::{Controller, Movement, Rebalance};
@@ -14,6 +14,7 @@ use headwater_node_peer::PeerClient;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
+use headwater_node_transport::Resolver;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
 use headwater_store::internal::Stores;
@@ -48,6 +49,8 @@ pub struct Components {
     pub subscriptions: Subscriptions,
     /// The TLS certificates.
     pub certificates: Vec<Arc<Certificate>>,
+    /// Resolves the names of peers.
+    pub resolver: Arc<Resolver>,
     /// Base URL for clients.
     pub address: String,
     /// Identity of the data directory lock.
@@ -91,6 +94,7 @@ impl Components {
             movement: self.movement.clone(),
             frontend: self.frontend.clone(),
             certificates: self.certificates.clone(),
+            resolver: self.resolver.clone(),
         }));
         AdminState {
             node: self.node,
@@ -125,10 +129,14 @@ impl Components {
         Registration { node: self.node, nonce: self.nonce, info }
     }
 
+    /// The registered session of this process.
+    pub fn own_session(&self, view: &View) -> Option<Session> {
+        view.node(self.node)?.live.as_ref().filter(|live| live.nonce == self.nonce).map(|live| live.session)
+    }
+
     /// Waits until this process has registered, which it does only after it has verified the store.
     pub async fn registered(&self) {
-        let is_ours = |live: &Arc<Live>| live.nonce == self.nonce;
-        self.metadata.wait_for(|view| view.sessions().any(is_ours)).await;
+        self.metadata.wait_for(|view| self.own_session(view).is_some()).await;
     }
 
     /// Warns about flags that the replicated node settings override.

@@ -165,9 +165,15 @@ impl Node {
         }
         tasks.abort_all();
         // Concurrently, so that a slow collector does not delay the handover of the leadership.
+        let leave = async {
+            if matches!(ended, Ok(Exit::Done)) {
+                parts.metadata.announce_stop().await;
+            }
+            parts.metadata.shutdown().await;
+        };
         match traces {
-            Some(traces) => tokio::join!(parts.metadata.shutdown(), traces.shutdown()).0,
-            None => parts.metadata.shutdown().await,
+            Some(traces) => tokio::join!(leave, traces.shutdown()).0,
+            None => leave.await,
         }
         ended
     }

@@ -13,7 +13,7 @@ use headwater_node_api::Exit;
 use headwater_node_archive::{Archive, log_recent};
 use headwater_node_control as control;
 use headwater_node_stream::Streams;
-use headwater_raft::internal::{StoreSample, report_store};
+use headwater_raft::internal::{StoreSample, report_store, wait_for_peers};
 use headwater_raft::{ConsistencyStatus, Fatal, STORE_FAILS, StoreHealth};
 use headwater_store::StoreError;
 use headwater_store::cache::BlockCache;
@@ -48,7 +48,7 @@ fn warn_of_shared_address(parts: &Components, session: Session) {
     let same = |node: &&headwater_metadata::Node| {
         node.id != session.node && node.live.as_ref().is_some_and(|live| live.info.address == parts.address)
     };
-    for other in view.nodes().filter(same) {
+    for other in view.registered_nodes().filter(same) {
         tracing::warn!(
             "node {} advertises the same address {}, which may cause redirect loops; change --advertise \
              on one of them",
@@ -262,6 +262,9 @@ async fn start_session(
             wait_for_store(parts).await;
         }
         catch_up(parts).await;
+        if continues.is_none() {
+            Box::pin(wait_for_peers(&parts.metadata)).await;
+        }
         store_check::verify(parts).await?;
         store_check::wal_store::verify(parts, None).await?;
         let store = parts.stores.wal();

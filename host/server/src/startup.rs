@@ -23,7 +23,7 @@ use headwater_node_peer::{ClusterPeers, Watermarks};
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::{self as subscriptions, Subscriptions};
 use headwater_node_traces::Tracer;
-use headwater_node_transport::Transport;
+use headwater_node_transport::{Resolver, Transport};
 use headwater_policy::Policies;
 use headwater_raft::{DataDir, Metadata, StartError};
 use headwater_store::Store;
@@ -49,13 +49,15 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
     settings.storage.max_open =
         memory::max_open(settings.storage.max_open, settings.process.memory_limit.budget());
     let (node, epoch) = (settings.node_id(), Epoch(env.now_ms()));
-    let credentials = Credentials::load(&settings, &env)?;
+    let resolver = Arc::new(Resolver::new(env.clone()));
+    let resolving_env = Env { net: resolver.clone(), ..env.clone() };
+    let credentials = Credentials::load(&settings, &resolving_env)?;
     let auth = load_auth(&settings, &env).await?;
     let telemetry = &settings.telemetry;
     let traces =
         Tracer::start_if_enabled(&env, node, telemetry.otlp_endpoint.clone(), telemetry.otlp_sample_ratio);
     let (tracer, traces) = traces.map_err(|error| ConfigError(format!("{error:#}")))?.unzip();
-    let peer_env = credentials.tls.peer_env(&env);
+    let peer_env = credentials.tls.peer_env(&resolving_env);
     let mut dir = DataDir::open(&peer_env, &settings.node.data, node)?;
     let mut startup = Startup { settings, env, peer_env, credentials, tasks: JoinSet::new() };
 
@@ -82,6 +84,7 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
         frontend,
         subscriptions,
         certificates: credentials.tls.certificates(),
+        resolver,
         address: listeners.address,
         lock: member.lock,
         nonce,
@@ -134,7 +137,7 @@ async fn load_auth(settings: &Settings, env: &Env) -> Result<Option<Loaded>, Con
 struct Startup {
     settings: Settings,
     env: Env,
-    /// `env` with peer TLS.
+    /// `env` with peer TLS, and with the last known addresses of names.
     peer_env: Env,
     credentials: Credentials,
     /// Tasks that run as long as the node.

@@ -56,15 +56,27 @@ pub async fn probe(env: &Env, store: &Store, has_log: bool) -> Result<(), StoreE
 }
 
 /// Publishes the peer address once the store is verified. Verifying needs a quorum, so a node without one
-/// publishes earlier: its peers may have no other way to find it.
+/// publishes earlier: its peers may have no other way to find it. It does so again for each new session, because
+/// the leader deletes the addresses of nodes that have departed.
 pub async fn publish(parts: Arc<Components>, address: String) {
     let env = &parts.env;
     while env.timeout(QUORUM_WAIT, parts.registered()).await.is_none() && parts.metadata.status().quorum {}
+    loop {
+        let published_for = parts.own_session(&parts.metadata.view());
+        put_address(&parts, &address).await;
+        parts
+            .metadata
+            .wait_for(|view| parts.own_session(view).is_some_and(|it| Some(it) != published_for))
+            .await;
+    }
+}
+
+async fn put_address(parts: &Components, address: &str) {
     let (mut backoff, mut logged) = (Backoff::new(RETRY_INTERVAL, MAX_PUBLISH_INTERVAL), false);
-    while let Err(why) = parts.stores.main.put_peer(parts.node, &address).await {
+    while let Err(why) = parts.stores.main.put_peer(parts.node, address).await {
         if !std::mem::replace(&mut logged, true) {
             tracing::warn!(%why, %address, "failed to publish peer address; other nodes need --join until this succeeds");
         }
-        backoff.wait(env).await;
+        backoff.wait(&parts.env).await;
     }
 }

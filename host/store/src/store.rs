@@ -453,6 +453,15 @@ impl Store {
         Ok(peers)
     }
 
+    /// Deletes the published addresses of the nodes that match.
+    #[doc(hidden)]
+    pub async fn delete_peers(&self, matches: impl Fn(NodeId) -> bool) -> Result<(), StoreError> {
+        let listed = self.try_list(self.scoped(layout::peers())).await;
+        let mut paths = listed.map_err(|reason| reason.failed("list the peer addresses"))?;
+        paths.retain(|path| self.unscoped(path).as_ref().and_then(layout::parse_peer).is_some_and(&matches));
+        self.delete_objects(&paths).await
+    }
+
     /// Prepares a session's WAL before registration and returns the format that `Register` must carry.
     ///
     /// A file WAL needs a local file system, and its directory is created here exactly once. On other stores,

@@ -5,7 +5,7 @@ use crate::counters::Counters;
 use headwater_env::count;
 use headwater_metadata::{NodeId, Session};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An address book entry.
@@ -52,14 +52,16 @@ impl AddressBook {
         changed
     }
 
-    /// Removes former members whose node has a later, current member. Returns whether there were any.
-    pub fn remove_replaced(&self, has_member: impl Fn(u64) -> bool) -> bool {
+    /// Removes the former members that have left, or whose node has a later, current member. Returns whether there
+    /// were any.
+    pub fn remove_former(&self, has_member: impl Fn(u64) -> bool, has_left: impl Fn(&Peer) -> bool) -> bool {
         let mut peers = self.peers.lock();
-        let is_replaced = |old: &Peer| {
-            let mut later = peers.values().filter(|new| new.node == old.node && new.epoch > old.epoch);
-            !has_member(old.member) && later.any(|new| has_member(new.member))
-        };
-        let gone: Vec<u64> = peers.values().filter(|old| is_replaced(old)).map(|old| old.member).collect();
+        let (current, former): (Vec<&Peer>, Vec<&Peer>) =
+            peers.values().partition(|it| has_member(it.member));
+        let is_replaced =
+            |old: &Peer| current.iter().any(|new| new.node == old.node && new.epoch > old.epoch);
+        let gone = former.into_iter().filter(|old| has_left(old) || is_replaced(old));
+        let gone: BTreeSet<u64> = gone.map(|old| old.member).collect();
         peers.retain(|member, _| !gone.contains(member));
         !gone.is_empty()
     }

@@ -4,7 +4,7 @@
 //! [`Transport`]. This crate does not interpret their bodies.
 //!
 //! - `settings`, `auth`, `format_version`: who a process is, and how it proves that
-//! - `book`: the addresses of the members
+//! - `book`, `resolver`: the addresses of the members
 //! - `pool`, `severable`: outgoing requests
 //! - `server`, `dispatch`: incoming requests
 //! - `plaintext`: rejecting peers without TLS
@@ -19,6 +19,7 @@ mod format_version;
 mod message;
 mod plaintext;
 mod pool;
+mod resolver;
 mod server;
 mod settings;
 mod severable;
@@ -32,6 +33,7 @@ pub use format_version::FormatVersion;
 pub use message::{Body, BoxError, MAX_MESSAGE_BYTES, full, reject, rpc_method};
 pub use plaintext::{HandshakeError, TLS_REQUIRED, reject_plaintext};
 pub use pool::Lane;
+pub use resolver::{Resolver, host_name};
 pub use settings::{ClusterId, Identity, Settings};
 
 use auth::Auth;

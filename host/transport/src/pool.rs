@@ -185,6 +185,11 @@ impl Pool {
         let mut connection = connection.map_err(Failure::NotSent)?;
         connection.ready().await.map_err(|e| Failure::NotSent(e.to_string()))?;
         match connection.try_send_request(request.map(NonEmpty)).await {
+            // A new connection resolves the name again.
+            Ok(response) if is_from_another_node(&response) => {
+                self.discard_if_stale(slot);
+                Ok(response)
+            }
             Ok(response) => {
                 *slot.responded.lock() = self.env.clock.monotonic();
                 Ok(response)
@@ -263,6 +268,12 @@ impl Pool {
     pub(crate) fn close(&self) {
         self.slots.lock().clear();
     }
+}
+
+/// Whether another member, or a node of another cluster, has the address that the connection leads to.
+fn is_from_another_node(response: &Response<Incoming>) -> bool {
+    matches!(response.status(), StatusCode::MISDIRECTED_REQUEST | StatusCode::FORBIDDEN)
+        && response.headers().contains_key(REJECTED_HEADER)
 }
 
 fn uri(address: &str, path: &str) -> Result<Uri, String> {

@@ -2,8 +2,10 @@
 
 mod client;
 pub mod cost;
+mod dns;
 mod drift;
 mod executor;
+mod fleet;
 mod node_fault;
 mod remote_store;
 mod restore;
@@ -14,6 +16,7 @@ mod webhooks;
 mod writer;
 
 pub use client::{Response, admin_url, client_url};
+pub use dns::Answer;
 pub use executor::{run, run_isolated};
 pub use node_fault::{FORWARD, NodeFault};
 pub use remote_store::StoreLink;
@@ -74,6 +77,9 @@ pub struct Cluster {
     pub wal_store: Option<&'static str>,
     /// Like `base_store_latency`, for WAL stores.
     pub wal_store_latency: Duration,
+    /// The `zone` labels.
+    pub zones: BTreeMap<u64, char>,
+    dns: dns::Answers,
     wal_stores: wal_store::WalStores,
     wal: Wal,
     configure: Box<dyn Fn(&mut ServeConfig)>,
@@ -138,6 +144,8 @@ impl Cluster {
             store_links: BTreeMap::new(),
             wal_store: None,
             wal_store_latency: Duration::ZERO,
+            zones: BTreeMap::new(),
+            dns: Arc::default(),
             wal_stores: wal_store::WalStores::default(),
             wal,
             configure: Box::new(|_| {}),
@@ -180,6 +188,7 @@ impl Cluster {
         if node > 1 {
             config.join = vec![format!("n1:{PEER_PORT}")];
         }
+        config.labels.extend(self.zones.get(&node).map(|zone| ("zone".to_owned(), zone.to_string())));
         (self.configure)(&mut config);
         config
     }
@@ -235,7 +244,8 @@ impl Cluster {
     fn process(&mut self, machine: &str, node: u64) -> (Process, Env, Stores) {
         self.machines.insert(machine.to_owned());
         let mut env = self.world.env(machine);
-        env.net = Arc::new(PortForward(env.net));
+        let net = Arc::new(PortForward(env.net));
+        env.net = Arc::new(dns::WithDns { net, machine: machine.to_owned(), answers: self.dns.clone() });
         env.clock = Arc::new(cost::CountingClock(env.clock));
         if let Some(per_mille) = self.clock_rates.get(&node) {
             env.clock = Arc::new(DriftingClock::new(env.clock, *per_mille));

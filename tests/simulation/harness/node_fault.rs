@@ -150,7 +150,12 @@ impl Cluster {
 
     /// Checks that every node but `out` reports the tails of `streams`, and creates and writes a stream.
     pub async fn check_service(&self, out: u64, streams: &[String]) -> Result<()> {
-        let checks = (1..=3).filter(|via| *via != out).map(|via| async move {
+        self.check_service_through(&Vec::from_iter((1..=3).filter(|via| *via != out)), streams).await
+    }
+
+    /// The same for any nodes.
+    pub async fn check_service_through(&self, nodes: &[u64], streams: &[String]) -> Result<()> {
+        let checks = nodes.iter().map(|&via| async move {
             let new = format!("/new/{via}/{}", self.parts(via).env.now_ms());
             let reads = streams.iter().map(|path| (Method::HEAD, path, ""));
             for (method, path, body) in reads.chain([(Method::PUT, &new, ""), (Method::POST, &new, "x")]) {

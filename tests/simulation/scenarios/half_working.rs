@@ -2,7 +2,7 @@
 
 use super::helpers::{NODES, next, sleep_ms};
 use super::scenario_on;
-use crate::harness::{Cluster, FORWARD, NodeFault, Wal, until};
+use crate::harness::{Cluster, FORWARD, NodeFault, Wal, machine, until};
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
 use headwater_env::sim::Firewall;
@@ -167,6 +167,84 @@ fn a_node_that_lags_behind_the_log_is_set_aside() {
         ensure!(cluster.owner(leader, "/a") != Some(next(leader)));
         Ok(())
     });
+}
+
+/// Creates streams through `via`, and fails if one takes no append within 2 s or is placed on `avoided`.
+async fn expect_new_streams_elsewhere(cluster: &Cluster, via: u64, avoided: u64) -> Result<()> {
+    for _ in 0..6 {
+        let path = format!("/new/{}", cluster.parts(via).env.now_ms());
+        let write = async {
+            cluster.create(via, &path).await;
+            cluster.append(via, &path, "x").await;
+        };
+        ensure!(tokio::time::timeout(Duration::from_secs(2), write).await.is_ok(), "{path} took no append");
+        ensure!(cluster.owner(via, &path) != Some(avoided), "{path} is on node {avoided}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_whose_disk_stalls_gets_no_new_streams() {
+    for is_leader in [false, true] {
+        with_defaults(async |cluster, leader| {
+            let node = if is_leader { leader } else { next(leader) };
+            let (healthy, disk) = (next(node), cluster.world.disk(&machine(node)));
+            let mut writer = cluster.writer_on(node, "/a").await?;
+            disk.set_slow(Duration::from_secs(60));
+            sleep_ms(5_000).await;
+            expect_new_streams_elsewhere(cluster, healthy, node).await?;
+            let evidence = set_aside(cluster, healthy, node).map(|health| health.evidence);
+            ensure!(evidence == Some(Evidence::StalledDisk), "{evidence:?}");
+            let (codes, all) = cluster.diagnose(healthy).await?;
+            ensure!(codes.contains(&"data_disk_stalled".to_owned()), "{all}");
+
+            disk.set_slow(Duration::ZERO);
+            writer.run(cluster, healthy, Duration::from_secs(60)).await;
+            cluster.wait_until_healthy().await;
+            writer.verify(cluster, node).await;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn repeated_crashes_set_a_node_aside() {
+    scenario_on(Wal::Objects, async |cluster| {
+        cluster.start_with_defaults().await;
+        // It is the leader at its first crash.
+        for crashes in 1..=5 {
+            cluster.kill(1);
+            sleep_ms(500 * (crashes % 2)).await;
+            cluster.start(1).await;
+            sleep_ms(200).await;
+            ensure!(set_aside(cluster, 2, 1).is_some() == (crashes >= 3), "after {crashes} crashes");
+            if crashes >= 3 {
+                expect_new_streams_elsewhere(cluster, 2, 1).await?;
+            }
+            sleep_ms(4_000).await;
+        }
+        let (codes, all) = cluster.diagnose(2).await?;
+        ensure!(codes == ["node_set_aside"] && all.contains("keeps crashing"), "{all}");
+        cluster.wait_until_healthy().await;
+        Ok(())
+    });
+}
+
+#[test]
+fn planned_restarts_set_no_node_aside() {
+    for drain_timeout in [20, 0].map(Duration::from_secs) {
+        scenario_on(Wal::Objects, async |cluster| {
+            cluster.configure(move |config| config.drain_timeout = drain_timeout);
+            cluster.bootstrap(3).await;
+            for _ in 0..4 {
+                cluster.stop(1).await;
+                cluster.start_ready(1).await;
+                sleep_ms(1_000).await;
+                ensure!(set_aside(cluster, 2, 1).is_none());
+            }
+            Ok(())
+        });
+    }
 }
 
 #[test]

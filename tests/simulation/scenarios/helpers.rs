@@ -109,6 +109,13 @@ impl Cluster {
         Admin::new(self.client(), admin_url(node))
     }
 
+    /// The codes of the problems that a node finds, and the whole diagnosis.
+    pub(super) async fn diagnose(&self, node: u64) -> Result<(Vec<String>, String)> {
+        let problems = self.api(node).get("/admin/problems").await?.expect(200)?.json()?;
+        let codes = problems.as_array().context("no list")?.iter().filter_map(|it| it["code"].as_str());
+        Ok((codes.map(str::to_owned).collect(), problems.to_string()))
+    }
+
     pub(super) async fn wait_for_leader(&self) -> u64 {
         until(|| self.leader().is_some()).await;
         self.leader().unwrap()

@@ -43,7 +43,7 @@ fn stale_node_reports_it_and_changes_nothing() {
             let shown =
                 cluster.admin(1, Method::GET, "/admin/cluster", "").await.json()["behind"].to_string();
             for message in [String::from_utf8_lossy(&ready.body).into_owned(), shown] {
-                assert!(message.contains("restore the newest data directory"), "{message}");
+                assert!(message.contains("put the newest data directory back"), "{message}");
             }
             cluster.kill(1);
         }

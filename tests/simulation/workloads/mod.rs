@@ -7,6 +7,7 @@ mod availability;
 mod chaos;
 mod constraints;
 mod disaster;
+mod fleet;
 mod no_retry;
 mod planted;
 mod seeds;

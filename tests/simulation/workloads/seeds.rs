@@ -8,7 +8,7 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use super::chaos::{Options, Report, simulate, wal_of};
-use super::{any_node, availability, constraints, disaster, no_retry, wrong_store};
+use super::{any_node, availability, constraints, disaster, fleet, no_retry, wrong_store};
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -32,6 +32,7 @@ pub const ANY_NODE: Workload = Workload { simulate: any_node::simulate, test: "a
 pub const NO_RETRY: Workload = Workload { simulate: no_retry::simulate, test: "a_few_no_retry_seeds_pass" };
 pub const AVAILABILITY: Workload =
     Workload { simulate: availability::simulate, test: "a_few_availability_seeds_pass" };
+pub const FLEET: Workload = Workload { simulate: fleet::simulate, test: "a_few_fleet_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
 pub const WAL_STORES: Workload =
     Workload { simulate: disaster::wal_stores::simulate, test: "a_few_wal_store_disasters_pass" };
@@ -89,6 +90,11 @@ fn a_few_no_retry_seeds_pass() {
 #[test]
 fn a_few_availability_seeds_pass() {
     run_here(AVAILABILITY, seeds(1, 4));
+}
+
+#[test]
+fn a_few_fleet_seeds_pass() {
+    run_here(FLEET, seeds(1, 2));
 }
 
 #[test]
@@ -156,6 +162,12 @@ fn many_no_retry_seeds_pass() {
 #[ignore = "long"]
 fn many_availability_seeds_pass() {
     run_in_parallel(AVAILABILITY, seeds(1, 1_000));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_fleet_seeds_pass() {
+    run_in_parallel(FLEET, seeds(1, 500));
 }
 
 #[test]

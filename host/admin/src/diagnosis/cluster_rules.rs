@@ -71,6 +71,13 @@ impl Evidence<'_> {
         self.lost.nodes().contains(&node)
     }
 
+    /// Whether the node has a vote, a session or a WAL to recover.
+    fn depends_on(&self, node: NodeId) -> bool {
+        self.voters.contains(&node)
+            || self.view.session_of(node).is_some()
+            || self.view.unrecovered().any(|ended| ended.session.node == node)
+    }
+
     fn needs_restore(&self) -> bool {
         !self.is_current && self.lost.prevent_quorum()
     }
@@ -87,6 +94,7 @@ pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     problems.extend(unreachable_nodes(evidence));
     problems.extend(broken_links(evidence));
     problems.extend(quorum_at_risk(evidence));
+    problems.extend(zone_majority(evidence));
     problems.extend(reported(evidence));
     problems.extend(clock_skew(evidence));
     let stale = !evidence.is_current;
@@ -121,7 +129,8 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
         nodes(&missing)
     );
     let remedy = format!(
-        "start {} or repair the network; if a data directory is lost, start that node with an empty one",
+        "start {} or repair the network. Keep the data directories: a node with an empty one cannot vote until \
+         the quorum is back",
         nodes(&missing)
     );
     evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))
@@ -147,10 +156,38 @@ fn quorum_at_risk(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
         .then(|| problem(None, error("quorum_at_risk", message, remedy)))
 }
 
+/// A zone whose failure would lose the quorum, although the running nodes allow voters without such a zone.
+fn zone_majority(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
+    let Evidence { view, voters, .. } = *evidence;
+    let mut running: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in view.registered_nodes().filter(|node| evidence.reaches(node.id) && !node.zone().is_empty()) {
+        *running.entry(node.zone()).or_default() += 1;
+    }
+    let tolerated = voters.len().saturating_sub(1) / 2;
+    if running.values().map(|nodes| tolerated.min(*nodes)).sum::<usize>() < voters.len() {
+        return None;
+    }
+    let (zone, inside) = running.into_keys().find_map(|zone| {
+        let inside =
+            voters.iter().copied().filter(|voter| view.node(*voter).is_some_and(|it| it.zone() == zone));
+        Some((zone, Vec::from_iter(inside))).filter(|(_, inside)| inside.len() > tolerated)
+    })?;
+    let message = format!(
+        "{} of {} voters are in zone {zone} ({}), so its failure would lose the quorum",
+        inside.len(),
+        voters.len(),
+        nodes(&inside)
+    );
+    let remedy = "the leader moves a vote to a healthy learner in another zone by itself; if this lasts, check \
+                  those nodes, and that all nodes run this release";
+    Some(problem(None, warning("voters_in_one_zone", message, remedy)))
+}
+
 fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
     let Evidence { here, view, voters, .. } = *evidence;
     let has_lost_quorum = evidence.has_lost_quorum();
     let members = evidence.responses.iter().filter(move |(node, _)| !view.is_removed(**node));
+    let members = members.filter(move |(node, _)| evidence.depends_on(**node));
     // These cannot join, whether they run or not.
     let members = members.filter(move |(node, _)| !(has_lost_quorum && evidence.is_lost(**node)));
     members.filter_map(move |(&node, response)| {
@@ -167,7 +204,7 @@ fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterPro
         if !has_lost_quorum {
             remedy += &format!("; if it is gone for good, run `headwater remove {node}`");
         }
-        // Without a vote or a session, nothing depends on the node.
+        // Other nodes recover its WAL.
         let is_error = is_voter || has_session;
         Some(problem(Some(node), Finding { is_error, ..error("node_unreachable", message, remedy) }))
     })
@@ -259,7 +296,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     });
     let (refused, rolled_back) = (refused_streams(view), rolled_back(evidence));
     let is_excluded = |node: &Node| node.draining || node.slots == 0;
-    let sessions = || view.nodes().filter(|node| node.live.is_some());
+    let sessions = || view.registered_nodes();
     let no_candidate = (sessions().next().is_some() && sessions().all(is_excluded)).then(|| {
         let message = "every running node is draining or has no slots, so no stream can be placed".to_owned();
         error(
@@ -321,6 +358,10 @@ fn set_aside_nodes(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         );
         let suspect = match verdict.evidence {
             health::Evidence::LaggingLog => "its load and the disk of its data directory",
+            health::Evidence::StalledDisk => "the disk or network volume of its data directory",
+            health::Evidence::Crashing { .. } => {
+                "its log and its supervisor for the cause, such as a memory limit"
+            }
             cause if cause.is_about_store() => "its credentials for the store and its network path to it",
             _ => "the firewalls and the network between the peer listeners",
         };
@@ -328,7 +369,8 @@ fn set_aside_nodes(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = format!("check {suspect}; the node returns by itself after {period} without a fault");
         Some(problem(Some(node), warning("node_set_aside", message, remedy)))
     };
-    evidence.view.nodes().map(|node| node.id).filter_map(describe).collect()
+    let is_relevant = |node: &NodeId| evidence.depends_on(*node) || evidence.reaches(*node);
+    evidence.responses.keys().copied().filter(is_relevant).filter_map(describe).collect()
 }
 
 fn stuck_recoveries(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {

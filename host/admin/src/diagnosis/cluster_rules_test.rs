@@ -256,3 +256,17 @@ fn a_node_is_named_while_it_is_set_aside() {
     case.propose(set(health::Grade::Healthy));
     case.expect(&[]);
 }
+
+#[test]
+fn a_zone_with_a_majority_is_a_warning_only_if_there_is_an_alternative() {
+    for (zones, is_warned) in
+        [("aabbcc", true), ("aaabc", true), ("abcab", false), ("aabb", false), ("aab", false)]
+    {
+        let mut case = Case::new(zones.len() as u64);
+        for (node, zone) in (1..).map(NodeId).zip(zones.chars()) {
+            let labels = Some([("zone".to_owned(), zone.to_string())].into());
+            case.propose(Command::SetNode { node, slots: None, labels, draining: None });
+        }
+        case.expect(if is_warned { &["warning voters_in_one_zone"] } else { &[] });
+    }
+}

@@ -28,6 +28,16 @@ pub fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {
     }
 }
 
+pub fn unresolved_name(peer: NodeId, cause: &str) -> Finding {
+    warning(
+        "name_resolution_failing",
+        format!(
+            "name resolution fails for node {peer}, so new connections use its last known address: {cause}"
+        ),
+        "check DNS before you restart a node, which would have no known addresses",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ use headwater_metadata::{Digest, NodeId};
 use headwater_node_http::{Limit, Overload};
 use headwater_node_peer::Finding;
 use headwater_node_tls::CertificateStatus;
+use headwater_raft::internal::Obstacle;
 use headwater_raft::{Behind, ConsistencyStatus};
 use headwater_store::StoreCondition;
 use std::collections::BTreeMap;
@@ -24,6 +25,11 @@ pub struct Facts {
     pub waits_for_store: bool,
     pub consistency: ConsistencyStatus,
     pub behind: Option<Behind>,
+    /// Whether all voters run, and still elect no leader.
+    pub is_stuck: bool,
+    pub obstacle: Option<Obstacle>,
+    /// How long a write to the data directory has been stalled.
+    pub disk_stall: Option<Duration>,
     pub store: StoreCondition,
     /// The URL and the condition of a separate WAL store.
     pub wal_store: Option<(String, StoreCondition)>,
@@ -71,6 +77,8 @@ pub fn unreachable(durations: &Durations) -> Vec<NodeId> {
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = store(&facts.store);
     findings.extend(facts.wal_store.iter().flat_map(|(url, condition)| wal_store(url, condition)));
+    findings.extend(facts.disk_stall.map(stalled_disk));
+    findings.extend(facts.obstacle.as_ref().map(waiting_for_peer));
     findings.extend(overload(facts.overload));
     findings.extend(divergence(facts.consistency));
     findings.extend(failing_policy(&facts.policy));
@@ -115,6 +123,17 @@ fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {
         }
     };
     store(condition).into_iter().map(rename).collect()
+}
+
+fn stalled_disk(stall: Duration) -> Finding {
+    let message = format!("a write to its data directory has been stalled for {}", roughly(stall));
+    let remedy =
+        "check the disk or network volume of --data; the node continues by itself when the write completes";
+    error("data_disk_stalled", message, remedy)
+}
+
+fn waiting_for_peer(obstacle: &Obstacle) -> Finding {
+    warning("node_waiting_for_peer", format!("it cannot register yet: {obstacle}"), Obstacle::REMEDY)
 }
 
 fn overload(overload: Overload) -> Vec<Finding> {
@@ -182,6 +201,7 @@ fn lasting(facts: &Facts, condition: Condition, lasted: Duration) -> Option<Find
         Condition::Starting | Condition::Rejoining => {
             let (cause, remedy) = match facts.waits_for_store {
                 true => ("the store to accept writes", "check the node's access to the store"),
+                false if facts.obstacle.is_some() => ("connections with all its peers", Obstacle::REMEDY),
                 false => ("the metadata log", "check the node's log, and that it can reach the other nodes"),
             };
             error(
@@ -197,12 +217,16 @@ fn lasting(facts: &Facts, condition: Condition, lasted: Duration) -> Option<Find
         ),
         Condition::Behind => {
             let Behind { own, reached } = facts.behind?;
+            let remedy = match facts.is_stuck {
+                true => Behind::LAST_RESORT,
+                false => "start the other voters with their data directories",
+            };
             error(
                 "metadata_behind",
                 format!(
                     "its metadata ends at entry {own}, but the store records entry {reached}, so it serves nothing"
                 ),
-                "start the nodes with the newest data directories; if those are lost, run `headwater restore`",
+                remedy,
             )
         }
         Condition::PolicyInactive if !facts.policy.is_broken => warning(

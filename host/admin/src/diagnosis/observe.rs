@@ -21,9 +21,10 @@ use headwater_node_http::Frontend;
 use headwater_node_peer::{Finding, NodeReport, TrafficCounters};
 use headwater_node_stream::Streams;
 use headwater_node_tls::Certificate;
+use headwater_node_transport::Resolver;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_raft::internal::link_problems;
+use headwater_raft::internal::{disk_stall, link_problems, obstacle};
 use headwater_store::internal::Stores;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -56,6 +57,7 @@ pub struct DiagnosisSources {
     pub movement: Arc<Movement>,
     pub frontend: Frontend,
     pub certificates: Vec<Arc<Certificate>>,
+    pub resolver: Arc<Resolver>,
 }
 
 /// The state of a node's diagnosis.
@@ -179,6 +181,7 @@ impl Diagnosis {
             findings.extend(self.damage());
             findings.extend(growth::findings(&self.growth()));
             findings.extend(link_problems(&self.sources.metadata).into_iter().map(link_rule::finding));
+            findings.extend(self.unresolved_name());
             NodeReport {
                 findings,
                 unreachable: node_rules::unreachable(&facts.durations),
@@ -210,6 +213,15 @@ impl Diagnosis {
         self.loss_recheck.get(&self.sources.env, (), recheck).await;
     }
 
+    /// The name of a node without a session may have been deleted on purpose.
+    fn unresolved_name(&self) -> Option<Finding> {
+        let DiagnosisSources { metadata, resolver, .. } = &self.sources;
+        metadata.view().sessions().find_map(|live| {
+            let peer = metadata.transport().book().serving(live.session.node, Some(live.session))?;
+            Some(link_rule::unresolved_name(peer.node, &resolver.failure(&peer.address)?))
+        })
+    }
+
     fn damage(&self) -> Option<Finding> {
         damage_rule::finding(&self.sources.metadata.view(), &self.sources.streams.load_full()?.lost_data())
     }
@@ -239,6 +251,9 @@ impl Diagnosis {
             waits_for_store: *phase.borrow() == Phase::Probing,
             consistency: *metadata.standing().borrow(),
             behind: metadata.status().behind,
+            is_stuck: metadata.is_stuck(),
+            obstacle: obstacle(metadata),
+            disk_stall: disk_stall(metadata),
             store: stores.main.condition(),
             wal_store: stores.separate().map(|(location, it)| (location.url.clone(), it.condition())),
             overload: self.sources.frontend.overload(),

@@ -60,7 +60,9 @@ pub async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
 async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
     let (metadata, view) = (&state.metadata, state.metadata.view());
     let voters: BTreeSet<NodeId> = metadata.status().voters.iter().map(|voter| voter.node).collect();
-    let members = view.nodes().map(|node| node.id).filter(|node| !view.is_removed(*node));
+    // A member that has never registered may still be joining.
+    let is_known = |node: &NodeId| view.node(*node).is_some() && !view.is_removed(*node);
+    let members = metadata.present_nodes().into_iter().filter(is_known);
     let nodes: BTreeSet<NodeId> = members.chain(voters.iter().copied()).chain([state.node]).collect();
     let (responses, barrier, lost) = tokio::join!(
         biased;

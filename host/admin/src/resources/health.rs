@@ -7,7 +7,8 @@ use crate::state::RouterState;
 use axum::extract::State;
 use headwater_node_api::Phase;
 use headwater_node_api::health::{Health, HealthStatus, Readiness, ReadinessStatus};
-use headwater_raft::internal::is_cut_off;
+use headwater_raft::Behind;
+use headwater_raft::internal::{Obstacle, is_cut_off, obstacle};
 
 /// Check that the process is alive
 #[utoipa::path(
@@ -54,7 +55,13 @@ pub async fn ready(
             epoch: session.epoch.0,
             quorum: !crate::diagnosis::is_stale(&state),
         })),
-        (Phase::Registering, Some(stale)) => Err(Problem::unavailable(stale.to_string())),
-        (phase, _) => Err(Problem::unavailable(phase.to_string())),
+        (Phase::Registering, Some(behind)) if state.metadata.is_stuck() => {
+            Err(Problem::unavailable(format!("{behind}; {}", Behind::LAST_RESORT)))
+        }
+        (Phase::Registering, Some(behind)) => Err(Problem::unavailable(behind.to_string())),
+        (phase, _) => Err(Problem::unavailable(match obstacle(&state.metadata) {
+            Some(obstacle) => format!("the node cannot register yet: {obstacle}; {}", Obstacle::REMEDY),
+            None => phase.to_string(),
+        })),
     }
 }

@@ -12,7 +12,7 @@ use headwater_node_api::nodes::{
 };
 use headwater_node_api::values;
 use headwater_node_control::movement;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// List nodes
 #[utoipa::path(
@@ -27,8 +27,9 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     // Empty except on the leader, which tracks heartbeats.
     let unresponsive = state.metadata.silent_sessions();
     let stale = is_stale(&state);
+    let present = state.metadata.present_nodes();
     let nodes = view.nodes().map(|node| {
-        let mut response = describe(&state, &view, node, stale);
+        let mut response = describe(&state, &view, &present, node, stale);
         if unresponsive.iter().any(|entry| Some(entry.session) == node.session()) {
             response.state = NodeState::Unresponsive;
         }
@@ -47,7 +48,8 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
 )]
 pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Result<Json<Node>, Problem> {
     let (view, ()) = tokio::join!(biased; latest_view(&state), state.peers.fetch_versions());
-    let mut node = describe(&state, &view, find(&view, id)?, is_stale(&state));
+    let mut node =
+        describe(&state, &view, &state.metadata.present_nodes(), find(&view, id)?, is_stale(&state));
     // Only the source of a transfer knows why it is blocked.
     if let Some(drain) = &mut node.drain
         && id != state.node
@@ -85,7 +87,7 @@ pub async fn update(
         view = state.metadata.view();
     }
     state.controller.movement.look(&view);
-    Ok(Json(describe(&state, &view, find(&view, id)?, is_stale(&state))))
+    Ok(Json(describe(&state, &view, &state.metadata.present_nodes(), find(&view, id)?, is_stale(&state))))
 }
 
 fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
@@ -133,7 +135,13 @@ fn find(view: &View, id: NodeId) -> Result<&model::Node, Problem> {
     view.node(id).ok_or_else(|| Problem::absent(format!("node {id} not found")))
 }
 
-fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) -> Node {
+fn describe(
+    state: &AdminState,
+    view: &View,
+    present: &BTreeSet<NodeId>,
+    node: &model::Node,
+    stale: bool,
+) -> Node {
     let assigned = view.assigned(node.id);
     Node {
         wal_store: node.session().and_then(|session| Some(view.wal_store(session)?.url.clone())),
@@ -154,6 +162,7 @@ fn describe(state: &AdminState, view: &View, node: &model::Node, stale: bool) ->
             Some(_) => NodeState::Registered,
         },
         stale,
+        departed: !present.contains(&node.id) && !view.is_removed(node.id),
         assigned: assigned.total(),
         placed: assigned.placed,
         opened: assigned.opened,

@@ -184,7 +184,7 @@ pub async fn run_validation<T: Send + 'static>(
     state: &AdminState,
     check: impl FnOnce(&Policies, usize, &dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let nodes = state.metadata.view().nodes().count();
+    let nodes = state.metadata.view().sessions().count();
     let (policies, clock) = (state.policies.clone(), state.env.clock.clone());
     let lock = VALIDATION_LOCK.lock().await;
     let task = state.env.spawn_blocking(move || {

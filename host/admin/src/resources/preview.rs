@@ -59,7 +59,7 @@ pub async fn run(
 
 fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: Vec<String>) -> Preview {
     let preview::Preview { view, plan, is_sample, failures, traffic } = preview;
-    let registered = || view.nodes().filter(|node| node.live.is_some());
+    let registered = || view.registered_nodes();
     let assigned: Vec<(NodeId, &Stream)> =
         registered().flat_map(|node| streams_on(view, node.id).map(|stream| (node.id, stream))).collect();
     let groups = largest_groups(assigned.iter().map(|(_, stream)| &*stream.name));

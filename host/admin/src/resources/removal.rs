@@ -84,8 +84,8 @@ pub async fn readmit(
 async fn view_with_node(state: &AdminState, id: NodeId) -> Result<Arc<View>, Problem> {
     state.metadata.barrier().await.map_err(|why| {
         Problem::unavailable(format!(
-            "cannot change the membership without a quorum ({why}): start the missing voters or, if they \
-             are lost, use `headwater restore`"
+            "cannot change the membership without a quorum ({why}): start the missing voters, which \
+             `headwater doctor` names"
         ))
     })?;
     let (view, status) = (state.metadata.view(), state.metadata.status());

@@ -73,7 +73,7 @@ pub async fn run(
 }
 
 fn registered_nodes(view: &View) -> Vec<Named> {
-    let nodes = view.nodes().filter(|node| node.live.is_some()).map(|node| Named {
+    let nodes = view.registered_nodes().map(|node| Named {
         name: node.id.to_string(),
         node: Node {
             assigned: view.assigned(node.id).total(),

@@ -95,7 +95,7 @@ fn rank(view: &View, traffic: &ClusterTraffic, query: &TopQuery, time: u64) -> T
         let sum = by_owner.entry(stream.owner).or_default();
         *sum = sum.with(stream);
     }
-    let nodes = view.nodes().filter(|node| node.live.is_some()).map(|node| TopNode {
+    let nodes = view.registered_nodes().map(|node| TopNode {
         id: node.id.0,
         slots: node.slots,
         labels: (*node.labels).clone(),

@@ -45,7 +45,8 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
 pub async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficHistory>, Problem> {
     let (view, now_ms) = (state.metadata.view(), state.env.now_ms());
     super::top::require_statistics(&view)?;
-    let nodes: Vec<_> = view.nodes().map(|node| node.id).filter(|node| !view.is_removed(*node)).collect();
+    let nodes: Vec<_> =
+        state.metadata.present_nodes().into_iter().filter(|node| !view.is_removed(*node)).collect();
     let histories = join_all(nodes.iter().map(|node| fetch_history(&state, *node))).await;
     let ages = (0..READINGS as u32).rev().map(|step| INTERVAL * step);
     let readings = ages.map(|age| {

@@ -126,8 +126,12 @@ pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     }
     // Older releases have no diagnosis.
     let problems = doctor::problems(client).await.unwrap_or_default();
-    let nodes: Vec<Node> = decode(&body)?;
-    let notes = Vec::from_iter(nodes.iter().filter_map(set_aside_note));
+    let (departed, nodes): (Vec<Node>, Vec<Node>) =
+        decode::<Vec<Node>>(&body)?.into_iter().partition(|node| node.departed);
+    let mut notes = Vec::from_iter(nodes.iter().filter_map(set_aside_note));
+    if !departed.is_empty() {
+        notes.push(format!("departed nodes: {}; --json lists them", departed.len()));
+    }
     let wal_column = nodes.iter().any(|node| node.wal_store.is_some()).then_some("WAL STORE");
     let rows = nodes.into_iter().map(|node| {
         let wal_store = wal_column.map(|_| cell(&node.wal_store));

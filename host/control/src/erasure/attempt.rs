@@ -5,6 +5,7 @@
 use crate::orphans::delete_orphans;
 use crate::{Controller, gc};
 use futures_util::future::join_all;
+use futures_util::stream::{StreamExt, iter};
 use headwater_metadata::erasure::{Erased, ErasureCommand};
 use headwater_metadata::version::V18;
 use headwater_metadata::{Command, Retired, Session, View};
@@ -18,6 +19,8 @@ use std::time::Duration;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces the grace period of garbage collection on request. A slower read looks its bytes up again.
 const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// Each node that the cluster has ever had leaves a session to check.
+const CONCURRENT_SESSIONS: usize = 16;
 const PINNED: &str = "a backup has suspended deletion; wait until it ends, or stop it and wait a minute";
 
 /// Returns how far deleted data is gone, or what holds that up.
@@ -101,15 +104,21 @@ async fn erase_ended_sessions(controller: &Controller) -> Vec<String> {
     let mut blockers: Vec<String> = view.all_retired().filter_map(|ended| kept_wal(&view, ended)).collect();
     let mut sessions: Vec<Session> =
         view.all_retired().filter(|ended| ended.recovered).map(|ended| ended.session).collect();
-    for node in view.nodes() {
-        match collect::sessions(&stores.main, node.id).await {
+    let nodes = Vec::from_iter(view.nodes().map(|node| node.id));
+    let mut listings =
+        iter(nodes).map(|node| collect::sessions(&stores.main, node)).buffered(CONCURRENT_SESSIONS);
+    while let Some(listed) = listings.next().await {
+        match listed {
             Ok(listed) => sessions.extend(listed.into_iter().filter(|session| view.is_pruned(*session))),
             Err(error) => blockers.push(error.to_string()),
         }
     }
-    for session in sessions {
+    let clean = |session| async move {
         // Only a call that finds no orphan succeeds.
-        let is_clean = delete_orphans(controller, session).await || delete_orphans(controller, session).await;
+        (session, delete_orphans(controller, session).await || delete_orphans(controller, session).await)
+    };
+    let mut results = iter(sessions).map(clean).buffered(CONCURRENT_SESSIONS);
+    while let Some((session, is_clean)) = results.next().await {
         if !is_clean && !view.retired(session).is_some_and(|ended| view.keeps_log(ended)) {
             blockers.push(format!(
                 "cannot delete the WAL and unused objects of session {session}; check the stores with `headwater doctor`"

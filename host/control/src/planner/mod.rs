@@ -180,7 +180,7 @@ fn projected_count(view: &View, node: NodeId) -> u64 {
 /// Registered nodes with no slots, and hence no share. Excludes draining nodes, which transfer their own
 /// streams.
 fn without_slots(view: &View) -> impl Iterator<Item = NodeId> {
-    let nodes = view.nodes().filter(|node| node.live.is_some() && !node.empties() && node.slots == 0);
+    let nodes = view.registered_nodes().filter(|node| !node.empties() && node.slots == 0);
     nodes.map(|node| node.id)
 }
 

@@ -19,6 +19,8 @@ pub(super) struct NodeFacts {
     /// `None` if it is silent: none of its requests or responses has arrived recently.
     pub report: Option<Report>,
     pub set_aside: Option<Health>,
+    /// Set if it has just restarted after repeated crashes.
+    pub crashes: Option<Evidence>,
     pub takes_streams: bool,
     pub has_streams: bool,
     /// Transfers from it are pending.
@@ -39,7 +41,7 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    /// The nodes whose links or store access are at fault.
+    /// The nodes whose links, store access or disk are at fault.
     pub fn faults(&self) -> BTreeMap<Session, Evidence> {
         let unreachable = self.nodes.keys().filter(|session| self.is_unreachable(**session));
         let mut faults: BTreeMap<_, _> =
@@ -49,6 +51,9 @@ impl Facts {
             if let Some(evidence) = self.store_fault(*session) {
                 faults.entry(*session).or_insert(evidence);
             }
+        }
+        for (session, _) in self.reports().filter(|(_, report)| report.is_disk_stalled) {
+            faults.entry(session).or_insert(Evidence::StalledDisk);
         }
         faults
     }

@@ -3,7 +3,7 @@
 use super::faults::{Facts, NodeFacts};
 use super::limits::{
     BROKEN_LINK, FAILING_STORE, FAULT_MEMORY, FLAPPING, HANDOVER_TIMEOUT, MAX_LAG, MAX_WEIGHT, OUTAGE,
-    SLOW_NODE, UNREACHABLE,
+    SLOW_NODE, STALLED_DISK, UNREACHABLE,
 };
 use super::link::median;
 use crate::liveness::STORE_FAILS;
@@ -109,6 +109,10 @@ impl Judge {
                 verdict.should_resign = history.lasted(now) >= BROKEN_LINK.doubtful;
                 continue;
             }
+            // Such a leader cannot apply its own grade.
+            if session == facts.leader && fault == Some(Evidence::StalledDisk) {
+                verdict.should_resign = leeway.responds && history.lasted(now) >= STALLED_DISK.doubtful;
+            }
             history.is_condemned =
                 fault.is_some_and(|it| history.must_evict(facts, session, it, &leeway, now));
             if history.is_condemned {
@@ -198,7 +202,8 @@ impl History {
 
     /// The node's next grade, if it changes.
     fn regrade(&mut self, node: &NodeFacts, leeway: &Leeway, now: Duration) -> Option<(Grade, Evidence)> {
-        let deserved = self.deserved(node, now).filter(|_| leeway.responds);
+        let deserved = self.deserved(node, now).or(node.crashes.map(|evidence| (Grade::Doubtful, evidence)));
+        let deserved = deserved.filter(|_| leeway.responds);
         match node.set_aside {
             None => deserved.filter(|_| leeway.has_room && leeway.takers > usize::from(node.takes_streams)),
             Some(health) if leeway.needs_all || now >= self.steady_since + health.steady_period() => {
@@ -219,6 +224,7 @@ impl History {
             Kind::Link if evidence == Evidence::Unreachable => UNREACHABLE,
             Kind::Link if node.report.is_some() => BROKEN_LINK,
             Kind::Speed if evidence == Evidence::FailingStore => FAILING_STORE,
+            Kind::Speed if evidence == Evidence::StalledDisk => STALLED_DISK,
             Kind::Speed => SLOW_NODE,
             // One silence is a matter for eviction, which an operator may have delayed on purpose.
             Kind::Link | Kind::Silence => return None,
@@ -232,7 +238,8 @@ impl History {
     fn has_failed_handover(&self, node: &NodeFacts, evidence: Evidence, now: Duration) -> bool {
         let Some(since) = self.unfit_since.filter(|_| node.has_streams) else { return false };
         // A node that lags may not even know that it is unfit.
-        let is_unfinished = node.is_handing_over || self.is_condemned || evidence == Evidence::LaggingLog;
+        let lags = matches!(evidence, Evidence::LaggingLog | Evidence::StalledDisk);
+        let is_unfinished = node.is_handing_over || self.is_condemned || lags;
         is_unfinished && (evidence == Evidence::FailingStore || now >= since + HANDOVER_TIMEOUT)
     }
 }

@@ -29,6 +29,16 @@ pub(super) const MAX_LAG: Duration = Duration::from_secs(5);
 pub(super) const SLOW_NODE: GradeLimits = limits(3_000, 6_000);
 pub(super) const FAILING_STORE: GradeLimits = limits(3_000, 3_000);
 
+/// A node's disk is stalled if one write has been in flight for this long.
+pub(super) const DISK_STALL: Duration = Duration::from_secs(1);
+pub(super) const STALLED_DISK: GradeLimits = limits(1_000, 6_000);
+
+/// A node is doubtful after this many crashes, unless a process between them ran for [`STABLE_UPTIME`].
+pub(super) const CRASHES_IN_A_ROW: u32 = 3;
+pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(300);
+/// How long a process can be set aside for its predecessors. Shorter than the period after which it returns.
+pub(super) const NEW_PROCESS: Duration = Duration::from_secs(10);
+
 /// A node that is still at fault has this long to hand its streams over.
 pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(8);
 /// A node is unfit if its faults within [`FAULT_MEMORY`] add up to this.

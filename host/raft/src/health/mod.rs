@@ -4,12 +4,15 @@
 //! conclusion moves streams or the leadership, but never affects safety.
 //!
 //! - `link`: what a node knows about one peer. Pure
+//! - `disk`, `crashes`: evidence other than probes
 //! - `monitor`: sends the probes, and runs the steps below
 //! - `election`: followers replace a leader that they cannot reach
 //! - `faults`, `judge`: the leader attributes faults and grades the nodes. Pure
 //! - `limits`: the times that they apply
 //! - `response`: the leader acts on the verdict
 
+mod crashes;
+mod disk;
 mod election;
 mod faults;
 mod judge;
@@ -18,6 +21,7 @@ mod link;
 mod monitor;
 mod response;
 
+pub use disk::disk_stall;
 pub use link::LinkProblem;
 pub(crate) use monitor::run;
 
@@ -30,7 +34,7 @@ use limits::{SILENCE, SLOW_STORE};
 use link::Link;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -58,6 +62,9 @@ pub(crate) struct Report {
     wants_store_samples: bool,
     /// It is short of CPU time, so its response times say nothing about the network.
     is_busy: bool,
+    /// A write to its data directory is stalled. Version 17 has no such field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_disk_stalled: bool,
 }
 
 /// Probes of a peer are failing.
@@ -148,7 +155,7 @@ pub(crate) fn is_enabled(core: &Core) -> bool {
 pub(crate) fn report(core: &Core) -> Report {
     let (is_leader, candidacy, applied) =
         (core.is_leader(), election::candidacy(core), core.published.applied());
-    let view = core.published.view();
+    let (view, is_disk_stalled) = (core.published.view(), disk::is_stalled(core));
     let mut state = core.health.state.lock();
     state.reports_sent += 1;
     Report {
@@ -160,7 +167,13 @@ pub(crate) fn report(core: &Core) -> Report {
         store: state.store,
         wants_store_samples: is_leader && state.has_slow_store(&view),
         is_busy: state.is_busy(core.env.clock.monotonic()),
+        is_disk_stalled,
     }
+}
+
+/// The registered nodes that this node cannot reach.
+pub(crate) fn unreachable_nodes(core: &Core) -> BTreeSet<NodeId> {
+    core.health.state.lock().outages().map(|(session, _)| session.node).collect()
 }
 
 impl Observations {

@@ -1,5 +1,6 @@
 //! Probes the other nodes, and acts on the results.
 
+use super::disk::DiskWatch;
 use super::election::Election;
 use super::limits::SILENCE;
 use super::link::Link;
@@ -31,6 +32,7 @@ pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
     let (mut stop, mut closures) = (core.stop.subscribe(), core.transport.closures());
     let (mut election, mut response) = (Election::default(), Response::new(proposer.clone()));
     let (mut probes, mut announced) = (FuturesUnordered::new(), Vec::new());
+    let mut disk = DiskWatch::default();
     let mut tick = core.env.clock.sleep(TICK);
     loop {
         tokio::select! {
@@ -39,6 +41,7 @@ pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
             () = &mut tick => {
                 tick = core.env.clock.sleep(TICK);
                 core.health.state.lock().tick(core.env.clock.monotonic());
+                disk.step(&core);
             }
             Some(()) = probes.next() => {}
             Ok(address) = closures.recv() => {

@@ -1,5 +1,6 @@
 //! The leader's response to faults: evicts sessions, sets nodes aside and gives up its leadership.
 
+use super::crashes::Crashes;
 use super::faults::{Facts, NodeFacts};
 use super::judge::Judge;
 use crate::consistency::ConsistencyStatus;
@@ -7,6 +8,7 @@ use crate::core::Core;
 use crate::membership;
 use crate::propose::Proposer;
 use headwater_metadata::health::{Evidence, Grade};
+use headwater_metadata::version::V18;
 use headwater_metadata::{Command, Node, Outcome, Session};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,25 +24,34 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Response {
     proposer: Proposer,
     judge: Judge,
+    crashes: Crashes,
     change: Option<JoinHandle<()>>,
     next_resignation: Duration,
 }
 
 impl Response {
     pub fn new(proposer: Proposer) -> Response {
-        Response { proposer, judge: Judge::default(), change: None, next_resignation: Duration::ZERO }
+        Response {
+            proposer,
+            judge: Judge::default(),
+            crashes: Crashes::default(),
+            change: None,
+            next_resignation: Duration::ZERO,
+        }
     }
 
     pub fn step(&mut self, core: &Arc<Core>) {
+        let now = core.health.state.lock().now;
+        self.crashes.observe(&core.published.view(), now, |session| core.stop_notices.has_ended(session));
         let Some(leader) = core.leader_state() else {
             self.judge = Judge::default();
             return;
         };
-        let now = core.health.state.lock().now;
         let limit = core.settings.raft_heartbeat * CONFIRMATION_INTERVALS;
         let may_act = (leader.alone || leader.quorum_acked.is_some_and(|age| age < limit))
             && core.consistency.status() == ConsistencyStatus::Sound;
-        let verdict = gather(core).map(|facts| self.judge.step(&facts, now, core.settings.set_aside));
+        let verdict =
+            gather(core, &self.crashes).map(|facts| self.judge.step(&facts, now, core.settings.set_aside));
         let verdict = verdict.unwrap_or_default();
         // A sole voter has no successor, so it must go on evicting.
         let is_suspect = verdict.is_leader_suspect && !leader.alone;
@@ -72,7 +83,7 @@ impl Response {
 }
 
 /// Returns `None` while the leader has no session.
-fn gather(core: &Core) -> Option<Facts> {
+fn gather(core: &Core, crashes: &Crashes) -> Option<Facts> {
     let (view, own) = (core.published.view(), super::report(core));
     let leader = own.session.filter(|session| view.session_of(session.node) == Some(*session))?;
     let state = core.health.state.lock();
@@ -84,6 +95,7 @@ fn gather(core: &Core) -> Option<Facts> {
             nonce: live.nonce,
             report: report.cloned(),
             set_aside: view.set_aside(session.node),
+            crashes: crashes.evidence(session.node, state.now).filter(|_| view.version() >= V18),
             takes_streams: view.node(session.node).is_some_and(Node::takes_streams),
             has_streams: view.open_count(session) > 0,
             is_handing_over: view.leaving(session.node).next().is_some(),

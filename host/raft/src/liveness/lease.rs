@@ -3,9 +3,7 @@
 use super::bound::{self, Demand};
 use super::clocks::ClockSkew;
 use super::moment::Moment;
-use super::{
-    HeartbeatRequest, HeartbeatResponse, NO_QUORUM, RENEW_PATH, Renewal, StoreHealth, heartbeat_interval,
-};
+use super::{HeartbeatRequest, HeartbeatResponse, RENEW_PATH, Renewal, StoreHealth, heartbeat_interval};
 use crate::core::Core;
 use crate::propose::Proposer;
 use crate::{health, wire};
@@ -32,8 +30,6 @@ pub struct Lease {
     /// Observed store health and when it last changed.
     store: Arc<Mutex<(StoreHealth, Duration)>>,
     try_store: Arc<AtomicBool>,
-    /// The leader reported that it has no quorum.
-    cut_off: Arc<AtomicBool>,
     /// Latest skew estimate and when it was taken.
     compared: Arc<Mutex<Option<(ClockSkew, Moment)>>>,
 }
@@ -56,8 +52,8 @@ struct Grant {
 
 impl Lease {
     pub(crate) fn new(core: Arc<Core>) -> Lease {
-        let (held, demand, store, try_store, cut_off, compared) = Default::default();
-        Lease { core, held, demand, store, try_store, cut_off, compared }
+        let (held, demand, store, try_store, compared) = Default::default();
+        Lease { core, held, demand, store, try_store, compared }
     }
 
     /// Whether the session's lease is valid now. Read the protected data first, then check the lease.
@@ -124,11 +120,6 @@ impl Lease {
         self.try_store.load(Ordering::Relaxed)
     }
 
-    /// Whether a quorum is believed to be available.
-    pub(crate) fn has_quorum(&self) -> bool {
-        self.core.has_leader() && !self.cut_off.load(Ordering::Relaxed)
-    }
-
     fn heartbeat(&self, session: Session) -> HeartbeatRequest {
         let (seen, since) = *self.store.lock();
         let lasts = self.core.env.clock.boot().saturating_sub(since).as_millis();
@@ -154,7 +145,7 @@ impl Lease {
                 proposer.ended(session, by);
             }
             let now = self.core.env.clock.monotonic();
-            if self.has_quorum() {
+            if self.core.has_quorum() {
                 quorum = now;
                 if std::mem::take(&mut warned) {
                     tracing::warn!("quorum restored");
@@ -223,13 +214,14 @@ impl Lease {
         {
             self.compare(*ahead, sent);
         }
-        let cut_off = matches!(&response, HeartbeatResponse::Denied { why, .. } if why == NO_QUORUM);
-        self.cut_off.store(cut_off, Ordering::Relaxed);
         match response {
             HeartbeatResponse::Granted { length, try_store, .. } => {
                 self.try_store.store(try_store, Ordering::Relaxed);
                 count(&self.core.counters.leases_renewed);
                 self.held.lock().grant = Some(Grant { session, sent, length, confirmation_age });
+                if let Some(age) = confirmation_age {
+                    self.core.record_quorum(sent.monotonic().saturating_sub(age));
+                }
                 let round_trip = self.core.env.clock.monotonic().saturating_sub(sent.monotonic());
                 self.demand.lock().record(round_trip, confirmation_age.unwrap_or_default());
             }

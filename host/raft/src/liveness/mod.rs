@@ -114,7 +114,7 @@ pub const STORE_FAILS: Duration = Duration::from_secs(10);
 
 /// Heartbeats, and leader ticks, per lease duration.
 const HEARTBEATS_PER_LEASE: u32 = 4;
-/// Denial reason of a leader without a quorum. Peers match on this text, so it is part of the wire format.
+/// Denial reason of a leader without a quorum. Released peers match on this text, so it is part of the wire format.
 const NO_QUORUM: &str = "no quorum has confirmed the leader lately";
 /// Lease durations per eviction timeout.
 const LEASES_PER_TIMEOUT: u32 = 3;

@@ -30,6 +30,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use writer::Write;
 
@@ -52,10 +53,18 @@ struct Shared {
     /// `None` once closed.
     db: Mutex<Option<Arc<Database>>>,
     memory: Mutex<Memory>,
+    activity: Mutex<Activity>,
     version: FormatVersion,
     env: Env,
     counters: Arc<Counters>,
     fatal: FatalCell,
+}
+
+/// What the writer is doing, with a monotonic time.
+#[derive(Clone, Copy)]
+pub(crate) enum Activity {
+    IdleSince(Duration),
+    WritingSince(Duration),
 }
 
 /// Holds all unflushed data and caches the rest.
@@ -127,6 +136,7 @@ impl LogStore {
         let shared = Arc::new(Shared {
             db: Mutex::new(Some(Arc::new(db))),
             memory: Mutex::new(memory),
+            activity: Mutex::new(Activity::IdleSince(dir.env.clock.monotonic())),
             version,
             env: dir.env.clone(),
             counters,
@@ -174,6 +184,17 @@ impl LogStore {
         let (done, written) = oneshot::channel();
         self.send(Write::Stamp { done }).await?;
         written.await.map_err(|_| io::Error::other("raft log writer has stopped"))?
+    }
+
+    pub(crate) fn activity(&self) -> Activity {
+        *self.shared.activity.lock()
+    }
+
+    /// Starts a flush without waiting for it.
+    pub(crate) fn test_disk(&self) {
+        let (done, _) = oneshot::channel();
+        // A full queue is a test in itself.
+        let _ = self.queue.try_send(Write::Stamp { done });
     }
 
     pub(crate) fn fatal(&self) -> &FatalCell {

@@ -2,7 +2,7 @@
 //! them. Any failure is reported to Raft and stops the node. Disk latency is counted, and logged when high.
 
 use super::format::{self, COMMITTED, LOG, META, PURGED, VERSION, VOTE};
-use super::{Shared, index_of};
+use super::{Activity, Shared, index_of};
 use crate::error::Fatal;
 use crate::stored;
 use crate::types::{Config, LogId, Vote};
@@ -69,9 +69,11 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
             Some(why) => Err(io::Error::other(why.clone())),
             None => {
                 let begun = shared.env.clock.monotonic();
+                *shared.activity.lock() = Activity::WritingSince(begun);
                 let (back, result) = write(&shared, batch).await;
                 batch = back;
                 let now = shared.env.clock.monotonic();
+                *shared.activity.lock() = Activity::IdleSince(now);
                 latency.record(&shared, now.saturating_sub(begun), now);
                 result
             }

@@ -51,9 +51,13 @@ impl BookFile {
         }
     }
 
-    /// Removes former members whose node has a later, current member.
-    pub(crate) async fn remove_replaced(&self, has_member: impl Fn(u64) -> bool) {
-        if self.transport.book().remove_replaced(has_member) {
+    /// Removes the former members that have left or were replaced.
+    pub(crate) async fn remove_former(
+        &self,
+        has_member: impl Fn(u64) -> bool,
+        has_left: impl Fn(&Peer) -> bool,
+    ) {
+        if self.transport.book().remove_former(has_member, has_left) {
             self.save().await;
         }
     }

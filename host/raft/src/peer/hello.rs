@@ -168,14 +168,18 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         true => core.env.timeout(HELLO_TIMEOUT, core.callbacks.addresses()).await.unwrap_or_default(),
         false => Vec::new(),
     };
+    // A member with a leader has no need for other addresses, which may never respond again.
+    let members = Some(core.members().all).filter(|all| core.has_leader() && all.contains(&core.me.member));
+    let seeds = if members.is_some() { &[][..] } else { &core.settings.join };
     let addresses: BTreeSet<String> = core
         .transport
         .book()
         .all()
         .into_iter()
         .filter(|peer| peer.member != core.me.member)
+        .filter(|peer| members.as_ref().is_none_or(|members| members.contains(&peer.member)))
         .map(|peer| peer.address)
-        .chain(core.settings.join.iter().cloned())
+        .chain(seeds.iter().cloned())
         .chain(elsewhere)
         .filter(|address| *address != core.address && !already.contains(address))
         .collect();
@@ -220,7 +224,9 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
     loop {
         let lost = !core.has_leader();
         leaderless = if lost { leaderless + 1 } else { 0 };
-        if lost || !core.has_member(core.me.member) {
+        let lacks_address =
+            core.members().all.iter().any(|member| core.transport.book().get(*member).is_none());
+        if lost || lacks_address || !core.has_member(core.me.member) {
             notified.clear();
         }
         changes.mark_unchanged();
@@ -229,7 +235,9 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
             tracing::warn!(%why, "a peer rejected this node");
         }
         notified.extend(round.reached);
-        core.book_file.remove_replaced(|member| core.has_member(member)).await;
+        core.book_file
+            .remove_former(|member| core.has_member(member), |peer| !lost && has_left(&core, peer))
+            .await;
         let settled = round.missed.is_none() && !lost && core.has_member(core.me.member);
         let delay = if settled {
             // Retries stay slow until the address book changes.
@@ -246,4 +254,12 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
             _ = stop.wait_for(|stop| *stop) => return,
         }
     }
+}
+
+/// Whether the process at this address had a session, and its node has none now.
+fn has_left(core: &Core, peer: &Peer) -> bool {
+    core.published
+        .view()
+        .node(peer.node)
+        .is_some_and(|node| node.live.is_none() && peer.epoch <= node.highest.0)
 }

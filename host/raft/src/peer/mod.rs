@@ -8,5 +8,6 @@ pub(crate) mod book_file;
 pub(crate) mod client;
 pub(crate) mod hello;
 pub(crate) mod network;
+pub(crate) mod reach;
 pub(crate) mod receive;
 pub(crate) mod routes;

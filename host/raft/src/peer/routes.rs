@@ -1,14 +1,14 @@
 //! The handlers of Raft's routes. Each takes one message and responds with one.
 
-use super::hello;
 use super::receive::{self, InstallChunkRequest};
+use super::{hello, reach};
 use crate::archive::{ARCHIVE_PATH, handle_archive};
 use crate::consistency::{fetch, keep, rpc};
 use crate::core::Core;
 use crate::error::Fatal;
 use crate::liveness::{RENEW_PATH, Renewal};
 use crate::upgrade::{finalize, status};
-use crate::{barrier, health, propose, wire};
+use crate::{barrier, health, membership, propose, wire};
 use headwater_env::count;
 use headwater_metadata::version::V14;
 use headwater_node_transport::{Body, MAX_MESSAGE_BYTES, Sender, Service, full, reject};
@@ -114,6 +114,16 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         }
         status::PATH if core.transport.format().max() > V14 => {
             respond(&core, request, async |()| Ok(status::supported(&core))).await
+        }
+        reach::PATH if core.transport.format().max() > V14 => {
+            respond(&core, request, async |sender| Ok(reach::handle(&core, sender).await)).await
+        }
+        membership::STOPPING_PATH => {
+            respond(&core, request, async |notice| {
+                core.stop_notices.record(&core, notice);
+                Ok(())
+            })
+            .await
         }
         finalize::PATH => {
             respond(&core, request, async |version| Ok(finalize::on_leader(core.clone(), version).await))

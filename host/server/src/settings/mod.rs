@@ -185,7 +185,9 @@ impl Settings {
 
     /// The labels of the first registration.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
-        self.node.label.iter().flatten().cloned().collect()
+        // Kubernetes gives an empty zone if it knows none.
+        let is_set = |(key, value): &&(String, String)| key != "zone" || !value.is_empty();
+        self.node.label.iter().flatten().filter(is_set).cloned().collect()
     }
 
     /// The URL of the WAL store, if it is a separate one.

@@ -33,6 +33,7 @@ export interface Node {
   labels: Record<string, string>
   draining: boolean
   state: string
+  departed: boolean
   assigned: number
   load: { appends: number; bytes: number; memory: number } | null
   set_aside: { grade: string; message: string; since: number } | null

@@ -8,7 +8,8 @@ import { Summary } from "./Summary"
 import { Traffic } from "./Traffic"
 
 export function Overview() {
-  const nodes = usePoll<Node[]>("nodes")
+  const all = usePoll<Node[]>("nodes")
+  const nodes = { ...all, data: all.data?.filter((node) => !node.departed) }
   return (
     <>
       <Problems />

@@ -3,6 +3,7 @@
 use super::Scrape;
 use crate::{AdminState, set_aside};
 use headwater_metadata::{NodeId, View};
+use std::collections::BTreeSet;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     let view = state.metadata.view();
@@ -41,12 +42,12 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     }
     streams(scrape, state, &view);
     balance(scrape, state, &view);
-    health(scrape, &view, state.node, state.env.now_ms());
+    health(scrape, &view, &state.metadata.present_nodes(), state.node, state.env.now_ms());
 }
 
 /// Includes other nodes, because one that is cut off may not learn that it is set aside.
-fn health(scrape: &mut Scrape, view: &View, here: NodeId, now_ms: u64) {
-    let nodes = view.nodes().map(|node| (node.id, view.set_aside(node.id).map(set_aside::describe)));
+fn health(scrape: &mut Scrape, view: &View, present: &BTreeSet<NodeId>, here: NodeId, now_ms: u64) {
+    let nodes = present.iter().map(|node| (*node, view.set_aside(*node).map(set_aside::describe)));
     let nodes: Vec<_> = nodes.filter(|(id, verdict)| *id == here || verdict.is_some()).collect();
     let help = "1 for each node that is set aside. A node that is not set aside reports 0 for itself.";
     let mut series = scrape.gauge("headwater_node_set_aside", help);
@@ -124,7 +125,13 @@ mod tests {
         };
         assert!(matches!(cluster.propose(session(1, 10), command), Outcome::Applied(_)));
         let (view, mut scrape) = (cluster.state.view(), Scrape::default());
-        health(&mut scrape, &view, NodeId(1), view.set_aside(NodeId(3)).unwrap().since_ms + 42_000);
+        health(
+            &mut scrape,
+            &view,
+            &[1, 2, 3].map(NodeId).into(),
+            NodeId(1),
+            view.set_aside(NodeId(3)).unwrap().since_ms + 42_000,
+        );
         let expected = [
             r#"headwater_node_set_aside{node_id="1",grade="healthy",evidence="none"} 0"#,
             r#"headwater_node_set_aside{node_id="3",grade="unfit",evidence="lagging_log"} 1"#,

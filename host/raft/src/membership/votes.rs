@@ -1,11 +1,15 @@
-//! The state of the votes of nodes that have restarted, for readiness and diagnosis.
+//! The state of the votes of nodes that have started, for readiness and diagnosis.
 
+use super::plan::is_better_spread;
+use super::{is_leaving, list};
 use crate::Metadata;
+use crate::core::Core;
 use crate::dir::Member;
 use crate::quorum::if_unreachable;
 use futures_util::future::join_all;
-use headwater_metadata::NodeId;
+use headwater_metadata::{Node, NodeId};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A change of voters that must complete before another node may stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +19,8 @@ pub enum PendingVote {
     Handover,
     /// This member is a learner, and there are fewer voters than it is configured for.
     Vacancy,
+    /// This member is a learner, and a voter is dead or stopping, or another zone has too many voters.
+    Swap,
 }
 
 /// Voters whose node has since started with another data directory.
@@ -61,14 +67,20 @@ impl Metadata {
         if membership.voter_ids().any(is_predecessor) || (votes_in(new) && !votes_in(old)) {
             return Some(PendingVote::Handover);
         }
-        let has_vacancy = new.is_some_and(|voters| voters.len() < self.core.settings.voters);
-        (has_vacancy && !votes_in(new)).then_some(PendingVote::Vacancy)
+        if votes_in(new) {
+            return None;
+        }
+        if new.is_some_and(|voters| voters.len() < self.core.settings.voters) {
+            return Some(PendingVote::Vacancy);
+        }
+        let is_swap_due = has_absent_voter(&self.core) || would_improve_spread(&self.core);
+        (is_swap_due && self.core.has_quorum()).then_some(PendingVote::Swap)
     }
 
     /// Finds the voters that have been superseded by another data directory and do not respond.
     pub async fn lost_voters(&self) -> LostVoters {
         let (core, config) = (&self.core, self.core.metrics().membership_config);
-        let (voters, _) = crate::membership::list(core);
+        let (voters, _) = list(core);
         let superseded = voters.into_iter().filter(|voter| {
             core.transport.book().of_node(voter.node).is_some_and(|peer| peer.member != voter.member)
         });
@@ -76,4 +88,25 @@ impl Metadata {
         let lost: Vec<Member> = join_all(probes).await.into_iter().flatten().collect();
         LostVoters::new(&lost, config.membership().get_joint_config())
     }
+}
+
+/// Whether some voter is stopping, or seems to be dead. This process has contacted each registered one at startup.
+fn has_absent_voter(core: &Core) -> bool {
+    let (view, (voters, _)) = (core.published.view(), list(core));
+    let is_present = |voter: &Member| {
+        view.session_of(voter.node).is_some_and(|session| core.health.unreachable_for(session).is_none())
+            && !is_leaving(&view, voter.node)
+            && core.client.responded_within(voter.member, Duration::MAX)
+    };
+    voters.iter().any(|voter| voter.node != core.me.node && !is_present(voter))
+}
+
+/// Whether the voters would be spread better over the zones with this learner among them.
+fn would_improve_spread(core: &Core) -> bool {
+    let (view, (voters, _)) = (core.published.view(), list(core));
+    let zone = |node| view.node(node).map_or("", Node::zone);
+    let voters_beside = |node| voters.iter().filter(|voter| zone(voter.node) == zone(node)).count();
+    let own = voters_beside(core.me.node);
+    view.set_aside(core.me.node).is_none()
+        && voters.iter().any(|voter| is_better_spread(voters_beside(voter.node), own))
 }
