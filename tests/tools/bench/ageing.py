@@ -1,11 +1,9 @@
-"""How costs change with a cluster's age. The clusters come from tests/tools/ageing."""
+"""How background work changes with a cluster's age. The clusters come from tests/tools/ageing."""
 
 import asyncio
-import os
 import random
 import time
 from collections.abc import AsyncIterator
-from statistics import median
 
 import load
 from servers import Server, Testbed
@@ -120,89 +118,3 @@ async def erasures(settings: Settings) -> AsyncIterator[Row]:
             for name in names[:100]:
                 if await (await http.get(f"{node.url}{name}?offset=-1")).read() != CHAT:
                     raise RuntimeError(f"{name} has changed")
-
-
-async def read_ms(node: Server, names: list[str]) -> float:
-    """Checks the bytes of each stream, and returns the median time of a read."""
-    times = []
-    async with load.session() as http:
-        for name in names:
-            start = time.monotonic()
-            body = await (await http.get(f"{node.url}{name}?offset=-1")).read()
-            times.append((time.monotonic() - start) * 1000)
-            if not body or not all(
-                byte == CHAT[at % 26] for at, byte in enumerate(body[: len(CHAT)])
-            ):
-                raise RuntimeError(f"{name} has changed")
-    return median(times) if times else 0
-
-
-async def write_until_ready(writer: Server, starting: Server) -> None:
-    async with load.session() as http:
-        while starting.process.poll() is None:
-            await write_chats(writer, 48, per_second=12)
-            async with http.get(f"{starting.admin}/ready", raise_for_status=False) as response:
-                if response.ok:
-                    return
-    raise RuntimeError(f"the node has exited: see {starting.log}")
-
-
-def evict_metadata(testbed: Testbed) -> None:
-    os.sync()
-    for path in (testbed.path / "1/snapshots").iterdir():
-        with path.open("rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
-async def footprint(settings: Settings, workload: str, days: float, limit_mib: int) -> Row:
-    """One node through new chats, an erasure, a kill, cold reads and a node that joins."""
-    with Testbed() as testbed:
-        summary, sample = await aged(testbed, settings, workload, days)
-        limit = f"--memory-limit={limit_mib}MiB"
-        [node] = await testbed.cluster(settings.binary, 1, limit)
-        chats = 12 * (settings.seconds or 120)
-        await write_chats(node, chats, per_second=12)
-        await purge(node)
-        row = {name: summary[name] for name in ("streams", "runs")} | {
-            "peak_mib": node.memory("VmHWM") / MIB,
-            "used_mib": node.memory("RssAnon") / MIB,
-            "file_mib": await node.metric("headwater_metadata_bytes") / MIB,
-            "flushed_kb_per_chat": await node.metric("headwater_raft_snapshot_bytes_built_total")
-            / chats
-            / 1000,
-        }
-        node.kill()
-        evict_metadata(testbed)
-        start = time.monotonic()
-        node.start()
-        await node.ready()
-        row["restart_s"] = time.monotonic() - start
-        evict_metadata(testbed)
-        row["cold_read_ms"] = await read_ms(node, random.sample(sample, min(len(sample), 200)))
-
-        start = time.monotonic()
-        joined = testbed.join(settings.binary, 2, node, limit)
-        await write_until_ready(node, joined)
-        return row | {
-            "join_s": time.monotonic() - start,
-            "joined_peak_mib": joined.memory("VmHWM") / MIB,
-            "sender_peak_mib": node.memory("VmHWM") / MIB,
-        }
-
-
-async def chats(settings: Settings) -> AsyncIterator[Row]:
-    """`--only` gives the numbers of old chats."""
-    for count in settings.only or (1_000_000, 10_000_000):
-        yield await footprint(settings, "chats", count / CHATS_PER_DAY, 512)
-
-
-async def devices(settings: Settings) -> AsyncIterator[Row]:
-    """`--only` gives the ages in days."""
-    for days in settings.only or [365]:
-        yield await footprint(settings, "devices", days, 1024)
-
-
-async def feeds(settings: Settings) -> AsyncIterator[Row]:
-    """`--only` gives the ages in days. Nine days have 31 million runs."""
-    for days in settings.only or [9]:
-        yield await footprint(settings, "feeds", days, 1024)

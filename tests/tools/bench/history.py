@@ -92,7 +92,7 @@ async def reads(settings: Settings) -> AsyncIterator[Row]:
 def builds(settings: Settings) -> list[Path]:
     """The baseline twice, which shows the noise, and then the build to measure."""
     if not settings.baseline:
-        raise SystemExit("pass a build without append times as --baseline")
+        raise SystemExit("pass the build to compare with as --baseline")
     return [settings.baseline, settings.baseline, settings.binary]
 
 

@@ -7,7 +7,9 @@ from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 
+import aged_footprint
 import ageing
+import baseline
 import detector
 import disk
 import failover
@@ -24,6 +26,7 @@ from settings import RESULTS, TARGET, Row, Settings, show
 
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "appends": disk.appends,
+    "baseline": baseline.speed,
     "large-appends": disk.large_appends,
     "paced-streams": disk.paced_streams,
     "catch-up": disk.catch_up,
@@ -35,9 +38,10 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "replica": footprint.replica,
     "memory": footprint.memory,
     "aged-background": ageing.background,
-    "aged-chats": ageing.chats,
-    "aged-devices": ageing.devices,
-    "aged-feeds": ageing.feeds,
+    "aged-chats": aged_footprint.chats,
+    "aged-devices": aged_footprint.devices,
+    "aged-feeds": aged_footprint.feeds,
+    "aged-restore": aged_footprint.restore,
     "aged-erasures": ageing.erasures,
     "tokens": partial(security.costs, security.TOKENS, 60),
     "transports": partial(security.costs, security.TRANSPORTS, 24),

@@ -3,16 +3,22 @@
 //! A year of all their commits would take days to apply. They all have the same runs, so one device is followed commit
 //! by commit, and its final runs are added to each.
 
-use crate::history::{COMMIT_SECONDS, EPOCH, History, OBJECT_BYTES, OBJECT_RUNS, Part};
+use crate::history::{EPOCH, History, OBJECT_BYTES, OBJECT_RUNS, Part};
 use anyhow::{Context, Result};
 use headwater_metadata::{Command, Position, Retention, Run, StreamId, WalSeq};
 use headwater_node_stream::{CompactionPlanner, Settings};
 
-const COMMIT_BYTES: u64 = 400;
+const BYTES_PER_SECOND: u64 = 40;
 
 /// Returns the names of the devices whose data is stored.
-pub async fn run(history: &mut History, count: u64, end: u64, sample_every: u64) -> Result<Vec<String>> {
-    let (runs, rewritten) = one_device(history.scratch()?, end)?;
+pub async fn run(
+    history: &mut History,
+    count: u64,
+    end: u64,
+    sample_every: u64,
+    commit_seconds: u64,
+) -> Result<Vec<String>> {
+    let (runs, rewritten) = one_device(history.scratch()?, end, commit_seconds)?;
     let bytes: u64 = runs.iter().map(Run::bytes).sum();
     history.figures.insert("runs_per_stream", runs.len() as f64);
     history.figures.insert("rewritten_per_byte", rewritten as f64 / bytes as f64);
@@ -54,15 +60,16 @@ fn part(stream: StreamId, run: &Run) -> Part {
 }
 
 /// Returns the final runs, and the bytes that compaction has rewritten.
-fn one_device(mut history: History, end: u64) -> Result<(Vec<Run>, u64)> {
+fn one_device(mut history: History, end: u64, commit_seconds: u64) -> Result<(Vec<Run>, u64)> {
     let stream = history.create(&["/device".to_owned()], Retention::default())?[0];
     let (settings, mut planner) = (Settings::default(), CompactionPlanner::default());
     let (started, mut start, mut rewritten) = (history.now, Position(0), 0);
-    while history.now + COMMIT_SECONDS <= end {
-        history.now += COMMIT_SECONDS;
-        let runs = history.imagine(&[Part { stream, start, bytes: COMMIT_BYTES, written: history.now }]);
+    let bytes = BYTES_PER_SECOND * commit_seconds;
+    while history.now + commit_seconds <= end {
+        history.now += commit_seconds;
+        let runs = history.imagine(&[Part { stream, start, bytes, written: history.now }]);
         history.propose(vec![Command::Commit { runs, trim: WalSeq(0) }])?;
-        start.0 += COMMIT_BYTES;
+        start.0 += bytes;
         if !(history.now - started).is_multiple_of(settings.compact_every.as_secs()) {
             continue;
         }

@@ -54,6 +54,9 @@ struct Args {
     /// Write the names of the streams that can be read to this file.
     #[arg(long)]
     sample: Option<PathBuf>,
+    /// For devices, the time between commits. A longer one is faster, and leaves about as many runs.
+    #[arg(long, default_value_t = history::COMMIT_SECONDS, value_parser = clap::value_parser!(u64).range(1..))]
+    commit_seconds: u64,
     /// The number of nodes that have joined and departed, with ids from 1,000.
     #[arg(long, default_value_t = 0)]
     departed: u64,
@@ -79,7 +82,10 @@ async fn main() -> Result<()> {
     let (end, every) = (start + seconds, args.sample_every);
     let sample = match args.workload {
         Workload::Chats => chats::run(&mut history, args.streams.unwrap_or(1_000_000), end, every).await?,
-        Workload::Devices => devices::run(&mut history, args.streams.unwrap_or(50_000), end, every).await?,
+        Workload::Devices => {
+            devices::run(&mut history, args.streams.unwrap_or(50_000), end, every, args.commit_seconds)
+                .await?
+        }
         Workload::Feeds => feeds::run(&mut history, args.streams.unwrap_or(20), end).await?,
     };
     for node in (1_000..1_000 + args.departed).map(NodeId) {
