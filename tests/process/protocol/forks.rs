@@ -363,7 +363,9 @@ impl<'c> Forked<'c> {
 #[test]
 fn forks_survive_crashes_during_creation() {
     run(async {
-        let cluster = headwater_harness::cluster!().arg("--evict-after", "3s").start().await?;
+        // One node crashes several times in a row, and must still take streams.
+        let builder = headwater_harness::cluster!().env("HEADWATER_NO_SET_ASIDE", "1");
+        let cluster = builder.arg("--evict-after", "3s").start().await?;
         for (round, (victim, point)) in [
             (Victim::Source, "fork.committed"),
             (Victim::Source, "create.object_put"),

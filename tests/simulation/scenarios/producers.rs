@@ -88,6 +88,8 @@ async fn crash_owner(cluster: &mut Cluster, stage: Stage) -> Result<()> {
 #[test]
 fn retry_after_an_owner_crash_is_stored_once() {
     scenario(async |cluster| {
+        // One node may crash several times in a row, and must still take the stream.
+        cluster.flags = vec!["--no-set-aside"];
         cluster.start_three(3).await?;
         for stage in [Stage::BeforePut, Stage::AfterPut, Stage::AfterResponse, Stage::AfterCommit] {
             crash_owner(cluster, stage).await.with_context(|| format!("{stage:?}"))?;

@@ -64,6 +64,8 @@ async fn crash_source(cluster: &mut Cluster, point: &str) -> Result<()> {
 #[test]
 fn transfer_completes_when_the_source_crashes() {
     scenario(async |cluster| {
+        // One node may crash several times in a row, and must still take the stream.
+        cluster.flags = vec!["--no-set-aside"];
         cluster.start_three(3).await?;
         // In the order in which a transfer passes them.
         for point in

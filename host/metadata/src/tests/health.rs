@@ -5,8 +5,12 @@ use crate::health::{Evidence, Grade};
 use std::time::Duration;
 
 fn two_nodes() -> Cluster {
+    two_nodes_at(version::V17)
+}
+
+fn two_nodes_at(version: u32) -> Cluster {
     let mut cluster = Cluster::default();
-    cluster.entry(&Entry::Upgrade(version::V17));
+    cluster.entry(&Entry::Upgrade(version));
     for node in [1, 2] {
         applied(cluster.register(registration(node, 100)));
     }
@@ -58,8 +62,7 @@ fn a_grade_survives_an_eviction_but_not_a_restart() {
 
 #[test]
 fn a_grade_for_crashes_survives_a_crash_but_not_a_shutdown() {
-    let mut cluster = two_nodes();
-    cluster.entry(&Entry::Upgrade(version::V18));
+    let mut cluster = two_nodes_at(version::V18);
     let evidence = Evidence::Crashing { uptime_ms: 60_000 };
     let command = Command::SetHealth { session: session(2, 100), grade: Grade::Doubtful, evidence };
     assert_eq!(command.since(), version::V18);
