@@ -168,8 +168,8 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         true => core.env.timeout(HELLO_TIMEOUT, core.callbacks.addresses()).await.unwrap_or_default(),
         false => Vec::new(),
     };
-    // A member with a leader has no need for other addresses, which may never respond again.
-    let members = Some(core.members().all).filter(|all| core.has_leader() && all.contains(&core.me.member));
+    // A member that reaches the leader has no need for other addresses, which may never respond again.
+    let members = Some(core.members().all).filter(|all| core.has_quorum() && all.contains(&core.me.member));
     let seeds = if members.is_some() { &[][..] } else { &core.settings.join };
     let addresses: BTreeSet<String> = core
         .transport
