@@ -7,7 +7,7 @@ use headwater_metadata::version::V15;
 use headwater_metadata::{Command, NodeId, Session};
 use headwater_store::collect;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -48,8 +48,11 @@ async fn unpublish_departed(controller: &Controller, done: &mut BTreeSet<Session
         return;
     }
     // A node may return during the listing.
-    let has_departed =
-        |node| view.node(node).is_some() && !controller.metadata.present_nodes().contains(&node);
+    let present = OnceLock::new();
+    let has_departed = |node| {
+        view.node(node).is_some()
+            && !present.get_or_init(|| controller.metadata.present_nodes()).contains(&node)
+    };
     match controller.stores.main.delete_peers(has_departed).await {
         Ok(()) => *done = departed,
         Err(why) => tracing::debug!(%why, "failed to delete the addresses of departed nodes; will retry"),

@@ -114,7 +114,9 @@ async fn check(core: &Core) {
     let probes = join_all(voters.iter().map(|voter| if_unreachable(core, *voter))).await;
     let down: Vec<NodeId> = probes.into_iter().flatten().collect();
     let mut quorum = core.quorum.lock();
-    quorum.stuck_since = down.is_empty().then(|| quorum.stuck_since.unwrap_or(core.env.clock.monotonic()));
+    // A joining member knows no voters yet.
+    let all_respond = !voters.is_empty() && down.is_empty();
+    quorum.stuck_since = all_respond.then(|| quorum.stuck_since.unwrap_or(core.env.clock.monotonic()));
     let prevents_quorum = !down.is_empty() && down.len() * 2 >= voters.len();
     quorum.missing = prevents_quorum.then(|| NoQuorum(down.into_iter().collect()));
 }

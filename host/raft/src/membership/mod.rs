@@ -160,9 +160,12 @@ fn is_replaced(core: &Core, view: &View, member: u64, node: NodeId) -> bool {
 /// Whether a member's process was registered and no longer is.
 fn has_left(core: &Core, view: &View, member: u64, node: NodeId) -> bool {
     let newest = core.transport.book().of_node(node).filter(|peer| peer.member == member);
-    let ended = view.node(node).filter(|node| node.live.is_none());
-    is_replaced(core, view, member, node)
-        || newest.zip(ended).is_some_and(|(peer, node)| peer.epoch <= node.highest.0)
+    is_replaced(core, view, member, node) || newest.is_some_and(|peer| has_ended(view, node, peer.epoch))
+}
+
+/// Whether the process with this epoch had a session, and its node has none now.
+pub(crate) fn has_ended(view: &View, node: NodeId, epoch: u64) -> bool {
+    view.node(node).is_some_and(|node| node.live.is_none() && epoch <= node.highest.0)
 }
 
 async fn apply_change(core: &Core, change: Change) {

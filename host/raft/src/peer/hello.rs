@@ -256,10 +256,6 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
     }
 }
 
-/// Whether the process at this address had a session, and its node has none now.
 fn has_left(core: &Core, peer: &Peer) -> bool {
-    core.published
-        .view()
-        .node(peer.node)
-        .is_some_and(|node| node.live.is_none() && peer.epoch <= node.highest.0)
+    crate::membership::has_ended(&core.published.view(), peer.node, peer.epoch)
 }
