@@ -33,7 +33,7 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
     };
     let mut before = traffic();
     let mut tests = Tests::default();
-    let mut until = Duration::ZERO;
+    let (mut until, mut is_logged_as_failing) = (Duration::ZERO, false);
     loop {
         env.clock.sleep(INTERVAL).await;
         let now = env.clock.monotonic();
@@ -55,8 +55,10 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
             report_store(metadata, None, StoreHealth::Nothing);
         }
         before = after;
-        let works = tests.health() != StoreHealth::Fails;
-        if works == was_failing {
+        // One failed test can be any transient error.
+        let works = !(was_failing && tests.health() == StoreHealth::Fails);
+        if works == is_logged_as_failing {
+            is_logged_as_failing = !works;
             let has_two = stores.separate().is_some();
             let subject = if has_two { "the shared store or the WAL store" } else { "the shared store" };
             tracing::warn!(works, "{subject} {}", if works { "has recovered" } else { "is failing" });

@@ -15,6 +15,11 @@ const BUCKET_WAL_INTERVAL: Duration = Duration::from_millis(50);
 /// About the latency of a PUT to S3 Express, so that it hardly delays a sequential writer.
 const EXPRESS_WAL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Below this, a slow response is more likely due to this machine.
+const BUCKET_HEDGE_DELAY: Duration = Duration::from_millis(50);
+/// A copy of a statement often needs a new connection, and waits for the lock of the original.
+const DATABASE_HEDGE_DELAY: Duration = Duration::from_millis(250);
+
 #[derive(Clone)]
 pub(crate) enum Backend {
     Memory,
@@ -75,6 +80,11 @@ impl Backend {
             Backend::Bucket { .. } => BUCKET_WAL_INTERVAL,
             Backend::Memory | Backend::Directory(_) | Backend::Postgres(_) => Duration::ZERO,
         }
+    }
+
+    /// No request is hedged earlier.
+    pub(crate) fn min_hedge_delay(&self) -> Duration {
+        if self.database().is_some() { DATABASE_HEDGE_DELAY } else { BUCKET_HEDGE_DELAY }
     }
 
     /// What to check if the store does not respond.

@@ -2,10 +2,12 @@
 
 pub(crate) mod azure;
 mod connector;
+mod credentials;
 pub(crate) mod google;
 mod s3;
 mod settings;
 
+pub(crate) use credentials::Refresher;
 pub(crate) use s3::{PROFILE_REMEDY, is_express};
 
 use crate::throttle::Throttle;
@@ -49,11 +51,12 @@ impl Provider {
 
 /// Opens `scheme://bucket/prefix`. Sends no request.
 pub(crate) fn open(
-    provider: Provider,
     url: &Url,
     settings: Settings,
     throttle: Throttle,
+    refresher: Refresher,
 ) -> Result<Arc<dyn ObjectStore>, String> {
+    let provider = refresher.provider;
     let name = url.host_str().filter(|name| !name.is_empty());
     let name = name.ok_or(match provider {
         Provider::Azure => "missing container name",
@@ -75,7 +78,7 @@ pub(crate) fn open(
         Provider::Azure => azure::open,
         Provider::Google => google::open,
     };
-    let bucket = open(name, settings, Connector { throttle })?;
+    let bucket = open(name, settings, Connector { throttle }, &refresher)?;
     let prefix = Path::from_url_path(url.path()).map_err(|error| error.to_string())?;
     Ok(if prefix.as_ref().is_empty() { bucket } else { Arc::new(PrefixStore::new(bucket, prefix)) })
 }

@@ -2,6 +2,7 @@
 //!
 //! Deletion is rate-limited so that reads and appends take priority.
 
+use crate::failure::Failure;
 use crate::layout;
 use crate::stats::Method;
 use crate::{Store, StoreError};
@@ -64,17 +65,20 @@ pub async fn orphans_after(
     Ok(Vec::from_iter(orphans))
 }
 
-/// Lists the node's sessions that have data objects, without listing the objects. Does not retry.
+/// Lists the node's sessions that have data objects, without listing the objects. Does not retry after a timeout.
 #[doc(hidden)]
 pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, StoreError> {
     let prefix = layout::data_of_node(node);
-    let failed = |reason| StoreError::Failed { what: format!("list {prefix}"), reason };
-    store.wait_for_throttle().await;
-    let started = store.now();
-    let listed = store.env().timeout(LIST_TIMEOUT, store.objects().list_with_delimiter(Some(&prefix))).await;
-    store.record_response(Method::List, started, 0, listed.as_ref());
-    let listed = listed.ok_or_else(|| failed("request timed out".to_owned()))?;
-    let prefixes = listed.map_err(|error| failed(store.diagnose(&error).to_string()))?.common_prefixes;
+    let list = || async {
+        store.wait_for_throttle().await;
+        let (started, list) = (store.now(), store.objects().list_with_delimiter(Some(&prefix)));
+        let listed = store.env().timeout(LIST_TIMEOUT, list).await;
+        store.record_response(Method::List, started, 0, listed.as_ref());
+        let listed = listed.ok_or_else(|| Failure::Permanent("request timed out".into()))?;
+        listed.map_err(|error| Failure::Transient(store.diagnose(&error)))
+    };
+    let listed = store.retry(list).await.map_err(|reason| reason.failed(format!("list {prefix}")))?;
+    let prefixes = listed.map(|listed| listed.common_prefixes).unwrap_or_default();
     let epochs = prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok());
     Ok(epochs.map(|epoch| Session { node, epoch: Epoch(epoch) }).collect())
 }

@@ -3,12 +3,14 @@
 //! The result is only reported. Nothing here delays a request. The test write also serves the store monitor.
 
 use crate::failure::{Cause, Reason};
+use crate::hedge::{Hedged, ResendIf};
 use crate::stats::Method;
 use crate::{Store, layout};
 use headwater_env::{BoxFuture, count};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode, PutPayload, PutResult};
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Repeated failures that span less than this are a glitch, such as a reset of several connections.
@@ -47,6 +49,10 @@ pub struct StoreCondition {
     pub slow: Option<Duration>,
     /// What a database has recently warned of or refused.
     pub warnings: Vec<String>,
+    /// The latest error, while the credentials of a bucket cannot be refreshed.
+    pub credentials: Option<String>,
+    /// The bucket keeps deleted objects as versions.
+    pub keeps_versions: bool,
 }
 
 /// All times are monotonic.
@@ -116,7 +122,7 @@ impl Health {
                 .filter(|(at, _)| now < *at + FULL_EXPIRY)
                 .map(|(_, error)| error.clone()),
             slow: slow.map(|it| it.end.saturating_sub(it.start)).max(),
-            warnings: Vec::new(),
+            ..StoreCondition::default()
         }
     }
 
@@ -131,7 +137,12 @@ impl Store {
     /// What the recent requests of this process show.
     pub fn condition(&self) -> StoreCondition {
         let warnings = self.backend().database().map(|database| database.warnings()).unwrap_or_default();
-        StoreCondition { warnings, ..self.stats().health.lock().condition(self.now()) }
+        StoreCondition {
+            warnings,
+            credentials: self.refresh_outage().current(self.now()).map(|(_, error)| error),
+            keeps_versions: self.stats().keeps_versions.load(Relaxed),
+            ..self.stats().health.lock().condition(self.now())
+        }
     }
 
     /// Whether reads or writes keep failing, for another reason than space.
@@ -153,10 +164,7 @@ impl Store {
             for _ in 0..TEST_ATTEMPTS {
                 let write = TestWrite::send(self).await;
                 self.record_response(Method::Put, write.started, 0, write.response.as_ref());
-                if matches!(write.response, Some(Ok(_))) {
-                    return delete_test_object(self.clone(), write.path).await;
-                }
-                if self.is_failing() || self.is_full() {
+                if matches!(write.response, Some(Ok(_))) || self.is_failing() || self.is_full() {
                     return;
                 }
                 self.env().clock.sleep(TEST_RETRY_DELAY).await;
@@ -165,24 +173,53 @@ impl Store {
     }
 }
 
-/// The creation of a small object.
+/// The creation of a small object, which is deleted in the background.
 struct TestWrite {
-    path: Path,
     started: Duration,
     /// `None` after a timeout.
     response: Option<Result<PutResult, Error>>,
 }
 
 impl TestWrite {
-    /// Bypasses the usual retries, which would start more tests and pause garbage collection.
+    /// Bypasses the usual retries, which would start more tests and pause garbage collection. A straggler says
+    /// nothing about this node, so it is hedged like a real write, but under another key.
     async fn send(store: &Store) -> TestWrite {
         store.wait_for_throttle().await;
-        let path = layout::probe(store.env().entropy.u128());
         let started = store.now();
-        count(&store.counters().puts);
-        let put = store.objects().put_opts(&path, PutPayload::from_static(b"test"), PutMode::Create.into());
-        let response = store.env().timeout(STALL, put).await;
-        TestWrite { path, started, response }
+        let put = || {
+            let object = TestObject { store: store.clone(), path: layout::probe(store.env().entropy.u128()) };
+            count(&store.counters().puts);
+            object.create()
+        };
+        let write = async {
+            match store.backend().is_remote() {
+                true => Hedged::new(store, Method::Put, 0, ResendIf::Slow).run(put, || None).await,
+                false => put().await,
+            }
+        };
+        let response = store.env().timeout(STALL, write).await;
+        TestWrite { started, response }
+    }
+}
+
+/// Deleted on drop, because a write that failed or was abandoned may have been stored.
+struct TestObject {
+    store: Store,
+    path: Path,
+}
+
+impl TestObject {
+    async fn create(self) -> Result<PutResult, Error> {
+        let payload = PutPayload::from_static(b"test");
+        self.store.objects().put_opts(&self.path, payload, PutMode::Create.into()).await
+    }
+}
+
+impl Drop for TestObject {
+    fn drop(&mut self) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(delete_test_object(self.store.clone(), self.path.clone()));
+        }
     }
 }
 
@@ -200,10 +237,8 @@ async fn delete_test_object(store: Store, path: Path) {
 ///
 /// It is not recorded, because its success must not hide the failures of real requests.
 pub async fn time_write(store: &Store) -> Option<Duration> {
-    let TestWrite { path, started, response } = TestWrite::send(store).await;
+    let TestWrite { started, response } = TestWrite::send(store).await;
     let latency = store.now().saturating_sub(started);
-    // A write that failed may have been stored.
-    tokio::spawn(delete_test_object(store.clone(), path));
     response?.err().is_none_or(|error| store.diagnose(&error).cause == Cause::Full).then_some(latency)
 }
 
@@ -254,6 +289,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_straggling_test_write_is_not_slow() {
+        let (faults, env) = (Faults::default(), World::new(1).env("n1"));
+        let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env);
+        store.probe().await.unwrap();
+        faults.add(Op::Put, "", Fault::DoneThenHang, 1);
+        assert_eq!(time_write(&store).await, Some(ms(50)));
+        store.env().clock.sleep(ms(10)).await;
+        assert_eq!(store.list(layout::probes()).await.unwrap(), []);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn test_writes_detect_and_clear_a_fault() {
         for (fault, is_full) in [(Fault::Denied, false), (Fault::Hang, false), (Fault::Full, true)] {
             let (faults, env) = (Faults::default(), World::new(1).env("n1"));
@@ -266,6 +312,7 @@ mod tests {
             store.test_write().await;
             assert_eq!(store.condition(), StoreCondition::default());
 
+            store.env().clock.sleep(ms(10)).await;
             let requests = faults.requests();
             store.test_write().await;
             assert_eq!(faults.requests(), requests, "a recent write is enough");

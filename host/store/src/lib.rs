@@ -3,11 +3,12 @@
 //! All records live here, so transferring a stream moves no data. This crate is independent of HTTP and the
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
-//! - `store`, `race`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
+//! - `store`, `race`, `versioning`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
 //! - `backend`: what depends on the type of store
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
 //! - `postgres`: a table in PostgreSQL as an object store
-//! - `request`, `objects`, `listing`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: timeouts, retries and errors
+//! - `create`, `read`, `listing`, `objects`: requests
+//! - `request`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`: their timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
 //! - `stores`: the main store together with separate stores for WALs
@@ -25,6 +26,7 @@ pub mod collect;
 pub mod compact;
 mod compat;
 mod counters;
+mod create;
 mod diagnosis;
 mod failure;
 mod folders;
@@ -43,6 +45,7 @@ pub mod object;
 mod objects;
 mod postgres;
 mod race;
+mod read;
 pub mod recover;
 #[doc(hidden)]
 pub mod redact;
@@ -54,6 +57,7 @@ pub mod tail;
 pub mod testing;
 mod throttle;
 mod version;
+mod versioning;
 pub mod wal;
 mod watermark;
 

@@ -109,13 +109,13 @@ impl Listing<'_> {
                 Ok(page)
             }
             Some(Err(error)) => {
-                store.record_failure(Some(&error));
+                store.count_denial(&error);
                 Err(self.retry_or_give_up(store.diagnose(&error)))
             }
-            None => match store.timed_out(|| format!("timed out listing {}", self.prefix)) {
-                Failure::Transient(reason) => Err(self.retry_or_give_up(reason)),
-                other => Err(other),
-            },
+            None => {
+                let reason = Reason::from(format!("timed out listing {}", self.prefix));
+                Err(self.retry_or_give_up(Reason { remedy: store.backend().network_remedy(), ..reason }))
+            }
         }
     }
 

@@ -1,12 +1,11 @@
 //! Whole-object requests with bounded retries, for crates that own a prefix of the store.
 
+use crate::create::Created;
 use crate::failure::{Failure, Reason};
-use crate::request::Created;
 use crate::stats::Method;
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use object_store::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Size assumed for the read timeout of a large object.
@@ -54,12 +53,8 @@ impl Store {
     }
 
     pub(crate) async fn try_create(&self, path: &Path, contents: Bytes) -> Result<Option<Bytes>, Reason> {
-        let (len, parts, attempts) = (contents.len(), [contents], AtomicU32::new(0));
-        let create = || {
-            let timeout = self.create_timeout(len, attempts.fetch_add(1, Ordering::Relaxed));
-            self.create_within(timeout, path, &parts)
-        };
-        match self.retry(create).await? {
+        let parts = [contents];
+        match self.retry(|| self.create_hedged(path, &parts)).await? {
             Some(Created::Stored) => Ok(None),
             Some(Created::Taken(found)) => Ok(Some(found)),
             None => Err("bucket or directory not found".into()),
@@ -76,7 +71,7 @@ impl Store {
         self.list(prefix.clone()).await
     }
 
-    /// Deletes objects. Missing ones are not an error. Fails while the store is overloaded.
+    /// Deletes objects. Missing ones are not an error. Fails while all reads and writes do.
     pub async fn delete_objects(&self, paths: &[Path]) -> Result<(), StoreError> {
         for batch in paths.chunks(DELETE_BATCH) {
             if let Err(Failure::Transient(reason) | Failure::Permanent(reason)) =

@@ -6,11 +6,11 @@ use crate::request::is_missing_object;
 use headwater_env::{Histogram, HistogramSnapshot, count};
 use object_store::Error;
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A kind of store request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Method {
     Put,
     Get,
@@ -21,13 +21,15 @@ pub(crate) enum Method {
 const METHODS: [(Method, &str); 4] =
     [(Method::Put, "put"), (Method::Get, "get"), (Method::List, "list"), (Method::Delete, "delete")];
 
-/// The finished requests of one method. A hedged read, a page of a listing and a bulk delete each count once.
+/// The finished requests of one method. A read with its copies, a page of a listing and a bulk delete each count once.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestStats {
     /// `put`, `get`, `list` or `delete`.
     pub method: &'static str,
     /// Requests that failed or timed out. A missing object or a lost conditional create is not an error.
     pub errors: u64,
+    /// Copies that were sent because a request was slow among recent ones.
+    pub hedges: u64,
     /// The duration of all requests, including failed ones.
     pub latency: HistogramSnapshot,
 }
@@ -35,9 +37,21 @@ pub struct RequestStats {
 #[derive(Default)]
 pub(crate) struct Stats {
     errors: [AtomicU64; METHODS.len()],
+    hedges: [AtomicU64; METHODS.len()],
     latency: [Histogram; METHODS.len()],
     pub wal_flushes: Histogram,
     pub health: Mutex<Health>,
+    pub keeps_versions: AtomicBool,
+}
+
+impl Stats {
+    pub fn count_hedge(&self, method: Method) {
+        count(&self.hedges[method as usize]);
+    }
+
+    pub fn hedges(&self, method: Method) -> u64 {
+        self.hedges[method as usize].load(Relaxed)
+    }
 }
 
 /// Whether an error is a normal response to a request.
@@ -87,6 +101,9 @@ impl Store {
             // No client waits for these.
             Method::List | Method::Delete => return,
         };
+        if outcome.is_ok() {
+            self.throttle().record_success();
+        }
         stats.health.lock().record(activity, started..now, outcome);
     }
 }
@@ -99,6 +116,7 @@ impl Store {
         let of = |(method, name): (Method, &'static str)| RequestStats {
             method: name,
             errors: stats.errors[method as usize].load(Relaxed),
+            hedges: stats.hedges(method),
             latency: stats.latency[method as usize].snapshot(),
         };
         METHODS.map(of).into()

@@ -1,22 +1,24 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
 use crate::backend::Backend;
-use crate::bucket::{self, Provider};
+use crate::bucket::{self, Provider, Refresher};
 use crate::counters::Counters;
+use crate::create::Created;
 use crate::diagnosis::describe;
 use crate::failure::{Cause, Failure, Reason};
 use crate::folders::Folders;
+use crate::hedge::Hedging;
 use crate::layout;
 use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
 use crate::postgres::{self, Postgres};
 use crate::redact;
-use crate::request::{Created, request_timeout};
+use crate::request::request_timeout;
 use crate::stats::{Method, Stats};
 use crate::throttle::Throttle;
 use crate::watermark::Watermarks;
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Env, Folder, add};
+use headwater_env::{BoxFuture, Env, Folder, Outage, add};
 use headwater_metadata::{NodeId, Session, WalFormat};
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -57,6 +59,9 @@ struct Inner {
     wal_folders: Option<Arc<Folders>>,
     env: Env,
     throttle: Throttle,
+    hedging: Arc<Hedging>,
+    /// The failures to refresh the credentials of a bucket.
+    refresh_outage: Arc<Outage>,
     counters: Arc<Counters>,
     stats: Arc<Stats>,
     prepared: Arc<Mutex<Prepared>>,
@@ -78,6 +83,8 @@ impl Inner {
             backend,
             wal_folders: None,
             throttle: Throttle::new(env.clone()),
+            hedging: Arc::default(),
+            refresh_outage: Arc::default(),
             env,
             counters: Arc::default(),
             stats: Arc::default(),
@@ -183,12 +190,13 @@ impl Store {
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let inner = match (parsed.scheme(), Provider::from_scheme(parsed.scheme())) {
             (_, Some(provider)) => {
-                let throttle = Throttle::new(env.clone());
-                let bucket = bucket::open(provider, &parsed, Vec::from_iter(settings), throttle.clone());
+                let (throttle, refresh_outage) = (Throttle::new(env.clone()), Arc::<Outage>::default());
+                let refresher = Refresher { provider, env: env.clone(), outage: refresh_outage.clone() };
+                let bucket = bucket::open(&parsed, Vec::from_iter(settings), throttle.clone(), refresher);
                 let is_express =
                     provider == Provider::S3 && parsed.host_str().is_some_and(bucket::is_express);
                 let backend = Backend::Bucket { provider, is_express };
-                Inner { throttle, ..Inner::new(bucket.map_err(invalid)?, backend, env) }
+                Inner { throttle, refresh_outage, ..Inner::new(bucket.map_err(invalid)?, backend, env) }
             }
             ("memory", _) => Inner::new(Arc::new(InMemory::new()), Backend::Memory, env),
             ("file", _) => {
@@ -253,8 +261,8 @@ impl Store {
     /// The same store behind a wrapper (faults, limits).
     pub fn wrapped(&self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Store {
         let objects = wrap(self.inner.objects.clone());
-        let (counters, stats) = Default::default();
-        Inner { objects, counters, stats, ..Inner::clone(&self.inner) }.into_store()
+        let (counters, stats, hedging) = Default::default();
+        Inner { objects, counters, stats, hedging, ..Inner::clone(&self.inner) }.into_store()
     }
 
     /// The same store, with a memory budget for everything that uses it.
@@ -543,6 +551,14 @@ impl Store {
         &self.inner.throttle
     }
 
+    pub(crate) fn hedging(&self) -> &Hedging {
+        &self.inner.hedging
+    }
+
+    pub(crate) fn refresh_outage(&self) -> &Outage {
+        &self.inner.refresh_outage
+    }
+
     pub(crate) fn backend(&self) -> &Backend {
         &self.inner.backend
     }
@@ -558,7 +574,7 @@ impl Store {
         self.backend().database().is_some()
     }
 
-    /// The minimum time between the writes of a WAL in this store, unless the operator sets one.
+    /// The minimum average time between the writes of a WAL in this store, unless the operator sets one.
     #[doc(hidden)]
     pub fn default_wal_interval(&self) -> Duration {
         self.backend().default_wal_interval()

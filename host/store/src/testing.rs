@@ -17,6 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
+/// For tests that count requests on a real clock, where a busy machine would cause hedges.
+#[doc(hidden)]
+pub fn allow_hedges(store: &crate::Store, is_allowed: bool) {
+    store.hedging().is_off.store(!is_allowed, std::sync::atomic::Ordering::Relaxed);
+}
+
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Op {

@@ -1,10 +1,11 @@
 //! Throttles store requests.
 //!
-//! All requests honour `Retry-After`. Garbage collection pauses while foreground requests fail, and short
-//! timeouts are disabled while the store is slow.
+//! All requests honour `Retry-After`. While many reads and writes fail, there are no hedges and deletion slows
+//! down. A few failures change nothing.
 
 use headwater_env::Env;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +22,27 @@ pub(crate) struct Throttle {
 struct State {
     /// End of the current `Retry-After` period.
     blocked_until: Duration,
-    /// Time of the last failed foreground request.
-    last_failure: Option<Duration>,
-    /// Time of the last slow response.
-    last_slow: Option<Duration>,
+    /// For each of the latest reads and writes, when it failed.
+    outcomes: VecDeque<Option<Duration>>,
+}
+
+impl State {
+    /// Whether several of the latest `requests` have failed recently.
+    fn has_failures(&self, requests: usize, now: Duration) -> bool {
+        let failures = self.outcomes.iter().rev().take(requests).flatten();
+        failures.filter(|at| now < **at + FAILURE_MEMORY).count() >= FAILURES
+    }
 }
 
 /// Upper bound on `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// How long garbage collection pauses after a failure.
-const GC_COOLDOWN: Duration = Duration::from_secs(5);
-/// How long the store counts as slow after a slow response.
-const SLOW_PERIOD: Duration = Duration::from_secs(60);
+/// The store throttles if this many of the last [`REQUESTS`] have failed, and is down if they are the latest.
+const FAILURES: usize = 3;
+const REQUESTS: usize = 32;
+/// Long enough for [`FAILURES`] attempts of one request with the longest backoff.
+const FAILURE_MEMORY: Duration = Duration::from_secs(6);
+/// The pause before each delete while the store throttles.
+const DELETE_DELAY: Duration = Duration::from_secs(1);
 /// Google Cloud Storage and R2 accept one write to a key in this time.
 const KEY_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -71,29 +81,39 @@ impl Throttle {
         self.env.clock.sleep(KEY_WRITE_INTERVAL).await;
     }
 
-    /// Records a failed foreground request.
+    /// Records a failed read or write.
     pub(crate) fn record_failure(&self) {
-        self.state.lock().last_failure = Some(self.env.clock.monotonic());
+        self.record(Some(self.env.clock.monotonic()));
     }
 
-    /// Whether background requests may be sent.
-    pub(crate) fn allows_background(&self) -> bool {
-        let now = self.env.clock.monotonic();
-        self.state
-            .lock()
-            .last_failure
-            .is_none_or(|last_failure| now.saturating_sub(last_failure) >= GC_COOLDOWN)
+    /// Records a successful read or write.
+    pub(crate) fn record_success(&self) {
+        self.record(None);
     }
 
-    /// Records a slow response.
-    pub(crate) fn record_slow(&self) {
-        self.state.lock().last_slow = Some(self.env.clock.monotonic());
+    fn record(&self, failed_at: Option<Duration>) {
+        let outcomes = &mut self.state.lock().outcomes;
+        if outcomes.len() == REQUESTS {
+            outcomes.pop_front();
+        }
+        outcomes.push_back(failed_at);
     }
 
-    /// Whether recent responses were slow, in which case early retries would only add load.
-    pub(crate) fn is_slow(&self) -> bool {
-        let now = self.env.clock.monotonic();
-        self.state.lock().last_slow.is_some_and(|last_slow| now.saturating_sub(last_slow) < SLOW_PERIOD)
+    /// Whether the store has asked for less load, or rejects many requests.
+    pub(crate) fn is_throttling(&self) -> bool {
+        let (now, state) = (self.env.clock.monotonic(), self.state.lock());
+        now < state.blocked_until || state.has_failures(REQUESTS, now)
+    }
+
+    /// Delays a delete while the store throttles. Returns false while it is down.
+    pub(crate) async fn admit_deletion(&self) -> bool {
+        if self.state.lock().has_failures(FAILURES, self.env.clock.monotonic()) {
+            return false;
+        }
+        if self.is_throttling() {
+            self.env.clock.sleep(DELETE_DELAY).await;
+        }
+        true
     }
 }
 
@@ -134,12 +154,22 @@ mod tests {
 
     /// Cases: OBJ-01.
     #[tokio::test(start_paused = true)]
-    async fn garbage_collection_waits_for_a_quiet_period() {
+    async fn deletion_slows_down_with_many_failures_and_stops_with_all() {
         let (throttle, env) = throttle();
-        assert!(throttle.allows_background());
-        throttle.record_failure();
-        assert!(!throttle.allows_background());
-        env.clock.sleep(GC_COOLDOWN).await;
-        assert!(throttle.allows_background());
+        let admit = async || {
+            let started = env.clock.monotonic();
+            throttle.admit_deletion().await.then(|| env.clock.monotonic() - started)
+        };
+        for _ in 0..10 {
+            throttle.record_failure();
+            assert_eq!(admit().await, Some(Duration::ZERO));
+            env.clock.sleep(Duration::from_secs(4)).await;
+        }
+        (0..FAILURES).for_each(|_| throttle.record_failure());
+        assert_eq!(admit().await, None);
+        throttle.record_success();
+        assert_eq!(admit().await, Some(DELETE_DELAY));
+        (0..REQUESTS).for_each(|_| throttle.record_success());
+        assert_eq!(admit().await, Some(Duration::ZERO));
     }
 }

@@ -27,6 +27,25 @@ pub struct StoreLink {
     pub is_cut: bool,
     /// Limits the requests that are served at a time.
     pub slots: Option<Arc<Semaphore>>,
+    /// Adds the latencies and errors of [`realistic_latency`].
+    pub is_realistic: bool,
+}
+
+/// The assumed profile of a real bucket: log-normal with a median of 60 ms and a p99 of 250 ms, 0.1 % stragglers of
+/// 2 to 5 s, and 0.05 % errors, for which this returns `None`.
+fn realistic_latency(random: &mut Random) -> Option<Duration> {
+    const STEPS: u64 = 1 << 32;
+    const P99_DEVIATIONS: f64 = 2.326;
+    let mut uniform = || (random.below(STEPS) + 1) as f64 / STEPS as f64;
+    let millis = match uniform() {
+        ..0.0005 => return None,
+        ..0.0015 => 2_000.0 + 3_000.0 * uniform(),
+        _ => {
+            let normal = (-2.0 * uniform().ln()).sqrt() * (std::f64::consts::TAU * uniform()).cos();
+            60.0 * (250.0_f64 / 60.0).powf(normal / P99_DEVIATIONS)
+        }
+    };
+    Some(Duration::from_millis(millis as u64))
 }
 
 #[derive(Clone)]
@@ -57,7 +76,13 @@ impl RemoteStore {
         let exchange = async move {
             let link = self.link.subscribe().wait_for(|link| !link.is_cut).await.unwrap().clone();
             let _slot = OptionFuture::from(link.slots.map(Semaphore::acquire_owned)).await;
-            let latency = self.base_latency + latency + link.delay;
+            let tail = match link.is_realistic {
+                true => realistic_latency(&mut self.random.lock().unwrap()),
+                false => Some(Duration::ZERO),
+            };
+            let unavailable =
+                || object_store::Error::Generic { store: "remote", source: "503 Slow Down".into() };
+            let latency = self.base_latency + latency + link.delay + tail.ok_or_else(unavailable)?;
             if !latency.is_zero() {
                 tokio::time::sleep(latency).await;
             }

@@ -174,7 +174,7 @@ async fn purge_until(admin: Admin, condition: impl Fn(&Value) -> bool) -> Result
     bail!("the purge did not finish: {last}")
 }
 
-async fn purge(cluster: &Cluster, node: u64) -> Result<Value> {
+pub(super) async fn purge(cluster: &Cluster, node: u64) -> Result<Value> {
     purge_until(cluster.api(node), |_| false).await
 }
 

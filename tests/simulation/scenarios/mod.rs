@@ -62,6 +62,7 @@ mod stale_views;
 mod startup;
 mod store_faults;
 mod store_identity;
+mod stragglers;
 mod subscriptions;
 mod tls;
 mod traffic;

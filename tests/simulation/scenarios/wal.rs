@@ -8,6 +8,8 @@ use futures_util::future::try_join_all;
 use headwater_metadata::WalSeq;
 use headwater_store::layout;
 use object_store::ObjectStoreExt;
+use std::time::Duration;
+use tokio::time::Instant;
 
 fn wal(cluster: &Cluster) -> Result<headwater_store::Wal> {
     Ok(cluster.parts(1).streams.load_full().context("the node is not serving")?.wal().clone())
@@ -16,11 +18,11 @@ fn wal(cluster: &Cluster) -> Result<headwater_store::Wal> {
 #[test]
 fn wal_interval_limits_the_write_rate() {
     for (form, interval, expected) in [
-        (Wal::Objects, None, 19..=21),
-        (Wal::Objects, Some("--wal-interval=250ms"), 4..=5),
+        (Wal::Objects, None, 19..=22),
+        (Wal::Objects, Some("--wal-interval=250ms"), 4..=6),
         (Wal::Objects, Some("--wal-interval=0s"), 100..=100),
         (Wal::Files, None, 100..=100),
-        (Wal::Files, Some("--wal-interval=250ms"), 4..=5),
+        (Wal::Files, Some("--wal-interval=250ms"), 4..=6),
     ] {
         scenario_on(form, async |cluster| {
             cluster.flags = interval.into_iter().collect();
@@ -37,6 +39,41 @@ fn wal_interval_limits_the_write_rate() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn writers_that_wait_for_responses_do_not_also_wait_for_the_interval() {
+    scenario_on(Wal::Objects, async |cluster| {
+        cluster.bootstrap(1).await;
+        cluster.open_stream("/a").await?;
+        let client = &cluster.client();
+        for (millis, writers) in [(45, 1), (45, 20), (60, 20), (110, 20)] {
+            let latency = Duration::from_millis(millis);
+            cluster.store_links[&1].send_modify(|link| link.delay = latency);
+            let (start, before) = (Instant::now(), wal(cluster)?.counters().objects);
+            let write = async |writer: u64| {
+                sleep_ms(writer * 7).await;
+                let mut latencies = Vec::new();
+                for _ in 0..25 {
+                    sleep_ms(5 + writer / 3).await;
+                    let sent = Instant::now();
+                    client.append_once(url(1, "/a"), "x").await?;
+                    latencies.push(sent.elapsed());
+                }
+                anyhow::Ok(latencies)
+            };
+            let mut latencies = try_join_all((0..writers).map(write)).await?.concat();
+            latencies.sort();
+            let median = latencies[latencies.len() / 2];
+            ensure!(
+                median <= latency * 12 / 10,
+                "{median:?} for {writers} writers on a store of {latency:?}"
+            );
+            let writes = wal(cluster)?.counters().objects - before;
+            ensure!(u128::from(writes) <= 2 + start.elapsed().as_millis() / 50, "{writes} writes");
+        }
+        Ok(())
+    });
 }
 
 #[test]

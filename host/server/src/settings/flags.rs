@@ -53,8 +53,8 @@ pub struct StorageFlags {
     /// Write-ahead log format on a file:// store.
     #[arg(long, env = "HEADWATER_WAL_FORM", value_enum, default_value_t)]
     pub wal_form: WalForm,
-    /// Minimum time between WAL writes unless a batch is full, up to 1s. An idle node writes at once. A higher
-    /// value lowers the request cost and raises append latency. The default depends on the store of the WAL
+    /// Minimum average time between WAL writes unless a batch is full, up to 1s. An idle node writes at once. A
+    /// higher value lowers the request cost and raises append latency. The default depends on the store of the WAL
     /// [default: 50ms on a bucket, 5ms on S3 Express, otherwise 0s].
     #[arg(long, env = "HEADWATER_WAL_INTERVAL", value_name = "TIME", value_parser = duration)]
     #[serde(serialize_with = "optional_duration")]

@@ -1,7 +1,7 @@
 //! The Azure Blob Storage backend, configured by `AZURE_*` variables.
 
 use super::settings::{Variable, check_url, client_options, variables};
-use super::{Connector, Provider, Settings, no_retries};
+use super::{Connector, Provider, Refresher, Settings, no_retries};
 use crate::diagnosis::{Remedies, describe_for};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 use object_store::{ClientConfigKey, ObjectStore};
@@ -57,12 +57,15 @@ pub(super) fn open(
     container: &str,
     settings: Settings,
     connector: Connector,
+    refresher: &Refresher,
 ) -> Result<Arc<dyn ObjectStore>, String> {
     let builder = builder(settings)?
         .with_container_name(container)
         .with_retry(no_retries())
         .with_http_connector(connector);
-    Ok(Arc::new(builder.build().map_err(|error| describe_for(Provider::Azure, &error))?))
+    let invalid = |error| describe_for(Provider::Azure, &error);
+    let credentials = refresher.wrap(builder.clone().build().map_err(invalid)?.credentials());
+    Ok(Arc::new(builder.with_credentials(credentials).build().map_err(invalid)?))
 }
 
 fn builder(settings: Settings) -> Result<MicrosoftAzureBuilder, String> {

@@ -1,7 +1,7 @@
 //! The Google Cloud Storage backend, configured by `GOOGLE_*` variables. It uses the XML API.
 
 use super::settings::{Variable, client_options, variables};
-use super::{Connector, Provider, Settings, no_retries};
+use super::{Connector, Provider, Refresher, Settings, no_retries};
 use crate::diagnosis::{Remedies, describe_for};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 use object_store::{ClientConfigKey, ObjectStore};
@@ -34,10 +34,13 @@ pub(super) fn open(
     bucket: &str,
     settings: Settings,
     connector: Connector,
+    refresher: &Refresher,
 ) -> Result<Arc<dyn ObjectStore>, String> {
     let builder =
         builder(settings)?.with_bucket_name(bucket).with_retry(no_retries()).with_http_connector(connector);
-    Ok(Arc::new(builder.build().map_err(|error| describe_for(Provider::Google, &error))?))
+    let invalid = |error| describe_for(Provider::Google, &error);
+    let credentials = refresher.wrap(builder.clone().build().map_err(invalid)?.credentials());
+    Ok(Arc::new(builder.with_credentials(credentials).build().map_err(invalid)?))
 }
 
 fn builder(settings: Settings) -> Result<GoogleCloudStorageBuilder, String> {

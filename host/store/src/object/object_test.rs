@@ -263,11 +263,12 @@ async fn garbage_collection_yields_to_failing_requests() {
     let (faults, env) = (Faults::default(), World::new(1).env("n1"));
     let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env.clone());
     let (object, _) = object(&Keys::new(N1, 7));
-    faults.add(Op::Put, "data/", Fault::Unavailable, 1);
-    put(&store, &object).await.expect("eventually stored");
+    faults.add(Op::Put, "data/", Fault::Unavailable, u64::MAX);
+    assert!(env.timeout(Duration::from_secs(10), put(&store, &object)).await.is_none());
     assert!(collect::delete(&store, &[object.key]).await.is_empty());
     assert_eq!((faults.asked(Op::Delete), store.counters().snapshot().deletes_put_off), (0, 1));
-    env.clock.sleep(Duration::from_secs(5)).await;
+    faults.clear();
+    put(&store, &object).await.expect("stored");
     assert_eq!(collect::delete(&store, &[object.key]).await, [object.key]);
 }
 
@@ -296,7 +297,7 @@ async fn collection_stays_in_its_session_and_stops_on_errors() {
     }
     let orphans = collect::orphans(&sound, N1, |_| false).await.expect("listed");
     assert_eq!(orphans.iter().map(|key| key.session).collect::<Vec<_>>(), [N1]);
-    faults.add(Op::Delete, "data/", Fault::Unavailable, 1);
+    faults.add(Op::Delete, "data/", Fault::Unavailable, 3);
     assert!(collect::delete(&store, &orphans).await.is_empty());
     assert_eq!(collect::delete(&store, &orphans).await, orphans);
     faults.add(Op::List, "data/", Fault::Unavailable, 100);

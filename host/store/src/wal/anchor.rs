@@ -4,8 +4,9 @@
 //! starts with an empty group and always keeps its *anchor*, the last group below its trim point.
 
 use super::{folder, format};
+use crate::create::Created;
 use crate::header::Version;
-use crate::request::{Created, request_timeout};
+use crate::request::request_timeout;
 use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! The WAL's group commit task: batches queued records, pipelines uploads and acknowledges in order.
 //!
-//! Records that arrive while all upload slots are busy, or before the interval has passed, form the next group.
+//! Records that arrive while all upload slots are busy, or while the pacer holds them, form the next group.
 //! If object N ends the session, everything from N on fails. Objects below N precede any seal and may still be
 //! acknowledged.
 //!
@@ -8,6 +8,7 @@
 //! in which only small records are written.
 
 use super::format::{self, extents};
+use super::pacer::Pacer;
 use super::queue::QueuedRecord;
 use super::writer::{Durable, Permit, Responder, Shared};
 use super::{Extent, Record, WalError};
@@ -67,8 +68,9 @@ struct Flusher {
     pending: VecDeque<Upload>,
     /// Extents of the newest object.
     newest: Option<Arc<[Extent]>>,
-    /// The monotonic time at which the interval ends.
-    not_before: Duration,
+    pacer: Pacer,
+    /// The hedges that the pacer knows of.
+    hedges: u64,
     /// Consecutive groups with a single record.
     single_groups: u64,
     /// Records in the newest group.
@@ -102,7 +104,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         next: WalSeq(shared.durable.load(Ordering::Acquire)),
         pending: VecDeque::new(),
         newest: None,
-        not_before: Duration::ZERO,
+        pacer: Pacer::new(shared.settings.interval),
+        hedges: shared.log.hedges(),
         single_groups: 0,
         newest_len: 0,
         fastest: Duration::MAX,
@@ -142,9 +145,9 @@ async fn gather(shared: &Shared) {
 
 impl Flusher {
     /// Decides what to do next, and tells submitters when to wake the flusher.
-    fn next_step(&self) -> Step {
+    fn next_step(&mut self) -> Step {
         let mut queue = self.shared.queue.lock();
-        queue.wake_at = None;
+        (queue.wake_at, queue.wake_at_submitted) = (None, None);
         // The queue of a WAL that has ended is empty.
         let idle = queue.records.is_empty() && queue.proof_waiters.is_empty();
         let stopping = queue.closing || queue.ended.is_some();
@@ -159,17 +162,20 @@ impl Flusher {
             return Step::Wait(None);
         }
         let now = self.shared.clock.monotonic();
-        let delay = self.not_before.saturating_sub(now);
         let is_paused = now < self.paused_until && !stopping && queue.proof_waiters.is_empty();
         let bytes = if is_paused { queue.records.fast.bytes } else { queue.records.bytes() };
         if is_paused && bytes == 0 {
             queue.wake_at = Some(0);
-            Step::Wait(Some(self.paused_until - now))
-        } else if delay.is_zero() || stopping || queue.is_urgent || bytes >= self.group_bytes {
-            Step::Upload { includes_large: !is_paused, now }
-        } else {
-            queue.wake_at = Some(self.group_bytes);
-            Step::Wait(Some(delay))
+            return Step::Wait(Some(self.paused_until - now));
+        }
+        let may_wait = !stopping && !queue.is_urgent && bytes < self.group_bytes;
+        let oldest_upload = self.pending.front().map(|upload| upload.started);
+        match self.pacer.hold(now, queue.records.submitted, oldest_upload).filter(|_| may_wait) {
+            Some(hold) => {
+                (queue.wake_at, queue.wake_at_submitted) = (Some(self.group_bytes), hold.submitted);
+                Step::Wait(Some(hold.until - now))
+            }
+            None => Step::Upload { includes_large: !is_paused, now },
         }
     }
 
@@ -225,7 +231,8 @@ impl Flusher {
         let seq = self.next;
         self.next = WalSeq(seq.0 + 1);
         self.shared.started.store(self.next.0, Ordering::Relaxed);
-        self.not_before = started + self.shared.settings.interval;
+        let hedges = self.shared.log.hedges();
+        self.pacer.started(started, hedges - std::mem::replace(&mut self.hedges, hedges));
         self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
         self.newest_len = records.len();
         let records = Arc::new(records);
@@ -264,7 +271,10 @@ impl Flusher {
     fn acknowledge(&mut self) {
         while let Some(upload) = self.pending.pop_front_if(|upload| upload.write.is_none()) {
             let bytes = upload.records.iter().map(|record| record.bytes.len() as u64).sum();
-            self.pause_after(&upload, bytes);
+            let now = self.shared.clock.monotonic();
+            let submitted = self.shared.queue.lock().records.submitted;
+            self.pacer.acknowledged(now, now.saturating_sub(upload.started), upload.records.len(), submitted);
+            self.pause_after(&upload, bytes, now);
             let counters = &self.shared.counters;
             add(&counters.objects, 1);
             add(&counters.records, upload.records.len() as u64);
@@ -284,8 +294,7 @@ impl Flusher {
     }
 
     /// Pauses large records if the group has a huge one that delayed a small record of another stream.
-    fn pause_after(&mut self, upload: &Upload, bytes: u64) {
-        let now = self.shared.clock.monotonic();
+    fn pause_after(&mut self, upload: &Upload, bytes: u64, now: Duration) {
         let took = now.saturating_sub(upload.started);
         self.fastest = self.fastest.min(took);
         if bytes <= HUGE_RECORD as u64 || took <= self.fastest * TOLERATED_SLOWDOWN {

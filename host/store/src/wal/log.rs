@@ -29,6 +29,11 @@ pub(super) trait Log: Send + Sync + 'static {
         Box::pin(async { true })
     }
 
+    /// How many writes have been hedged, which the store bills too.
+    fn hedges(&self) -> u64 {
+        0
+    }
+
     /// Default number of groups in flight.
     fn in_flight(&self) -> usize;
 

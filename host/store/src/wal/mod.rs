@@ -5,7 +5,8 @@
 //! Objects are created only if absent, and a seal takes the first unused sequence number, so nothing at or
 //! after a seal is ever acknowledged.
 //!
-//! `writer` is the handle and `flusher` its task, and `queue` orders the records between them.
+//! `writer` is the handle and `flusher` its task, and `queue` orders the records between them. `pacer` decides
+//! when a group starts.
 //! `objects` and `folder` are the backends behind the trait in
 //! `log`. `format` encodes groups, and `seal` fences a WAL. `anchor` detects a store that went back in time.
 //! `erase` removes what trimming leaves behind.
@@ -18,6 +19,7 @@ pub(crate) mod folder;
 pub(crate) mod format;
 mod log;
 mod objects;
+mod pacer;
 mod peek;
 mod queue;
 mod scan;
@@ -105,7 +107,7 @@ pub struct WalSettings {
     pub object_bytes: usize,
     /// Memory for records that are not durable yet. A record is never larger than this.
     pub memory_bytes: usize,
-    /// Minimum time from the start of one write to the next. A full group or a shutdown does not wait.
+    /// Minimum average time between writes. A full group or a shutdown does not wait.
     pub interval: Duration,
     /// Whether small records may overtake the large ones of other streams.
     pub reorders: bool,

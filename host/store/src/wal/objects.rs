@@ -3,13 +3,19 @@
 use super::WalError;
 use super::format::{self, Damage, Decoded};
 use super::log::Log;
+use super::seal::LOOKAHEAD;
+use crate::create::Created;
 use crate::layout;
-use crate::request::Created;
+use crate::stats::Method;
 use crate::{Kind, Store};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_env::serial::WaitMode;
 use headwater_metadata::{Session, WalSeq};
+
+/// The groups in flight to a bucket. Copies of a group do not count, since they have its number.
+const BUCKET_IN_FLIGHT: usize = 4;
+const _: () = assert!(BUCKET_IN_FLIGHT as u64 <= LOOKAHEAD, "a sealer must reach a group that proves a loss");
 
 /// An object WAL.
 pub(super) struct ObjectLog {
@@ -55,6 +61,7 @@ impl ObjectLog {
     }
 
     async fn delete_listed(&self, below: WalSeq) -> bool {
+        self.store.wait_for_copies().await;
         let Ok(listed) = self.store.list(layout::wal_of(self.session)).await else { return false };
         let below = below.0.saturating_sub(self.store.keeps_anchors().into());
         let numbers = listed.iter().filter_map(layout::parse_wal).map(|(_, seq)| seq.0);
@@ -91,8 +98,12 @@ impl Log for ObjectLog {
         Box::pin(self.delete_listed(below))
     }
 
+    fn hedges(&self) -> u64 {
+        self.store.stats().hedges(Method::Put)
+    }
+
     fn in_flight(&self) -> usize {
-        if self.store.kind() == Kind::File || self.store.is_database() { 2 } else { 4 }
+        if self.store.kind() == Kind::File || self.store.is_database() { 2 } else { BUCKET_IN_FLIGHT }
     }
 
     fn overlaps(&self) -> bool {

@@ -77,6 +77,7 @@ async fn read_ahead_shrinks_for_large_objects() {
     for (size, expected) in [(1, MAX_WINDOW), (250 << 10, 10)] {
         let (store, faults) = bucket();
         let store = store.with_memory(MemoryBudget::new(128 << 20));
+        crate::testing::allow_hedges(&store, false);
         write(&store, 0..50, size).await;
         faults.add(Op::Get, layout::wal(OWNER, WalSeq(50)), Fault::Hang, 1);
         assert!(store.env().timeout(Duration::from_secs(1), read_groups(&store, 0)).await.is_none());

@@ -9,9 +9,9 @@
 
 use super::scan::{Contents, Scan, Slot};
 use super::{Record, folder, format};
+use crate::create::Created;
 use crate::header::check_version;
 use crate::layout;
-use crate::request::Created;
 use crate::{Kind, Store, StoreError};
 use headwater_env::fail_point;
 use headwater_metadata::{Session, WalFormat, WalSeq};
@@ -32,7 +32,7 @@ pub struct SealedLog {
 }
 
 /// Numbers after an absent one that are searched for proof that it was acknowledged.
-const LOOKAHEAD: u64 = 15;
+pub(super) const LOOKAHEAD: u64 = 15;
 /// One race can be lost to another sealer, or to the last write of a dead owner.
 const RACES_BEFORE_NOTICE: u32 = 2;
 

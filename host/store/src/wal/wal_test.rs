@@ -223,7 +223,7 @@ async fn hung_put_is_retried_before_the_append_times_out() {
     let ticket = submit(&wal, record(1, 0, "x")).await;
     let an_append = Duration::from_secs(10);
     assert_eq!(store.env().timeout(an_append, ticket).await, Some(Ok(WalSeq(0))));
-    assert_eq!(store.counters().snapshot().retries, 3);
+    assert_eq!((store.counters().snapshot().retries, faults.asked(Op::Put)), (3, 4));
 }
 
 /// Connecting fails after several seconds.
@@ -240,7 +240,7 @@ async fn unreachable_bucket_is_not_treated_as_slow() {
         gate.open();
     });
     assert!(created.is_err(), "{created:?}");
-    assert!(!store.throttle().is_slow());
+    assert_eq!(store.slow_after(crate::stats::Method::Put, 1), None);
 }
 
 /// Each put takes three seconds and completes even if the sender gives up.
@@ -472,7 +472,7 @@ async fn trim_deletes_below_the_point_where_sealing_starts() {
     assert_eq!(trim, WalSeq(6));
     assert_eq!(wal.trim_point(|_| true), WalSeq(10));
     assert_eq!(wal.backlog(), (10, 10));
-    faults.add(Op::Delete, "wal/", Fault::Unavailable, 1);
+    faults.add(Op::Delete, "wal/", Fault::Unavailable, 3);
     wal.delete_below(trim).await;
     wal.delete_below(trim).await;
     assert_eq!(wal.backlog(), (4, 4));
@@ -634,9 +634,11 @@ async fn metadata_does_not_wait_for_the_interval() {
     let settings = crate::wal::WalSettings { interval: Duration::from_millis(250), ..Default::default() };
     let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let now = || store.env().clock.monotonic().as_millis();
-    submit(&wal, record(1, 0, "x")).await.await.expect("durable");
-    assert_eq!((wal.log_metadata("entries".into()).await, now()), (Ok(WalSeq(1)), 0));
-    submit(&wal, record(1, 1, "x")).await.await.expect("durable");
+    for start in 0..2 {
+        submit(&wal, record(1, start, "x")).await.await.expect("durable");
+    }
+    assert_eq!((wal.log_metadata("entries".into()).await, now()), (Ok(WalSeq(2)), 0));
+    submit(&wal, record(1, 2, "x")).await.await.expect("durable");
     assert_eq!(now(), 250, "later records wait again");
 }
 
@@ -650,31 +652,32 @@ async fn interval_delays_writes_unless_idle_full_or_closing() {
     let progress = || (clock.monotonic().as_millis(), faults.asked(Op::Put));
 
     submit(&wal, record(1, 0, "x")).await.await.expect("durable");
-    assert_eq!(progress(), (0, 1), "the first record");
+    wal.prove().await.expect("unsealed");
+    assert_eq!(progress(), (0, 2), "the first two groups");
 
     let early = submit(&wal, record(1, 1, "x")).await;
     clock.sleep(Duration::from_millis(100)).await;
     let late = submit(&wal, record(1, 2, "x")).await;
-    assert_eq!(tokio::join!(early, late, wal.prove()), (Ok(WalSeq(1)), Ok(WalSeq(1)), Ok(())));
-    assert_eq!(progress(), (250, 2), "one group for the interval");
+    assert_eq!(tokio::join!(early, late, wal.prove()), (Ok(WalSeq(2)), Ok(WalSeq(2)), Ok(())));
+    assert_eq!(progress(), (250, 3), "one group for the interval");
 
     wal.prove().await.expect("unsealed");
-    assert_eq!(progress(), (500, 3), "a proof alone");
+    assert_eq!(progress(), (500, 4), "a proof alone");
 
     clock.sleep(Duration::from_millis(300)).await;
     submit(&wal, record(1, 3, "x")).await.await.expect("durable");
-    assert_eq!(progress(), (800, 4), "idle");
+    assert_eq!(progress(), (800, 5), "idle");
 
     let first = submit(&wal, record(2, 0, &"x".repeat(600))).await;
     settle().await;
     let overflow = submit(&wal, record(3, 0, &"x".repeat(600))).await;
     first.await.expect("durable");
     settle().await;
-    assert_eq!(progress(), (800, 5), "full");
+    assert_eq!(progress(), (800, 6), "full");
 
     wal.shutdown().await;
     overflow.await.expect("durable");
-    assert_eq!(progress(), (800, 6), "closing");
+    assert_eq!(progress(), (800, 7), "closing");
 }
 
 /// A permit from another WAL, which suffices to call `submit`.

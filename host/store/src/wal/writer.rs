@@ -80,6 +80,8 @@ pub(super) struct Queue {
     pub records: Lanes,
     /// The size of `records` at which the flusher can start a group. `None` if it needs no wakeup.
     pub wake_at: Option<usize>,
+    /// The same for the number of submitted records.
+    pub wake_at_submitted: Option<u64>,
     pub proof_waiters: Vec<Responder>,
     /// A queued record must not wait for the interval.
     pub is_urgent: bool,
@@ -212,8 +214,10 @@ impl Wal {
                 queue.records.push(queued, self.shared.settings.reorders);
             }
         }
-        let bytes = queue.records.bytes();
-        if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some() {
+        let (bytes, submitted) = (queue.records.bytes(), queue.records.submitted);
+        if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some()
+            || queue.wake_at_submitted.take_if(|threshold| submitted >= *threshold).is_some()
+        {
             drop(queue);
             self.shared.wake.notify_one();
         }

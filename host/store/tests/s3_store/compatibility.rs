@@ -32,7 +32,6 @@ async fn a_transient_error_does_not_disable_bulk_delete() {
         let (store, server) = setup().await;
         let paths = [Path::from("a")];
         script(&server, (0..times).map(|_| Scripted::Refuse("DELETE", status, "")));
-        store.delete_objects(&paths).await.expect_err(status);
         store.delete_objects(&paths).await.expect(status);
         assert!(server.lock().unwrap().seen.last().unwrap().contains("?delete"), "{status}");
     }
@@ -117,4 +116,25 @@ async fn a_version_id_alone_causes_no_versioning_warning() {
         server.lock().unwrap().version_status = Some(status);
         assert_eq!(probe_log(&store).await.contains("versioning"), expected, "{status}");
     }
+}
+
+#[tokio::test]
+async fn versioning_is_noticed_when_it_is_turned_on_or_off() {
+    let (store, server) = setup().await;
+    for status in [None, Some("200 OK"), None] {
+        server.lock().unwrap().version_status = status;
+        store.check_versioning().await;
+        assert_eq!(store.condition().keeps_versions, status.is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_exceeds_the_write_limit_of_its_key_finds_the_original() {
+    let (store, server) = setup().await;
+    store.create_object(&Path::from("first"), "x".into()).await.unwrap();
+    headwater_store::testing::allow_hedges(&store, true);
+    server.lock().unwrap().written = Some(Default::default());
+    script(&server, [Scripted::DoThenStall("PUT")]);
+    assert_eq!(store.create_object(&Path::from("second"), "x".into()).await.unwrap(), None);
+    assert!(store.request_stats().iter().all(|it| it.errors == 0));
 }

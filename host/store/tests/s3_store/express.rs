@@ -2,10 +2,11 @@
 
 use crate::server::{self, EXPRESS_BUCKET, Server};
 use crate::{N1, append, start, submit};
-use headwater_env::Env;
+use headwater_env::{BoxFuture, Clock, Env};
 use headwater_metadata::{Epoch, NodeId, Session, WalFormat, WalSeq};
 use headwater_store::wal::seal::seal;
 use headwater_store::{Store, WalError, layout};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,4 +48,49 @@ async fn a_refused_session_names_the_permission_and_is_requested_again() {
     assert!(error.contains("s3express:CreateSession"), "{error}");
     server.lock().unwrap().revoked = false;
     store.probe().await.unwrap();
+}
+
+/// The real clock, which a test can advance.
+struct Skipping {
+    real: Arc<dyn Clock>,
+    seconds: AtomicU64,
+}
+
+impl Clock for Skipping {
+    fn wall_ms(&self) -> u64 {
+        self.real.wall_ms()
+    }
+
+    fn boot(&self) -> Duration {
+        self.real.boot()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.real.monotonic() + Duration::from_secs(self.seconds.load(Relaxed))
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.real.sleep(duration)
+    }
+}
+
+#[tokio::test]
+async fn a_spare_session_bridges_a_short_outage_but_is_never_stale() {
+    for (outage_seconds, is_bridged) in [(20, true), (60, false)] {
+        let (_, server) = setup().await;
+        let clock = Arc::new(Skipping { real: Env::real().clock, seconds: AtomicU64::new(0) });
+        let (endpoint, env) =
+            (server.lock().unwrap().endpoint.clone(), Env { clock: clock.clone(), ..Env::real() });
+        let store = server::open_bucket(EXPRESS_BUCKET, endpoint, crate::keys(), env);
+        let wal = start(&store);
+        append(&wal, 0).await;
+        server.lock().unwrap().is_issuer_down = true;
+        clock.seconds.store(outage_seconds, Relaxed);
+        while store.condition().credentials.is_none() {
+            append(&wal, 1).await;
+        }
+        // Single deletes have their own client, which needs a session now.
+        server.lock().unwrap().bulk_status = Some("501 Not Implemented");
+        assert_eq!(store.delete_objects(&[layout::wal(N1, WalSeq(0))]).await.is_ok(), is_bridged);
+    }
 }

@@ -20,7 +20,9 @@ async fn setup() -> (Store, Arc<Mutex<Server>>) {
     let settings =
         [("GOOGLE_BEARER_TOKEN", "dummy"), ("GOOGLE_BASE_URL", &endpoint), ("GOOGLE_ALLOW_HTTP", "true")];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    (Store::open_with("gs://bucket/some/prefix", Env::real(), settings).expect("opened"), server)
+    let store = Store::open_with("gs://bucket/some/prefix", Env::real(), settings).expect("opened");
+    headwater_store::testing::allow_hedges(&store, false);
+    (store, server)
 }
 
 #[tokio::test]

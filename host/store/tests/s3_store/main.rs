@@ -258,9 +258,8 @@ async fn missing_permission_is_named() {
     store.probe().await.expect("every right");
 }
 
-/// Cases: OBJ-09.
-#[tokio::test]
-async fn expired_and_revoked_credentials_recover() {
+/// A store whose keys come from the server, and the token file that must outlive it.
+async fn with_temporary_keys() -> (Store, Arc<Mutex<Server>>, tempfile::NamedTempFile) {
     let token = tempfile::NamedTempFile::new().expect("a file");
     let file = token.path().display().to_string();
     let (store, server) = server::setup(|endpoint| {
@@ -268,18 +267,41 @@ async fn expired_and_revoked_credentials_recover() {
         vec![("AWS_CONTAINER_CREDENTIALS_FULL_URI", from), ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file)]
     })
     .await;
+    (store, server, token)
+}
+
+#[tokio::test]
+async fn keys_are_kept_while_their_refresh_fails() {
+    let (store, server, _token) = with_temporary_keys().await;
     let wal = start(&store);
-    for n in 0..20 {
-        append(&wal, n).await;
+    append(&wal, 0).await;
+    for is_down in [true, false] {
+        server.lock().expect("not poisoned").is_issuer_down = is_down;
+        while store.condition().credentials.is_some_and(|error| error.contains("500")) != is_down {
+            append(&wal, 1).await;
+            store.env().clock.sleep(Duration::from_millis(20)).await;
+        }
     }
+    assert!(store.request_stats().iter().all(|it| it.errors == 0));
+}
+
+/// Cases: OBJ-09.
+#[tokio::test]
+async fn expired_and_revoked_credentials_recover() {
+    let (store, server, _token) = with_temporary_keys().await;
+    let wal = start(&store);
+    // Each request starts a refresh, whose keys a later one uses.
+    while server.lock().expect("not poisoned").used.len() <= 10 {
+        append(&wal, 0).await;
+    }
+    let next = wal.durable();
     let counters = store.counters().snapshot();
     assert_eq!((counters.retries, counters.denied), (0, 0), "no request failed for an old key");
-    assert!(server.lock().expect("not poisoned").used.len() > 10, "the keys were not renewed");
     server.lock().expect("not poisoned").revoked = true;
     let waiting = submit(&wal, 20).await;
     while store.counters().snapshot().retries < 3 {
         tokio::task::yield_now().await;
     }
     server.lock().expect("not poisoned").revoked = false;
-    assert_eq!(waiting.await, Ok(WalSeq(20)), "accepted once permission is restored");
+    assert_eq!(waiting.await, Ok(next), "accepted once permission is restored");
 }

@@ -1,6 +1,7 @@
 //! A minimal S3 server with scripted faults.
 
 use headwater_env::Env;
+use headwater_store::testing::allow_hedges;
 use headwater_store::{Kind, Store};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex};
@@ -15,6 +16,8 @@ pub enum Scripted {
     DoThen(&'static str, &'static str),
     /// Performs the request, then closes the connection.
     DoThenHangUp(&'static str),
+    /// Performs the request and never responds.
+    DoThenStall(&'static str),
     /// Sends the response headers and never the body.
     StallBody(&'static str),
 }
@@ -51,6 +54,8 @@ pub struct Server {
     pub keys: usize,
     /// No key is valid, and none is issued.
     pub revoked: bool,
+    /// No key or session is issued, but the earlier ones stay valid.
+    pub is_issuer_down: bool,
     pub used: BTreeSet<String>,
     /// Bulk deletes get this status and have no effect.
     pub bulk_status: Option<&'static str>,
@@ -101,6 +106,9 @@ impl Server {
             "PUT" => {
                 self.objects.insert(target.to_owned(), body);
                 ("200 OK", Vec::new())
+            }
+            "GET" if target.ends_with("?session") && self.is_issuer_down => {
+                ("500 Internal Error", Vec::new())
             }
             "GET" if target.ends_with("?session") => ("200 OK", SESSION.to_vec()),
             "LIST" => self.list(target),
@@ -173,6 +181,9 @@ impl Server {
         if self.revoked {
             return ("403 Forbidden", Vec::new());
         }
+        if self.is_issuer_down {
+            return ("500 Internal Error", Vec::new());
+        }
         self.keys += 1;
         let key = format!(
             r#"{{"AccessKeyId":"key{}","SecretAccessKey":"secret","Token":"token","Expiration":"2026-01-01T00:00:00Z"}}"#,
@@ -227,7 +238,7 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
             Env::real().clock.sleep(Duration::from_millis(200)).await;
             create = false;
         }
-        let mut stalls = false;
+        let (mut stalls, mut responds) = (false, true);
         let (status, extra, answer) = {
             let mut server = server.lock().expect("not poisoned");
             server.seen.push(format!("{kind} {path}"));
@@ -235,6 +246,7 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
                 Scripted::Refuse(of, ..)
                 | Scripted::DoThen(of, _)
                 | Scripted::DoThenHangUp(of)
+                | Scripted::DoThenStall(of)
                 | Scripted::StallBody(of) => *of == kind,
             });
             let next = if scripted { server.script.pop_front() } else { None };
@@ -255,11 +267,18 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
                         stalls = true;
                         (status, "", answer)
                     }
+                    Some(Scripted::DoThenStall(_)) => {
+                        responds = false;
+                        (status, "", answer)
+                    }
                     Some(_) => return None,
                     None => (status, "", answer),
                 }
             }
         };
+        if !responds {
+            continue;
+        }
         let length = answer.len();
         let version = match server.lock().is_ok_and(|server| server.version_status.is_some()) {
             true => "x-amz-version-id: version-1\r\nx-goog-generation: version-1\r\n",
@@ -319,6 +338,8 @@ pub fn open_bucket(
     let settings = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
     let store = Store::open_with(&format!("s3://{name}/some/prefix"), env, settings).expect("opened");
     assert_eq!(store.kind(), Kind::S3);
+    // A busy machine would cause hedges, which would take the scripted responses.
+    allow_hedges(&store, false);
     store
 }
 

@@ -316,6 +316,9 @@ impl Inner {
     async fn erase_session(self: Arc<Self>) -> Result<(), EraseError> {
         let deadline = self.env.clock.monotonic() + SESSION_TIMEOUT;
         self.barrier().await?;
+        for store in self.stores.all() {
+            store.check_versioning().await;
+        }
         // Rewrites, recoveries and commits that began with an older view can still upload deleted bytes.
         drop(self.rewrite_lock.lock().await);
         while !self.recoveries().is_empty() {
@@ -329,6 +332,8 @@ impl Inner {
             }
             self.pause(deadline, "committing the WAL").await?;
         }
+        // A copy of a data object that is still in flight could arrive after the object's deletion.
+        self.stores.main.wait_for_copies().await;
         loop {
             self.trim_wal().await;
             if is_wal_erased(&self.wal, end).await && self.delete_orphans().await {

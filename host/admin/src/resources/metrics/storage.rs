@@ -31,6 +31,9 @@ fn store(scrape: &mut Scrape, prefix: &str, store: &Store) {
     let help = "Requests to the store that failed or timed out.";
     let mut errors = scrape.counter(&format!("{prefix}_request_errors_total"), help);
     methods.iter().for_each(|it| errors.add(&[("method", it.method)], it.errors));
+    let help = "Copies of requests to the store that were slow among recent ones.";
+    let mut hedges = scrape.counter(&format!("{prefix}_hedged_requests_total"), help);
+    methods.iter().for_each(|it| hedges.add(&[("method", it.method)], it.hedges));
     let help = "Duration of requests to the store, including failed ones.";
     let mut durations = scrape.histogram(&format!("{prefix}_request_duration_seconds"), help);
     methods.iter().for_each(|it| durations.add(&[("method", it.method)], it.latency));

@@ -1,0 +1,121 @@
+//! Decides when the next WAL group starts. Pure; all times are monotonic.
+//!
+//! The interval bounds the average rate of writes. Writers that wait for their responses would split into cohorts
+//! that take turns, each missing the other's write. So a group briefly waits for the writers that have just been
+//! acknowledged, and, if the rate has delayed it anyway, for those that are about to be.
+
+use std::time::Duration;
+
+/// This many groups can start at once after a quiet period.
+const BURST: u32 = 2;
+/// The weight of the average latency against a new sample.
+const SMOOTHING: u32 = 8;
+
+#[derive(Default)]
+pub(super) struct Pacer {
+    interval: Duration,
+    /// When the writes so far would end, if each took one interval.
+    paid_until: Duration,
+    /// The average time until a group is acknowledged.
+    latency: Duration,
+    returning: Option<Returning>,
+    /// Since when the rate has allowed the next group.
+    allowed_since: Option<Duration>,
+    /// Whether the rate has delayed the next group.
+    was_delayed: bool,
+}
+
+/// The writers that were acknowledged since the last group began.
+#[derive(Clone, Copy)]
+struct Returning {
+    /// The number of submitted records once each has sent another.
+    submitted: u64,
+    acknowledged: Duration,
+}
+
+/// The next group starts at this time, or once this many records have been submitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Hold {
+    pub until: Duration,
+    pub submitted: Option<u64>,
+}
+
+impl Pacer {
+    pub fn new(interval: Duration) -> Pacer {
+        Pacer { interval, ..Pacer::default() }
+    }
+
+    /// The longest wait for other writers. A longer one would cost more than a write of their own.
+    fn patience(&self) -> Duration {
+        self.interval.min(self.latency) / 2
+    }
+
+    /// Returns `None` if the queued records may be written now. `oldest_upload` is the start of the oldest group in
+    /// flight.
+    pub fn hold(&mut self, now: Duration, submitted: u64, oldest_upload: Option<Duration>) -> Option<Hold> {
+        let allowed = self.paid_until.saturating_sub(self.interval * (BURST - 1));
+        if now < allowed {
+            self.was_delayed = true;
+            return Some(Hold { until: allowed, submitted: None });
+        }
+        let patience = self.patience();
+        let limit = *self.allowed_since.get_or_insert(now) + patience;
+        let is_ending = oldest_upload.is_some_and(|started| started + self.latency <= limit);
+        let hold = match self.returning.filter(|it| submitted < it.submitted) {
+            _ if self.was_delayed && is_ending => Hold { until: limit, submitted: None },
+            Some(it) => {
+                Hold { until: limit.min(it.acknowledged + patience * 2), submitted: Some(it.submitted) }
+            }
+            None => return None,
+        };
+        (now < hold.until).then_some(hold)
+    }
+
+    /// Records the start of a group, and the hedges that were sent since the previous one.
+    pub fn started(&mut self, now: Duration, hedges: u64) {
+        // A group that did not have to wait, such as a full one, delays the next by one interval at most.
+        let paid_until = (self.paid_until.max(now) + self.interval).min(now + self.interval * BURST);
+        self.paid_until = paid_until + self.interval * hedges.min(BURST.into()) as u32;
+        (self.returning, self.allowed_since, self.was_delayed) = (None, None, false);
+    }
+
+    /// Records that a group of `records` was acknowledged, before their writers learn of it.
+    pub fn acknowledged(&mut self, now: Duration, latency: Duration, records: usize, submitted: u64) {
+        self.latency = match self.latency {
+            Duration::ZERO => latency,
+            // One straggler says little about the next group.
+            average => (average * (SMOOTHING - 1) + latency.min(average * 2)) / SMOOTHING,
+        };
+        let earlier = self.returning.filter(|it| now < it.acknowledged + self.patience() * 2);
+        let submitted = submitted.max(earlier.map_or(0, |it| it.submitted)) + records as u64;
+        self.returning = Some(Returning { submitted, acknowledged: now });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn hedges_count_against_the_interval() {
+        let mut pacer = Pacer::new(ms(50));
+        pacer.started(ms(0), 0);
+        assert_eq!(pacer.hold(ms(0), 2, None), None);
+        pacer.started(ms(0), 1);
+        assert_eq!(pacer.hold(ms(0), 3, None), Some(Hold { until: ms(100), submitted: None }));
+    }
+
+    #[test]
+    fn a_group_waits_briefly_for_the_writers_of_the_last_one() {
+        let mut pacer = Pacer::new(ms(50));
+        pacer.started(ms(0), 0);
+        pacer.acknowledged(ms(60), ms(60), 3, 3);
+        assert_eq!(pacer.hold(ms(61), 4, None), Some(Hold { until: ms(86), submitted: Some(6) }));
+        assert_eq!(pacer.hold(ms(62), 6, None), None);
+        assert_eq!(pacer.hold(ms(86), 5, None), None);
+    }
+}
