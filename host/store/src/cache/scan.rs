@@ -17,9 +17,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// Bytes per request while memory is available.
 const REQUEST_SIZE: u64 = 1 << 20;
+/// The same for a reader that has gone past its first window. Each request costs the store CPU time, and is billed.
+const LONG_REQUEST_SIZE: u64 = 4 << 20;
 /// Bytes that a reader requests at once.
 const INITIAL_WINDOW: u64 = 4 << 20;
-const MAX_WINDOW: u64 = 32 << 20;
+const MAX_WINDOW: u64 = 64 << 20;
 /// Chunks in a window, however small they are.
 const MAX_CHUNKS: usize = 128;
 /// The window grows only while requests are faster than this.
@@ -40,6 +42,7 @@ pub(super) struct Scan {
     /// The rest of the chunk being consumed.
     current: Bytes,
     window: u64,
+    requested: u64,
     /// Set for a file store, until a direct read fails.
     files: Option<FileReader>,
 }
@@ -68,6 +71,7 @@ impl Scan {
             fetches: VecDeque::new(),
             current: Bytes::new(),
             window: INITIAL_WINDOW,
+            requested: 0,
         }
     }
 
@@ -104,7 +108,7 @@ impl Scan {
             Source::Store(task) => {
                 let waited = !task.is_finished();
                 let (bytes, elapsed) = task.join().await?;
-                self.resize_window(waited, elapsed);
+                self.resize_window(waited, elapsed, chunk.len());
                 bytes
             }
         };
@@ -126,25 +130,39 @@ impl Scan {
         Some(cut(bytes, chunk.start, &self.advance(chunk)))
     }
 
+    /// The sizes to try for the next request. They depend little on timing, so that readers share their chunks.
+    fn request_sizes(&self) -> [u64; 2] {
+        let is_long = self.requested >= INITIAL_WINDOW && self.window >= INITIAL_WINDOW;
+        [if is_long { LONG_REQUEST_SIZE } else { REQUEST_SIZE }, REQUEST_SIZE]
+            .map(|it| it.max(self.cache.inner.block))
+    }
+
+    /// The next chunk of the first size for which there is memory.
+    fn reserve(&self, sizes: impl IntoIterator<Item = u64>, held: u64) -> Option<(Chunk, Reservation)> {
+        let extent = self.extents.front()?;
+        sizes.into_iter().find_map(|size| {
+            let chunk = extent.next_chunk(size, self.cache.inner.block);
+            Some((chunk, self.cache.memory().try_reserve(chunk.len(), held)?))
+        })
+    }
+
     /// Starts the fetch that the reader needs now, as large as memory allows.
     fn fetch_required(&mut self) {
         let Some(extent) = self.extents.front() else { return };
         let block = self.cache.inner.block;
-        let reserved = [REQUEST_SIZE.max(block), block].into_iter().find_map(|size| {
-            let chunk = extent.next_chunk(size, block);
-            Some((chunk, Some(self.cache.memory().try_reserve(chunk.len(), 0)?)))
-        });
-        let (chunk, reservation) = reserved.unwrap_or_else(|| (extent.next_chunk(BLOCK_SIZE, block), None));
-        self.fetch(chunk, reservation, None);
+        match self.reserve(self.request_sizes().into_iter().chain([block]), 0) {
+            Some((chunk, reservation)) => self.fetch(chunk, Some(reservation), None),
+            None => self.fetch(extent.next_chunk(BLOCK_SIZE, block), None, None),
+        }
     }
 
     fn read_ahead(&mut self) {
-        let block = self.cache.inner.block;
         let mut held: u64 = self.fetches.iter().map(|fetch| fetch.chunk.len()).sum();
         while held < self.window && self.fetches.len() < MAX_CHUNKS && !self.is_at_large_file_run() {
-            let Some(extent) = self.extents.front() else { return };
-            let chunk = extent.next_chunk(REQUEST_SIZE.max(block), block);
-            let Some(reservation) = self.cache.memory().try_reserve(chunk.len(), held) else { return };
+            let Some((chunk, reservation)) = self.reserve(self.request_sizes(), held) else { return };
+            if chunk.len() > REQUEST_SIZE && held + chunk.len() > self.window {
+                return;
+            }
             let Ok(request) = self.cache.inner.read_ahead.clone().try_acquire_owned() else { return };
             self.fetch(chunk, Some(reservation), Some(request));
             held += chunk.len();
@@ -168,6 +186,7 @@ impl Scan {
             }))
         });
         let wanted = self.advance(chunk);
+        self.requested += chunk.len();
         self.fetches.push_back(Fetch { chunk, wanted, source, reservation });
     }
 
@@ -182,7 +201,7 @@ impl Scan {
         covered
     }
 
-    fn resize_window(&mut self, waited: bool, elapsed: Duration) {
+    fn resize_window(&mut self, waited: bool, elapsed: Duration, len: u64) {
         let in_flight = |fetch: &Fetch| matches!(&fetch.source, Source::Store(task) if !task.is_finished());
         if elapsed > SLOW_REQUEST {
             self.window = (self.window / 2).max(REQUEST_SIZE);
@@ -191,7 +210,7 @@ impl Scan {
         } else if self.window > INITIAL_WINDOW && self.fetches.iter().filter(|it| in_flight(it)).count() <= 1
         {
             // The client is slower than the store.
-            self.window -= REQUEST_SIZE / 2;
+            self.window = (self.window - len.max(REQUEST_SIZE) / 2).max(INITIAL_WINDOW);
         }
     }
 }

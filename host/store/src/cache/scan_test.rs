@@ -100,7 +100,7 @@ async fn a_long_read_takes_few_round_trips_and_does_not_evict_small_reads() {
     let fixture = Fixture::new(bucket(ROUND_TRIP), &[100, 16 * MIB, 16 * MIB, 32 * MIB]).await;
     fixture.read(0, 100).await;
     let (round_trips, requests) = fixture.read(100, fixture.bytes.len()).await;
-    assert!(round_trips <= 6 && requests <= 70, "{round_trips} round trips, {requests} requests");
+    assert!(round_trips <= 6 && requests <= 25, "{round_trips} round trips, {requests} requests");
     assert_eq!(fixture.read(0, 100).await, (0, 0));
 }
 
@@ -113,7 +113,7 @@ async fn read_ahead_shrinks_for_a_slow_client_or_store() {
             scan.try_next().await.unwrap().unwrap();
             fixture.store.env().clock.sleep(Duration::from_secs(pause)).await;
         }
-        let fetched = fixture.cache.counters().misses;
+        let fetched = fixture.store.counters().snapshot().get_bytes >> 20;
         assert!(fetched <= 14 + max_ahead, "{fetched} MiB fetched at a latency of {latency:?}");
     }
 }
