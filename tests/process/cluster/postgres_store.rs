@@ -20,7 +20,10 @@ const CLIENTS: &str = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'he
 
 fn open_with(url: &str, variables: &[(&str, &str)]) -> Result<Store> {
     let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
-    Ok(Store::open_with(url, Env::real(), variables)?)
+    let store = Store::open_with(url, Env::real(), variables)?;
+    // These tests count statements and connections.
+    headwater_store::testing::allow_hedges(&store, false);
+    Ok(store)
 }
 
 fn open(url: &str) -> Result<Store> {
@@ -327,7 +330,11 @@ fn nothing_is_written_while_commits_are_not_durable() {
         expect_failure(&store, &["not durable", "fsync"]).await?;
         let probed = open(&server.url("t"))?.probe().await;
         ensure!(matches!(probed, Err(StoreError::CannotFence(_))), "startup would retry: {probed:?}");
-        open(&format!("{}&allow_fsync_off=true", server.url("t")))?.probe().await?;
+        server.set("full_page_writes", "off").await?;
+        let neon = open(&format!("{}&allow_fsync_off=true", server.url("t")))?;
+        neon.probe().await?;
+        ensure!(neon.condition().warnings.is_empty(), "{:?}", neon.condition());
+        server.set("full_page_writes", "on").await?;
         server.set("fsync", "on").await?;
         server.sql("ALTER TABLE t SET UNLOGGED").await?;
         expect_failure(&store, &["not durable", "SET LOGGED"]).await?;

@@ -56,7 +56,10 @@ fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
 /// The only line of a file, unless it looks like a line of `.pgpass`.
 fn bare(text: &str) -> Option<String> {
     let line = text.trim_end_matches(['\r', '\n']);
-    (!line.is_empty() && !line.contains('\n') && fields(line).len() < 5).then(|| line.to_owned())
+    let is_port = |field: &str| field == "*" || field.parse::<u16>().is_ok();
+    // Such a line holds the password for another server, which this one must not get.
+    let is_entry = matches!(&fields(line)[..], [_, port, _, _, _, ..] if is_port(port));
+    (!line.is_empty() && !line.contains('\n') && !is_entry).then(|| line.to_owned())
 }
 
 /// Splits a line at colons. A backslash escapes the next character.
@@ -88,6 +91,9 @@ mod tests {
     #[test]
     fn only_a_single_plain_line_is_a_bare_password() {
         assert_eq!(bare("a:b\\c\n").as_deref(), Some("a:b\\c"));
-        assert_eq!(["", "a\nb\n", "other:1:db:me:secret\n"].map(bare), [None, None, None]);
+        assert_eq!(bare("a:b:c:d:e\r\n").as_deref(), Some("a:b:c:d:e"));
+        for text in ["", "a\nb\n", "other:1:db:me:secret\n", "other:*:*:*:secret"] {
+            assert_eq!(bare(text), None, "{text}");
+        }
     }
 }

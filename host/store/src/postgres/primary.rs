@@ -18,17 +18,9 @@ pub(super) const STARTED: &str = "(extract(epoch FROM pg_postmaster_start_time()
 const TIMELINE: &str = "SELECT (SELECT system_identifier FROM pg_control_system()), \
     substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)";
 
-/// Conditions that are not errors, and their warnings.
-const RISKS: [(&str, &str); 2] = [
-    (
-        "current_setting('full_page_writes') = 'off'",
-        "full_page_writes is off, so a power failure can corrupt the store unless its storage writes pages atomically",
-    ),
-    (
-        "current_setting('client_min_messages') = 'error'",
-        "client_min_messages hides the server's warnings; set it to warning for this user",
-    ),
-];
+const TORN_PAGES: &str = "full_page_writes is off, so a power failure can corrupt the store unless its storage writes pages atomically";
+const HIDDEN_WARNINGS: &str =
+    "client_min_messages hides the server's warnings; set it to warning for this user";
 
 /// One run of a server process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,9 +110,9 @@ impl Primary {
     async fn connect_to(&self, endpoint: usize) -> Result<(Connection, u64), Error> {
         let mut connection =
             Connection::open(&self.env, &self.settings, endpoint, self.warnings.clone()).await?;
-        let risks = RISKS.map(|(condition, _)| condition).join(", ");
         let select = format!(
-            "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on', {STARTED}, {risks}"
+            "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on', {STARTED}, \
+             current_setting('full_page_writes') = 'off', current_setting('client_min_messages') = 'error'"
         );
         let row = only(connection.query(&select, &[]).await?)?;
         // A single read-only server is enough for a backup. Writes report it by themselves.
@@ -133,10 +125,12 @@ impl Primary {
             None => Server { started, timeline: timeline(&mut connection).await? },
         };
         let generation = self.adopt(server)?;
-        for (column, (_, warning)) in (3..).zip(RISKS) {
-            if row.try_get::<usize, bool>(column)? {
-                self.warnings.add(warning);
-            }
+        // A service whose own storage makes commits durable, such as Neon, needs no full pages either.
+        if row.try_get::<_, bool>(3)? && !self.settings.allows_fsync_off {
+            self.warnings.add(TORN_PAGES);
+        }
+        if row.try_get::<_, bool>(4)? {
+            self.warnings.add(HIDDEN_WARNINGS);
         }
         Ok((connection, generation))
     }
