@@ -51,6 +51,9 @@ pub struct Purge {
     pub copied_bytes: u64,
     /// What holds the purge up. The node keeps trying.
     pub blockers: Vec<String>,
+    /// What the purge cannot erase, such as the versions of a bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl Default for Purge {
@@ -63,6 +66,7 @@ impl Default for Purge {
             rewritten_objects: 0,
             copied_bytes: 0,
             blockers: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }

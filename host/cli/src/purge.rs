@@ -10,6 +10,7 @@ use headwater_node_api::Exit;
 use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
 use http::StatusCode;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const PATH: &str = "/admin/purge";
@@ -18,6 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one cause may hold the purge up. A failover or a restart takes less.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
+/// This many words at the start of a blocker name its cause.
+const CAUSE_WORDS: usize = 4;
 
 #[derive(Args, Clone, Debug)]
 pub struct PurgeArgs {
@@ -37,8 +40,12 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
     );
     let body = if wait { wait_until_done(&client, &env, body?).await? } else { body? };
     let purge: Purge = decode(&body)?;
+    purge.warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
     match purge.step {
         _ if admin.json() => print_json(&body),
+        PurgeStep::Done if !purge.warnings.is_empty() => {
+            out!("deleted data is removed from the current objects of the stores: {}", work(&purge));
+        }
         PurgeStep::Done => out!("deleted data is erased from the stores: {}", work(&purge)),
         _ => {
             purge.blockers.iter().for_each(|blocker| note!("blocked: {}", sanitize(blocker)));
@@ -52,7 +59,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
     let mut request = PurgeRequest::default();
     request.index = Some(decode::<Purge>(&first)?.index);
     let (mut response, mut progress) = (anyhow::Ok(first), Progress::default());
-    let (mut cause, mut since) = (String::new(), Duration::ZERO);
+    let mut causes = Causes::default();
     loop {
         let now = env.clock.monotonic();
         let blockers = match response {
@@ -62,19 +69,38 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
                     return Ok(body);
                 }
                 progress.show(&purge, now);
-                sanitize(&purge.blockers.join("; "))
+                purge.blockers
             }
-            Err(error) => format!("{error:#}"),
+            Err(error) => vec![format!("{error:#}")],
         };
-        // A new attempt has no blockers until it fails, so their absence does not reset the timer.
-        if !blockers.is_empty() && blockers != cause {
-            note!("blocked: {blockers}");
-            (cause, since) = (blockers, now);
-        } else if !blockers.is_empty() && now.saturating_sub(since) >= BLOCKED_TIMEOUT {
-            bail!("the purge is not complete: {cause}. Run `headwater purge --wait` again afterwards");
+        for blocker in blockers.iter().map(|blocker| sanitize(blocker)) {
+            match causes.age(&blocker, now) {
+                None => note!("blocked: {blocker}"),
+                Some(age) if age >= BLOCKED_TIMEOUT => {
+                    bail!(
+                        "the purge is not complete: {blocker}. Run `headwater purge --wait` again afterwards"
+                    );
+                }
+                Some(_) => {}
+            }
         }
         env.clock.sleep(POLL_INTERVAL).await;
         response = client.submit(PATH, &request).await;
+    }
+}
+
+/// When each cause first held the purge up. A new attempt has no blockers until it fails, so none is forgotten.
+#[derive(Default)]
+struct Causes(BTreeMap<String, Duration>);
+
+impl Causes {
+    /// Returns `None` for a new cause.
+    fn age(&mut self, blocker: &str, now: Duration) -> Option<Duration> {
+        // The rest quotes an error, whose timings and keys change with each attempt.
+        let cause = Vec::from_iter(blocker.split(' ').take(CAUSE_WORDS)).join(" ");
+        let since = self.0.get(&cause).copied();
+        self.0.entry(cause).or_insert(now);
+        since.map(|since| now.saturating_sub(since))
     }
 }
 
@@ -113,4 +139,20 @@ impl Progress {
 
 fn work(purge: &Purge) -> String {
     format!("rewrote {}, copied {}", plural(purge.rewritten_objects, "object"), byte_size(purge.copied_bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_outlasts_changing_details_and_other_causes() {
+        let mut causes = Causes::default();
+        let mut age =
+            |blocker, second| causes.age(blocker, Duration::from_secs(second)).map(|it| it.as_secs());
+        assert_eq!(age("the store is failing: Error performing PUT wal/1 in 1.2ms", 1), None);
+        assert_eq!(age("node 2 is unreachable (timed out after 3 s)", 10), None);
+        assert_eq!(age("node 3 is unreachable (timed out after 3 s)", 20), None);
+        assert_eq!(age("the store is failing: Error performing GET data/7 in 803µs", 31), Some(30));
+    }
 }

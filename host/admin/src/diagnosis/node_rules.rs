@@ -106,7 +106,24 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         let remedy = "correct the cause in the database; this clears 10 minutes after it last occurred";
         warning("store_warning", format!("PostgreSQL: {}", store.warnings.join("; ")), remedy)
     });
-    [failing, full, slow, warned].into_iter().flatten().collect()
+    let credentials = store.credentials.as_ref().map(|cause| {
+        let remedy = "check the source of the credentials; the node uses its previous ones until they expire";
+        warning(
+            "store_credentials_stale",
+            format!("cannot refresh the credentials of the store: {cause}"),
+            remedy,
+        )
+    });
+    let versions = store.keeps_versions.then(|| {
+        let remedy =
+            "turn versioning off and delete the noncurrent versions, or expire them with a lifecycle rule";
+        warning(
+            "store_keeps_versions",
+            "the bucket keeps deleted and erased data as versions".to_owned(),
+            remedy,
+        )
+    });
+    [failing, full, slow, warned, credentials, versions].into_iter().flatten().collect()
 }
 
 fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {

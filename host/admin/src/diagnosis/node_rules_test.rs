@@ -57,6 +57,11 @@ fn store_conditions_are_reported_with_their_cause() {
     assert_eq!(finding("quota", |it| it.store.full = Some("quota".into())), "error store_full");
     let failing = StoreCondition { failing: Some("403".into()), slow, ..StoreCondition::default() };
     assert_eq!(finding("403", |it| it.store = failing), "error store_failing");
+    assert_eq!(
+        finding("500", |it| it.store.credentials = Some("500".into())),
+        "warning store_credentials_stale"
+    );
+    assert_eq!(finding("as versions", |it| it.store.keeps_versions = true), "warning store_keeps_versions");
 }
 
 #[test]

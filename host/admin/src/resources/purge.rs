@@ -7,6 +7,9 @@ use crate::openapi::Conflict;
 use headwater_metadata::version::V17;
 use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
 
+const VERSIONS_REMAIN: &str = "the bucket has versioning enabled, so the erased data remains readable as noncurrent \
+    versions; delete those, or wait until a lifecycle rule expires them";
+
 /// Erase deleted, expired and trimmed data from the stores now
 ///
 /// Repeat the request with the response's `index` until `step` is `done`. A node that has not seen that index, for
@@ -40,6 +43,9 @@ pub async fn run(
         )));
     }
     let mut purge = state.controller.purge(index);
+    if state.stores.all().any(|store| store.condition().keeps_versions) {
+        purge.warnings.push(VERSIONS_REMAIN.to_owned());
+    }
     if purge.step != PurgeStep::Done {
         // Uploads retry without end, so the purge itself would not report this.
         let condition = state.stores.main.condition();
