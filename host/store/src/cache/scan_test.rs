@@ -106,7 +106,8 @@ async fn a_long_read_takes_few_round_trips_and_does_not_evict_small_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn read_ahead_shrinks_for_a_slow_client_or_store() {
-    for (latency, pause, max_ahead) in [(ROUND_TRIP, 1, 4), (Duration::from_secs(3), 0, 0)] {
+    // A slow client has the rest of the current request and the next one.
+    for (latency, pause, max_ahead) in [(ROUND_TRIP, 1, 2 + 4), (Duration::from_secs(3), 0, 0)] {
         let fixture = Fixture::new(bucket(latency), &[24 * MIB]).await;
         let mut scan = fixture.scan(0, 24 * MIB);
         for _ in 0..4 * 14 {
