@@ -72,7 +72,10 @@ impl MergeWindows {
             let age = self.now.saturating_sub(written | span);
             span + RESERVED_SECONDS <= self.limit.max(age) / 10
         };
-        written | (1..u32::BITS).map(|bits| (1 << bits) - 1).take_while(fits).last().unwrap_or(0)
+        // No longer span can fit. A sweep calls this for every run, so the search starts here.
+        let longest = self.limit.max(self.now.saturating_sub(written)) / 10;
+        let most_bits = (longest + 1).ilog2().min(u32::BITS - 1);
+        written | (1..=most_bits).rev().map(|bits| (1 << bits) - 1).find(fits).unwrap_or(0)
     }
 }
 

@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// Concurrent uploads at cluster version 14, where each merge needs its own object.
 const CONCURRENCY: usize = 8;
+/// A batch ends once its streams had this many older runs to read. An erasure waits for the batch.
+const MAX_SWEPT_RUNS: usize = 100_000;
 
 /// Two or more adjacent runs that become one.
 struct Merge {
@@ -46,14 +48,14 @@ impl Inner {
 
     async fn compact_all(self: &Arc<Self>) {
         let mut streams = self.registry.all().into_iter();
-        while self.check_session().is_ok() && !*self.stopping.borrow() {
+        while streams.len() > 0 && self.check_session().is_ok() && !*self.stopping.borrow() {
             let _lock = self.rewrite_lock.lock().await;
             let inner = self.clone();
             let (merges, rest) = self.env.blocking(move || (inner.plan_merges(&mut streams), streams)).await;
-            if merges.is_empty() {
-                return;
-            }
             streams = rest;
+            if merges.is_empty() {
+                continue;
+            }
             let pieces: Vec<_> = merges.iter().flat_map(Merge::pieces).collect();
             let (inner, read) = (self.clone(), self.read_batch(pieces).await);
             let outputs = self.env.blocking(move || inner.concatenate(&merges, read)).await;
@@ -63,11 +65,10 @@ impl Inner {
 
     /// Takes streams until a batch is full. Further merges of the last stream wait for the next pass.
     fn plan_merges(&self, streams: &mut impl Iterator<Item = Arc<OpenStream>>) -> Vec<Merge> {
-        let Some(now_ms) = self.earliest_ms() else { return Vec::new() };
-        let view = self.log.view();
+        let (view, now_ms, mut swept) = (self.log.view(), self.earliest_ms(), 0);
         let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
         for stream in streams {
-            let Some(committed) = view.stream(stream.id) else { continue };
+            let Some((committed, now_ms)) = view.stream(stream.id).zip(now_ms) else { continue };
             if stream.published().phase != Phase::Serving {
                 continue;
             }
@@ -78,6 +79,10 @@ impl Inner {
                 if capacity.is_full() {
                     return merges;
                 }
+            }
+            swept += stream.compaction.lock().take_swept();
+            if swept >= MAX_SWEPT_RUNS {
+                break;
             }
         }
         merges

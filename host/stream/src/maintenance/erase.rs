@@ -320,7 +320,8 @@ impl Inner {
             store.check_versioning().await;
         }
         // Rewrites, recoveries and commits that began with an older view can still upload deleted bytes.
-        drop(self.rewrite_lock.lock().await);
+        let rewritten = self.env.timeout_at(deadline, self.rewrite_lock.lock()).await;
+        drop(rewritten.ok_or(EraseError::Timeout("waiting for a compaction"))?);
         while !self.recoveries().is_empty() {
             self.pause(deadline, "recovering another session's WAL").await?;
         }

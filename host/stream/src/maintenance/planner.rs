@@ -24,6 +24,8 @@ pub struct Planner {
     lost_until: Position,
     /// A run up to this position failed to read in the last pass.
     failed_until: Position,
+    /// The runs that sweeps have read since [`Planner::take_swept`].
+    swept: usize,
 }
 
 /// Adjacent runs, and whether the stream has more before and after them.
@@ -54,6 +56,7 @@ impl Planner {
         let mut older = Vec::new();
         if let Some(sweep) = self.sweep.map(|sweep| sweep.max(from)) {
             let mut page = Page::sweep(&stream.runs, from, sweep, recent.start());
+            self.swept += page.runs.len();
             if page.has_later {
                 older = merges(&page);
                 self.sweep = if older.is_empty() { page.end() } else { Some(sweep) };
@@ -66,6 +69,11 @@ impl Planner {
         let newer = merges(&recent);
         self.seen = newer.iter().map(|runs| runs[0].start).min().or(recent.end()).or(Some(stream.end));
         newer.into_iter().chain(older).collect()
+    }
+
+    /// The number of older runs that were read since the last call.
+    pub(crate) fn take_swept(&mut self) -> usize {
+        std::mem::take(&mut self.swept)
     }
 
     /// Records that the runs of a merge, which ends at `end`, could not be read.
@@ -223,6 +231,7 @@ mod tests {
         };
         assert_eq!(merged_at(), (vec![3], true));
         assert_eq!(merged_at(), (vec![1, 3], false));
+        assert!(device.planner.take_swept() > PAGE_RUNS);
         device.compact(9);
         device.compact(9);
         assert_eq!(device.stream().runs.len(), PAGE_RUNS + 402);
