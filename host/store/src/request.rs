@@ -165,7 +165,7 @@ impl JitteredBackoff<'_> {
         self.wait_quietly().await;
     }
 
-    /// For requests that no client needs. Counting their retries would start the tests of the store monitor.
+    /// For requests that no client needs, and whose callers report a lasting failure.
     pub(crate) async fn wait_quietly(&mut self) {
         self.attempt = self.attempt.saturating_add(1);
         let env = self.store.env();

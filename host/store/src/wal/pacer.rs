@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// This many groups can start at once after a quiet period.
 const BURST: u32 = 2;
+/// A hedge is paid for by this many groups, so that it does not double the wait of one.
+const INSTALMENTS: u32 = 4;
 /// The weight of the average latency against a new sample.
 const SMOOTHING: u32 = 8;
 
@@ -16,6 +18,8 @@ pub(super) struct Pacer {
     interval: Duration,
     /// When the writes so far would end, if each took one interval.
     paid_until: Duration,
+    /// What hedges still have to pay.
+    debt: Duration,
     /// The average time until a group is acknowledged.
     latency: Duration,
     returning: Option<Returning>,
@@ -75,7 +79,10 @@ impl Pacer {
     pub fn started(&mut self, now: Duration, hedges: u64) {
         // A group that did not have to wait, such as a full one, delays the next by one interval at most.
         let paid_until = (self.paid_until.max(now) + self.interval).min(now + self.interval * BURST);
-        self.paid_until = paid_until + self.interval * hedges.min(BURST.into()) as u32;
+        self.debt += self.interval * hedges.min(INSTALMENTS.into()) as u32;
+        let instalment = self.debt.min(self.interval / INSTALMENTS);
+        self.debt -= instalment;
+        self.paid_until = paid_until + instalment;
         (self.returning, self.allowed_since, self.was_delayed) = (None, None, false);
     }
 
@@ -102,11 +109,13 @@ mod tests {
 
     #[test]
     fn hedges_count_against_the_interval() {
-        let mut pacer = Pacer::new(ms(50));
-        pacer.started(ms(0), 0);
-        assert_eq!(pacer.hold(ms(0), 2, None), None);
-        pacer.started(ms(0), 1);
-        assert_eq!(pacer.hold(ms(0), 3, None), Some(Hold { until: ms(100), submitted: None }));
+        let (mut pacer, mut now) = (Pacer::new(ms(100)), ms(0));
+        let starts = [0, 1, 0, 0, 0, 0, 0].map(|hedges| {
+            now = pacer.hold(now, 0, None).map_or(now, |hold| hold.until);
+            pacer.started(now, hedges);
+            now.as_millis()
+        });
+        assert_eq!(starts, [0, 0, 125, 250, 375, 500, 600]);
     }
 
     #[test]
