@@ -39,7 +39,9 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         let now = env.clock.monotonic();
         let after = traffic();
         let was_failing = tests.health() == StoreHealth::Fails;
-        let is_troubled = after.durable < before.started || after.retries > before.retries;
+        // Tests are billed, so an occasional retry starts none.
+        let is_failing = after.retries > before.retries && stores.all().any(|store| store.is_failing());
+        let is_troubled = after.durable < before.started || is_failing;
         if is_troubled || tests.sample.is_slow() || wants_store_samples(metadata) {
             until = now + LINGER;
         }

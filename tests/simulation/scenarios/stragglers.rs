@@ -92,10 +92,15 @@ fn straggling_test_writes_set_no_node_aside() {
     scenario_on(Wal::Objects, async |cluster| {
         cluster.base_store_latency = Duration::from_millis(60);
         cluster.start_with_own_streams().await?;
-        // The retries keep the tests running.
-        cluster.faults_of(1).one_in(30, Op::Put, "wal/", Fault::Unavailable);
-        cluster.faults_of(1).one_in(8, Op::Put, "probe/", Fault::Hang);
-        cluster.append_paced(5, Duration::from_secs(30)).await?;
+        let faults = cluster.faults_of(1);
+        faults.one_in(8, Op::Put, "probe/", Fault::Hang);
+        for _ in 0..3 {
+            // A WAL write that stays in flight starts the tests.
+            faults.add(Op::Put, "wal/", Fault::Unavailable, 5);
+            cluster.append_paced(1, Duration::from_secs(1)).await?;
+            cluster.append_paced(5, Duration::from_secs(9)).await?;
+        }
+        ensure!(faults.failed() >= 3 * 5 + 4, "only {} faults", faults.failed());
         cluster.expect_no_node_at_fault().await
     });
 }
