@@ -48,6 +48,7 @@ struct Losers {
 pub(crate) enum ResendIf {
     SlowOrStalled,
     Stalled,
+    /// For test writes, regardless of throttling and the budget. They are few, and a slow one counts against the node.
     Slow,
 }
 
@@ -189,9 +190,12 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         let next_delay = schedule.slow_after.filter(|_| schedule.checks < HEDGE_CHECKS);
         schedule.hedge_at = next_delay.map(|delay| now + delay * (1 << schedule.checks));
         let (store, may_use_reserve) = (self.store, schedule.checks > 1);
-        let is_allowed = !store.hedging().is_off.load(Relaxed)
-            && !store.throttle().is_throttling()
-            && store.latencies(self.method, self.bytes, |latencies| latencies.try_spend(may_use_reserve));
+        let is_affordable = || {
+            !store.throttle().is_throttling()
+                && store.latencies(self.method, self.bytes, |latencies| latencies.try_spend(may_use_reserve))
+        };
+        let is_allowed =
+            !store.hedging().is_off.load(Relaxed) && (self.resend == ResendIf::Slow || is_affordable());
         if is_allowed {
             store.stats().count_hedge(self.method);
         }
