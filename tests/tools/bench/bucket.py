@@ -1,4 +1,4 @@
-"""MinIO behind a proxy that adds 30 ms to each request and counts them."""
+"""MinIO behind a proxy that adds 30 ms or a realistic latency to each request and counts them."""
 
 import os
 import time
@@ -73,6 +73,17 @@ class Bucket(Testbed):
         """Sets the delay for a client address, and how many requests are served at a time."""
         async with load.session() as http:
             await http.get(f"{self.endpoint}/throttle/{client}/{delay_ms}/{limit}")
+
+    async def be_realistic(self) -> None:
+        """Replaces the constant delay with the latencies and errors of a real bucket."""
+        async with load.session() as http:
+            await http.get(f"{self.endpoint}/realistic")
+
+    async def put_times(self) -> list[float]:
+        """Milliseconds of the WAL PUTs since the last call."""
+        async with load.session() as http:
+            response = await http.get(f"{self.endpoint}/put-times")
+            return list(await response.json(content_type=None))
 
     async def range_read_rate(self) -> float:
         """MB/s of reading 64 MiB with 16 parallel range requests."""

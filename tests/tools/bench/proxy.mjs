@@ -3,6 +3,7 @@
 // `GET /round-trips` returns the longest sequence of reads of data objects since then.
 // `GET /wal-reads` returns the number of reads of each WAL object since then.
 // `GET /throttle/CLIENT/DELAY/LIMIT` sets the delay for an address or `all`, and the requests at a time (0: any).
+// `GET /realistic` adds the latencies and errors of a real bucket, and `GET /put-times` the times of WAL PUTs.
 import { createServer, request } from "node:http";
 
 const host = process.argv[2];
@@ -14,6 +15,17 @@ let active = 0;
 let walReads = {};
 let counts = {};
 let roundTrips = 0;
+let isRealistic = false;
+let putTimes = [];
+
+// An assumption, not a measurement: log-normal with a median of 60 ms and a p99 of 250 ms, 0.1 % stragglers of 2 to 5 s
+// and 0.05 % errors.
+const ERROR_RATE = 0.0005;
+function realisticDelay() {
+  if (Math.random() < 0.001) return 2000 + 3000 * Math.random();
+  const normal = Math.sqrt(-2 * Math.log(1 - Math.random())) * Math.cos(2 * Math.PI * Math.random());
+  return 60 * (250 / 60) ** (normal / 2.326);
+}
 
 function forward(incoming, outgoing) {
   const { method, url: path, headers } = incoming;
@@ -33,9 +45,10 @@ function admit() {
     active += 1;
     setTimeout(() => {
       active -= 1;
-      if (!outgoing.destroyed) forward(incoming, outgoing);
+      if (isRealistic && Math.random() < ERROR_RATE) outgoing.writeHead(503).end();
+      else if (!outgoing.destroyed) forward(incoming, outgoing);
       admit();
-    }, delays[incoming.socket.remoteAddress] ?? delays.all);
+    }, isRealistic ? realisticDelay() : (delays[incoming.socket.remoteAddress] ?? delays.all));
   }
 }
 
@@ -55,6 +68,16 @@ createServer({ keepAliveTimeout: 60_000 }, (incoming, outgoing) => {
     outgoing.end(JSON.stringify(walReads));
     return;
   }
+  if (incoming.url === "/realistic") {
+    isRealistic = true;
+    outgoing.end();
+    return;
+  }
+  if (incoming.url === "/put-times") {
+    outgoing.end(JSON.stringify(putTimes));
+    putTimes = [];
+    return;
+  }
   if (incoming.url.startsWith("/throttle/")) {
     const [client, milliseconds, requests] = incoming.url.split("/").slice(2);
     delays[client] = Number(milliseconds);
@@ -65,6 +88,10 @@ createServer({ keepAliveTimeout: 60_000 }, (incoming, outgoing) => {
   const key = `${incoming.method}_${incoming.url.split("?")[0].split("/")[2] || "bucket"}`;
   counts[key] = (counts[key] ?? 0) + 1;
   if (key === "GET_wal") walReads[incoming.url] = (walReads[incoming.url] ?? 0) + 1;
+  if (key === "PUT_wal") {
+    const start = performance.now();
+    outgoing.on("close", () => putTimes.push(performance.now() - start));
+  }
   if (key === "GET_data") {
     const number = roundTrips + 1;
     outgoing.on("finish", () => (roundTrips = Math.max(roundTrips, number)));

@@ -58,7 +58,7 @@ let created = 0;
 
 async function writeStreams() {
   while (performance.now() < end) {
-    const [path, start] = [`/responses/${process.pid}/${created++}`, performance.now()];
+    const [path, start] = [`/responses/${process.pid}-${created++}`, performance.now()];
     const create = await timed("PUT", path, { ...JSON_TYPE, "stream-ttl": "600" });
     const [arrival, appends] = await Promise.all([read(path), write(path)]);
     streams.push({ create, first: arrival - start, appends });

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import time
 from collections.abc import AsyncIterator
+from pathlib import Path
 from statistics import median, quantiles
 
 import aiohttp
@@ -40,6 +41,7 @@ async def steady_load(bucket: Bucket, urls: list[str], rate: int, seconds: int) 
     return {
         "p50_ms": median(latencies),
         "p99_ms": quantiles(latencies, n=100)[-1],
+        "max_ms": max(latencies),
         "dollars": monthly_cost(rates),
         "background_per_s": sum(rates.values()) - rates["PUT_wal"],
     } | rates
@@ -68,9 +70,80 @@ async def interval(settings: Settings) -> AsyncIterator[Row]:
             await bucket.start()
             [node] = await bucket.cluster(settings.binary, 1, f"--wal-interval={ms}ms")
             urls = await create(node, 10)
-            await steady_load(bucket, urls, 100, 1)
+            await bucket.be_realistic()
+            await steady_load(bucket, urls, 100, 3)
             row = await steady_load(bucket, urls, 100, settings.seconds or 20)
             yield {"interval_ms": ms, **row}
+
+
+def binaries(settings: Settings) -> list[Path]:
+    return [settings.binary, *([settings.baseline] if settings.baseline else [])]
+
+
+async def own_streams(nodes: list[Server]) -> list[str]:
+    """Returns the URL of one open stream on each node."""
+    urls: dict[str, str] = {}
+    async with load.session() as http:
+        for url in await create(nodes[0], 10 * len(nodes)):
+            owner = (await http.post(url, data=RECORD)).url
+            urls[str(owner.origin())] = str(owner)
+    if len(urls) < len(nodes):
+        raise RuntimeError("a node has no stream")
+    return list(urls.values())
+
+
+async def tail(settings: Settings) -> AsyncIterator[Row]:
+    """Each of three nodes gets 25 appends a second, whether or not earlier ones have ended."""
+    for binary in binaries(settings):
+        with Bucket() as bucket:
+            await bucket.start()
+            urls = await own_streams(await bucket.cluster(binary, 3))
+            await bucket.be_realistic()
+            await steady_load(bucket, urls, 75, 10)
+            await bucket.put_times()
+            row = await steady_load(bucket, urls, 75, settings.seconds or 180)
+            store_p99 = quantiles(await bucket.put_times(), n=100)[-1]
+            puts = sum(rate for kind, rate in row.items() if kind.startswith("PUT"))
+            yield {
+                "baseline": binary != settings.binary,
+                "p99_to_store": row["p99_ms"] / store_p99,
+                "store_p99_ms": store_p99,
+                "puts_per_s_and_node": puts / 3,
+            } | row
+
+
+async def median_append_ms(urls: list[str], seconds: int) -> float:
+    """One writer for each stream waits for each response."""
+    end = time.monotonic() + seconds
+    latencies: list[float] = []
+
+    async def write(url: str) -> None:
+        while (start := time.monotonic()) < end:
+            await http.post(url, data=RECORD)
+            latencies.append((time.monotonic() - start) * 1000)
+
+    async with load.session() as http:
+        await asyncio.gather(*map(write, urls))
+    return median(latencies)
+
+
+async def waiting_writers(settings: Settings) -> AsyncIterator[Row]:
+    """The median append on one node, to the median PUT of a store with a constant delay."""
+    for binary in binaries(settings):
+        with Bucket() as bucket:
+            await bucket.start()
+            [node] = await bucket.cluster(binary, 1)
+            urls = await create(node, 20)
+            for delay in 45, 60, 110:
+                await bucket.throttle(delay)
+                await median_append_ms(urls, 1)
+                row: Row = {"baseline": binary != settings.binary, "delay_ms": delay}
+                for writers in 1, 20:
+                    await bucket.put_times()
+                    append_ms = await median_append_ms(urls[:writers], settings.seconds or 4)
+                    row[f"append_ms_of_{writers}"] = append_ms
+                    row[f"ratio_of_{writers}"] = append_ms / median(await bucket.put_times())
+                yield row
 
 
 async def background(settings: Settings) -> AsyncIterator[Row]:
@@ -78,6 +151,7 @@ async def background(settings: Settings) -> AsyncIterator[Row]:
         await bucket.start()
         nodes = await bucket.cluster(settings.binary, 3)
         urls = await create(nodes[0], 10_000)
+        await bucket.be_realistic()
         await steady_load(bucket, urls, 1000, 10)
         minutes = max((settings.seconds or 600) // 60, 1)
         for minute in range(1, minutes + 1):
@@ -99,15 +173,27 @@ async def background(settings: Settings) -> AsyncIterator[Row]:
 
 
 async def cold_read(settings: Settings) -> AsyncIterator[Row]:
-    with Bucket() as bucket:
-        await bucket.start()
-        [node] = await bucket.cluster(settings.binary, 1)
-        await load.fill(f"{node.url}/s", 64)
-        for _ in range(settings.rounds or 3):
-            await restart([node])
-            await bucket.requests()
-            row = await load.read(f"{node.url}/s", 64) | await bucket.requests()
-            yield row | {"plain_mb_per_s": await bucket.range_read_rate()}
+    """With a constant delay, and then on a realistic bucket."""
+    for binary in binaries(settings):
+        with Bucket() as bucket:
+            await bucket.start()
+            [node] = await bucket.cluster(binary, 1)
+            await load.fill(f"{node.url}/s", 64)
+            for is_realistic in False, True:
+                rows = []
+                for _ in range(settings.rounds or 3):
+                    await restart([node])
+                    await bucket.requests()
+                    row = await load.read(f"{node.url}/s", 64)
+                    row["gets"] = (await bucket.requests())["GET_data"]
+                    rows.append(row | {"plain_mb_per_s": await bucket.range_read_rate()})
+                row = {column: median(row[column] for row in rows) for column in rows[0]}
+                yield row | {
+                    "ratio": row["mb_per_s"] / row["plain_mb_per_s"],
+                    "realistic": is_realistic,
+                    "baseline": binary != settings.binary,
+                }
+                await bucket.be_realistic()
 
 
 class Writer:

@@ -7,10 +7,11 @@ from statistics import median
 
 import disk
 import load
+import ursula
 from bucket import DELAY_MS, Bucket
 from database import Database
 from servers import Server, Testbed
-from settings import HERE, Row, Settings, show
+from settings import HERE, Row, Settings, medians, show
 
 CONNECTIONS = STREAMS = 64
 
@@ -84,15 +85,22 @@ async def first_token_s3(settings: Settings) -> AsyncIterator[Row]:
         yield {"round_trips": row["first_p50_ms"] / DELAY_MS} | row
 
 
-async def waiting_writers(settings: Settings) -> AsyncIterator[Row]:
-    """Shows the step in latency where a PUT no longer fits into the WAL interval."""
-    for delay, interval in (DELAY_MS, 50), (45, 50), (45, 70):
-        with Bucket() as bucket:
-            await bucket.start()
-            nodes = await three_nodes(bucket, settings, f"--wal-interval={interval}ms")
-            await bucket.throttle(delay)
-            row = await responses(nodes, settings.seconds or 8, writers=STREAMS)
-            yield {"delay_ms": delay, "interval_ms": interval} | row
+async def first_token_cluster(settings: Settings) -> AsyncIterator[Row]:
+    """Three nodes with the WAL in PostgreSQL take turns with three of Ursula."""
+    with Bucket() as bucket:
+        await bucket.start()
+        database = Database(bucket)
+        await database.start()
+        clusters = {
+            "headwater": await three_nodes(bucket, settings, f"--wal-store={database.url}"),
+            "ursula": await ursula.cluster(bucket, "responses"),
+        }
+        runs: dict[str, list[Row]] = {name: [] for name in clusters}
+        for _ in range(settings.rounds or 3):
+            for name, nodes in clusters.items():
+                runs[name].append(await responses(nodes, settings.seconds or 4))
+        row = medians(runs)
+        yield {"ratio": row["headwater_first_p50_ms"] / row["ursula_first_p50_ms"]} | row
 
 
 async def first_token_disk(settings: Settings) -> AsyncIterator[Row]:
