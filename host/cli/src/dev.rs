@@ -1,10 +1,13 @@
 //! `headwater dev`: runs a local development cluster.
 
+mod temporary;
+
+use self::temporary::TemporaryDir;
 use crate::demo::Demo;
 use crate::dev_control::{self, Control, NodeCommand};
 use crate::local_cluster::LocalCluster;
 use crate::output::out;
-use crate::shutdown::stop_signal;
+use crate::shutdown::{stdin_closed, stop_signal};
 use anyhow::{Context, bail};
 use clap::Args;
 use futures_util::StreamExt;
@@ -13,6 +16,8 @@ use futures_util::stream::FuturesUnordered;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_server::MemoryLimit;
+use serde_json::json;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
@@ -33,7 +38,7 @@ pub struct DevArgs {
     #[arg(long, global = true, env = "HEADWATER_DIR", value_name = "DIR", default_value = "headwater-dev")]
     dir: PathBuf,
     /// Client port of the first node. Its admin port is PORT+100 and its peer port PORT+200. Each further
-    /// node adds 1.
+    /// node adds 1. With 0, the system chooses free ports.
     #[arg(long, env = "HEADWATER_PORT", value_name = "PORT", default_value_t = DEFAULT_PORT)]
     port: u16,
     /// Slots of each node, in order; the last value applies to the remaining nodes. Used only on first start;
@@ -50,6 +55,15 @@ pub struct DevArgs {
     /// Label the nodes, and append about 35 small messages a second to 60 streams of three tenants.
     #[arg(long, env = "HEADWATER_DEV_DEMO", value_parser = clap::builder::FalseyValueParser::new())]
     demo: bool,
+    /// Create DIR, which must not exist, and delete it on exit.
+    #[arg(long)]
+    temporary: bool,
+    /// Stop when stdin is closed, so that the cluster does not outlive the program that started it.
+    #[arg(long)]
+    exit_with_stdin: bool,
+    /// When the cluster is ready, print its URLs as one line of JSON instead of the instructions.
+    #[arg(long)]
+    json: bool,
     /// Extra `serve` flags for every node, for example `-- --long-poll 10s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
@@ -63,9 +77,15 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     headwater_env::stderr::start_queue();
     // Before the nodes start, so that a signal never leaves them behind.
     let signalled = stop_signal();
-    let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve, command: _ } = args;
+    let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve, temporary, json, .. } = args;
+    let with_stdin = args.exit_with_stdin;
     let memory_limit = memory_limit.per_node(&env, nodes)?;
-    let mut cluster = LocalCluster::prepare(&env, &dir, nodes, port).await?;
+    // Before the cluster, so that it is dropped after it.
+    let _directory = temporary.then(|| TemporaryDir::create(&dir)).transpose()?;
+    let mut cluster = match port {
+        0 => LocalCluster::prepare_on_free_ports(&env, &dir, nodes)?,
+        _ => LocalCluster::prepare(&env, &dir, nodes, port).await?,
+    };
     check_node_count(&env, &cluster.dir, nodes)?;
     if tls {
         cluster.enable_tls()?;
@@ -77,8 +97,14 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     let result = tokio::select! {
         biased;
         () = signalled => None,
-        result = supervise(&env, &mut cluster, control, demo) => Some(result),
+        () = stdin_closed(), if with_stdin => None,
+        result = supervise(&env, &mut cluster, control, demo, json) => Some(result),
     };
+    if temporary {
+        // A graceful stop would only save data that is about to be deleted.
+        cluster.kill().await;
+        return result.unwrap_or(Ok(Exit::Done));
+    }
     if let Some(result) = result {
         cluster.stop().await;
         return result;
@@ -102,13 +128,17 @@ async fn supervise(
     cluster: &mut LocalCluster,
     control: Control,
     demo: bool,
+    as_json: bool,
 ) -> anyhow::Result<Exit> {
     cluster.wait_ready().await?;
     let demo = match demo {
         true => Some(Demo::prepare(env, &cluster.nodes).await.context(DEMO_FAILED)?),
         false => None,
     };
-    print_banner(cluster, demo.as_ref());
+    match as_json {
+        true => print_addresses(cluster).context("cannot write to stdout")?,
+        false => print_banner(cluster, demo.as_ref()),
+    }
     crate::output::note_if_unoptimised();
     tokio::select! {
         result = watch_nodes(cluster, control) => result?,
@@ -129,6 +159,19 @@ fn check_node_count(env: &Env, dir: &Path, nodes: u16) -> anyhow::Result<()> {
         ),
         _ => Ok(()),
     }
+}
+
+/// Avoids `out!`, which exits without cleaning up if the program that started `dev` has died.
+fn print_addresses(cluster: &LocalCluster) -> std::io::Result<()> {
+    let nodes = cluster.nodes.iter().zip(&cluster.children).map(|(node, child)| {
+        json!({ "id": node.id, "url": node.client_url(), "admin_url": node.admin_url(), "pid": child.id() })
+    });
+    let addresses = json!({
+        "nodes": nodes.collect::<Vec<_>>(),
+        "dir": cluster.dir,
+        "ca_file": cluster.ca_file(),
+    });
+    writeln!(std::io::stdout(), "{addresses}")
 }
 
 fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {

@@ -2,6 +2,9 @@
 //!
 //! Each child exits when its stdin pipe closes, so none outlives this process, even after SIGKILL.
 
+mod free_ports;
+
+use self::free_ports::FreePorts;
 use crate::client::{AdminArgs, AdminClient};
 use crate::dev_tls::DevCertificates;
 use anyhow::{Context, anyhow, bail};
@@ -66,6 +69,7 @@ pub struct LocalCluster {
     memory_limit: Option<String>,
     address_name: Option<&'static str>,
     certificates: Option<DevCertificates>,
+    free_ports: FreePorts,
     env: Env,
 }
 
@@ -74,6 +78,25 @@ impl LocalCluster {
     pub async fn prepare(env: &Env, dir: &Path, count: u16, port: u16) -> anyhow::Result<LocalCluster> {
         let nodes = assign_ports(count, port)?;
         check_ports(env, &nodes).await?;
+        LocalCluster::new(env, dir, nodes, FreePorts::default())
+    }
+
+    /// Like [`prepare`](Self::prepare), with ports that the system chooses.
+    pub fn prepare_on_free_ports(env: &Env, dir: &Path, count: u16) -> anyhow::Result<LocalCluster> {
+        let (mut ports, mut nodes) = (FreePorts::default(), Vec::new());
+        for id in 1..=count {
+            let (client, admin, peer) = (ports.reserve()?, ports.reserve()?, ports.reserve()?);
+            nodes.push(LocalNode { id, client, admin, peer, roots: None });
+        }
+        LocalCluster::new(env, dir, nodes, ports)
+    }
+
+    fn new(
+        env: &Env,
+        dir: &Path,
+        nodes: Vec<LocalNode>,
+        free_ports: FreePorts,
+    ) -> anyhow::Result<LocalCluster> {
         Ok(LocalCluster {
             dir: prepare_dir(env, dir)?,
             nodes,
@@ -85,6 +108,7 @@ impl LocalCluster {
             memory_limit: None,
             address_name: None,
             certificates: None,
+            free_ports,
             env: env.clone(),
         })
     }
@@ -132,6 +156,7 @@ impl LocalCluster {
 
     /// Starts every node, without waiting for readiness.
     pub fn start(mut self) -> anyhow::Result<LocalCluster> {
+        self.free_ports.share();
         for node in &self.nodes {
             let (child, pipe) = self.spawn(node)?;
             self.children.push(child);
@@ -196,10 +221,13 @@ impl LocalCluster {
         let exits = futures_util::future::join_all(self.children.iter_mut().map(Child::wait));
         if self.env.timeout(SHUTDOWN_TIMEOUT, exits).await.is_none() {
             note!("shutdown timed out; killing the remaining nodes");
-            for child in &mut self.children {
-                let _ = child.kill().await;
-            }
+            self.kill().await;
         }
+    }
+
+    /// Kills every node, and waits until all have exited.
+    pub async fn kill(&mut self) {
+        futures_util::future::join_all(self.children.iter_mut().map(Child::kill)).await;
     }
 
     /// The data directory of a node.
