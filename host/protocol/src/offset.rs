@@ -69,21 +69,23 @@ pub enum BadOffset {
 /// Length of a token.
 pub const TOKEN_LEN: usize = 25;
 
-/// Parses an offset sent by a client.
+/// The start offset of the protocol's reference servers, which programs written for them use as a constant. It is
+/// longer than a token, so no stream has issued it.
+#[doc(hidden)]
+pub const ORIGIN: &str = "0000000000000000_0000000000000000";
+
+/// Parses an offset sent by a client. The start offset of the reference servers, which is all zeros, means `-1`.
 pub fn parse(text: &str) -> Result<Offset, BadOffset> {
     match text {
-        "-1" => Ok(Offset::Start),
+        "-1" | ORIGIN => Ok(Offset::Start),
         "now" => Ok(Offset::Now),
         _ => token(text).map(Offset::Token).ok_or(BadOffset::Malformed),
     }
 }
 
-/// The start offset of the protocol's reference servers, which clients use in fork requests.
-const ORIGIN: &str = "0000000000000000_0000000000000000";
-
-/// Parses a fork offset.
+/// Parses a fork offset, which has the same forms as any other.
 pub fn parse_fork(text: &str) -> Result<Offset, BadOffset> {
-    if text == ORIGIN { Ok(Offset::Start) } else { parse(text) }
+    parse(text)
 }
 
 fn token(text: &str) -> Option<Token> {
@@ -260,24 +262,21 @@ mod tests {
     }
 
     #[test]
-    fn a_fork_may_name_the_origin() {
+    fn accepts_only_the_first_offset_of_the_reference_servers() {
+        assert_ne!(ORIGIN.len(), TOKEN_LEN);
+        assert_eq!(parse(ORIGIN), Ok(Offset::Start));
         assert_eq!(parse_fork(ORIGIN), Ok(Offset::Start));
-        assert_eq!(parse_fork("now"), Ok(Offset::Now));
+        assert_eq!(parse("0000000000000000_0000000000000001"), Err(BadOffset::Malformed));
         assert_eq!(parse_fork("9999999999999999_9999999999999999"), Err(BadOffset::Malformed));
-        assert_eq!(parse(ORIGIN), Err(BadOffset::Malformed));
     }
 
     /// Clients generated from the OpenAPI document can send only what it describes.
     #[test]
     fn openapi_lists_the_sentinels() {
         let described: serde_json::Value = serde_json::from_str(crate::OPENAPI).unwrap();
-        for (name, taken) in [
-            ("Offset", &["-1", "now"][..]),
-            ("Last-Event-ID", &["-1", "now"][..]),
-            ("Stream-Fork-Offset", &["-1", "now", ORIGIN][..]),
-        ] {
+        for name in ["Offset", "Last-Event-ID", "Stream-Fork-Offset"] {
             let schema = &described["components"]["parameters"][name]["schema"];
-            assert_eq!(schema["anyOf"][0]["enum"], serde_json::json!(taken), "{name}");
+            assert_eq!(schema["anyOf"][0]["enum"], serde_json::json!(["-1", "now", ORIGIN]), "{name}");
         }
     }
 

@@ -40,7 +40,7 @@ pub enum BadQuery {
     #[error(transparent)]
     Offset(#[from] BadOffset),
     /// `live` with another value.
-    #[error("the query parameter `live` must be `long-poll` or `sse`")]
+    #[error("the query parameter `live` must be `long-poll` or `sse`; omit it for a catch-up read")]
     Live,
     /// A live read without an offset.
     #[error("a live read needs the query parameter `offset`")]
@@ -51,7 +51,9 @@ pub enum BadQuery {
 pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
     let [offset, live, cursor] = values(query, ["offset", "live", "cursor"])?;
     let live = match live.as_deref() {
-        None => Live::No,
+        // The reference servers ignore any other value, and programs written for them send `false`. A value such as
+        // `true` is rejected, because its sender expects to wait for data.
+        None | Some("false") => Live::No,
         Some("long-poll") => Live::LongPoll,
         Some("sse") => Live::Sse,
         Some(_) => return Err(BadQuery::Live),
@@ -112,6 +114,8 @@ mod tests {
         assert_eq!(parse(None), query(Offset::Start, Live::No, None));
         assert_eq!(parse(Some("")), query(Offset::Start, Live::No, None));
         assert_eq!(parse(Some("offset=-1")), query(Offset::Start, Live::No, None));
+        assert_eq!(parse(Some("live=false")), query(Offset::Start, Live::No, None));
+        assert_eq!(parse(Some("offset=now&live=false")), query(Offset::Now, Live::No, None));
         assert_eq!(parse(Some(&format!("offset={token}"))), query(parsed, Live::No, None));
         assert_eq!(
             parse(Some("offset=now&live=long-poll&cursor=123")),
@@ -136,6 +140,7 @@ mod tests {
             ("live=sse", BadQuery::LiveWithoutOffset),
             ("live=long-poll", BadQuery::LiveWithoutOffset),
             ("live=yes&offset=-1", BadQuery::Live),
+            ("live=true&offset=-1", BadQuery::Live),
             ("live=&offset=-1", BadQuery::Live),
             ("offset=%ff", BadQuery::NotText("offset")),
             ("offset=%00", BadQuery::Offset(BadOffset::Malformed)),

@@ -118,7 +118,9 @@ struct Ack {
 /// Parses an acknowledgement. A release acknowledges nothing.
 pub fn ack(body: &[u8], released: bool) -> Result<AckRequest, Invalid> {
     let given: Acks = read(body)?;
-    let acks = if released { Vec::new() } else { given.acks };
+    let mut acks = if released { Vec::new() } else { given.acks };
+    // A worker written for the reference servers sends their start offset for a stream that it has not read.
+    acks.retain(|ack| ack.offset != headwater_node_protocol::offset::ORIGIN);
     Ok(AckRequest {
         wake: given.wake_id,
         generation: given.generation,
