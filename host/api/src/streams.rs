@@ -46,7 +46,13 @@ pub struct Stream {
     pub earliest_offset: String,
     /// Retention limits.
     pub retention: Retention,
-    /// Whether the stream is closed to appends.
+    /// The stream is deleted after this many seconds without a read or an append.
+    #[schema(required)]
+    pub ttl_seconds: Option<u64>,
+    /// The RFC 3339 time at which the stream is deleted. Null if it has a TTL or does not expire.
+    #[schema(required)]
+    pub expires_at: Option<String>,
+    /// Whether the stream is closed to appends. A list shows a closure only once it is committed.
     pub eof: bool,
     /// Whether part of the stream's WAL was lost.
     pub damaged: bool,

@@ -22,6 +22,9 @@ pub struct TailRequest {
     /// The offset at which the page ends. Defaults to the tail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
+    /// Includes up to 1 MiB of the message. Needs a `limit` of 1, and cluster version 18.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub whole: Option<bool>,
 }
 
 /// The newest data of a stream, at most 64 KiB, or a page.
@@ -62,6 +65,6 @@ pub struct Message {
     pub offset: String,
     /// Its size in bytes.
     pub size: u64,
-    /// At most its first 4 KiB, in base64.
+    /// At most its first 4 KiB, or 1 MiB with `whole`, in base64.
     pub data: String,
 }

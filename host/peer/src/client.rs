@@ -1,16 +1,16 @@
 //! The client side of node RPCs.
 
-use crate::page::{Page, PageError, PageRequest};
+use crate::page::{Extent, Page, PageError, PageRequest};
 use crate::rpc::{self, Rpc};
 use crate::versions::KnownVersions;
 use crate::{
     BalanceReport, ClusterPeers, ClusterTraffic, Excerpt, ExcerptRequest, ForwardBody, NodeReport,
-    PeerService, Peers, TrafficCounters,
+    PeerService, Peers, TrafficCounters, WakeError,
 };
 use futures_util::future::join_all;
 use headwater_env::{BoxFuture, Env};
-use headwater_metadata::version::V16;
-use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId, Tails};
+use headwater_metadata::version::{V16, V18};
+use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
 use headwater_policy::{Failure, Findings, SampledRequest};
@@ -165,14 +165,24 @@ impl PeerClient {
         self.call_with(node, Rpc::Excerpt, rpc::encode(&request), local).await
     }
 
-    /// See [`PeerService::page`].
+    /// See [`PeerService::page`]. [`Extent::Whole`] needs cluster version 18.
     pub async fn page(
         &self,
         node: NodeId,
         request: PageRequest,
+        extent: Extent,
     ) -> Result<Result<Page, PageError>, RpcError> {
-        let local = async { self.local.page(request).await };
-        self.call_with(node, Rpc::Page, rpc::encode(&request), local).await
+        let local = async { self.local.page(request, extent).await };
+        let call = if extent == Extent::Whole { Rpc::WholePage } else { Rpc::Page };
+        self.call_with(node, call, rpc::encode(&request), local).await
+    }
+
+    /// See [`PeerService::wake_errors`]. Below cluster version 18, no node is asked.
+    pub async fn wake_errors(&self) -> PerNode<BTreeMap<SubscriptionId, WakeError>> {
+        if self.metadata.view().version() < V18 {
+            return PerNode::new();
+        }
+        self.broadcast(Rpc::WakeErrors, || self.local.wake_errors()).await
     }
 
     /// See [`PeerService::erase_session`]. From cluster version 17.

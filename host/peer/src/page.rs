@@ -7,12 +7,28 @@ use headwater_node_protocol::messages::Boundaries;
 use headwater_node_stream::{HistoryError, Read, Selection, StreamError, Streams};
 use serde::{Deserialize, Serialize};
 
-/// How much of a message a page includes.
-const MAX_DATA: usize = 4 << 10;
 /// A stream without messages or lines is divided into rows of this size.
 const ROW: u64 = 1 << 10;
 /// Approximate number of bytes that a forward page reads.
 const FORWARD_BYTES: u64 = 1 << 20;
+
+/// How much of each message a page includes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    /// Its first 4 KiB.
+    Preview,
+    /// Its first 1 MiB. Only a page of one message is sure to fit into an RPC.
+    Whole,
+}
+
+impl Extent {
+    fn bytes(self) -> usize {
+        match self {
+            Extent::Preview => 4 << 10,
+            Extent::Whole => 1 << 20,
+        }
+    }
+}
 
 /// Selects the first messages from a position or a time, or else the last ones.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -71,9 +87,9 @@ pub enum PageError {
 }
 
 impl PageRequest {
-    /// Reads on the local node.
-    pub async fn read(self, streams: &Streams) -> Result<Page, PageError> {
-        self.try_read(streams).await.map_err(|error| match error {
+    /// Reads on the local node. Polling at the tail does not renew a TTL.
+    pub async fn read(self, streams: &Streams, extent: Extent) -> Result<Page, PageError> {
+        self.try_read(streams, extent).await.map_err(|error| match error {
             HistoryError::Stream(StreamError::Moved(owner)) => PageError::Moved(owner),
             HistoryError::Stream(StreamError::NotFound | StreamError::Deleted) => PageError::NotFound,
             HistoryError::Stream(error @ StreamError::BeyondTail { .. }) => {
@@ -87,8 +103,18 @@ impl PageRequest {
         })
     }
 
-    async fn try_read(self, streams: &Streams) -> Result<Page, HistoryError> {
+    async fn try_read(self, streams: &Streams, extent: Extent) -> Result<Page, HistoryError> {
         let info = streams.look(self.stream).await?;
+        if self.from == Some(info.tail) && self.before.is_none() {
+            return Ok(Page {
+                start: info.tail,
+                next: info.tail,
+                has_earlier: info.tail > info.start,
+                has_later: false,
+                closed: info.eof,
+                messages: Vec::new(),
+            });
+        }
         let (unit, limit) = (Unit::of(&info.content_type), u64::from(self.limit));
         let retained = |position: Position| position.max(info.start);
         let end = self.before.map_or(info.tail, retained);
@@ -102,7 +128,7 @@ impl PageRequest {
             (Selection { from: Some(from), ..whole }, u64::MAX)
         };
         let mut read = streams.read_history(self.stream, selection, bytes).await?;
-        let (messages, next) = split(&mut read, unit, self.limit as usize).await?;
+        let (messages, next) = split(&mut read, unit, self.limit as usize, extent).await?;
         Ok(Page {
             start: read.start,
             next,
@@ -119,6 +145,7 @@ async fn split(
     read: &mut Read,
     unit: Option<Unit>,
     limit: usize,
+    extent: Extent,
 ) -> Result<(Vec<PageMessage>, Position), StreamError> {
     let at = |start| PageMessage { start, ..PageMessage::default() };
     let (mut messages, mut message, mut next) = (Vec::new(), at(read.start), read.start);
@@ -140,7 +167,7 @@ async fn split(
                 part = if message.size == 0 { part.trim_ascii_start() } else { part };
             }
             message.size += part.len() as u64;
-            message.data.extend_from_slice(&part[..part.len().min(MAX_DATA - message.data.len())]);
+            message.data.extend_from_slice(&part[..part.len().min(extent.bytes() - message.data.len())]);
             if end.is_some() {
                 messages.push(std::mem::replace(&mut message, at(next)));
             }

@@ -43,3 +43,12 @@ pub struct TrafficCounters {
     /// Append requests by the buckets of `headwater_env::Histogram`.
     pub append_latency: Vec<u64>,
 }
+
+/// Why a subscription's wake failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WakeError {
+    /// Cluster time, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The cause.
+    pub message: String,
+}

@@ -33,6 +33,8 @@ const VERSION: &str = "/version";
 const RECOVERIES: &str = "/recoveries";
 const SAMPLED_REQUESTS: &str = "/sampled-requests";
 const ERASE_SESSION: &str = "/erase-session";
+const WHOLE_PAGE: &str = "/whole-page";
+const WAKE_ERRORS: &str = "/wake-errors";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,10 @@ pub(crate) enum Rpc {
     SampledRequests,
     /// Deletes the session's copies of deleted data. From cluster version 17.
     EraseSession,
+    /// Like `Page`, with more of each message. From cluster version 18.
+    WholePage,
+    /// Lists the last error of each subscription. From cluster version 18.
+    WakeErrors,
 }
 
 impl Rpc {
@@ -115,6 +121,8 @@ impl Rpc {
             RECOVERIES => Some(Rpc::Recoveries),
             SAMPLED_REQUESTS => Some(Rpc::SampledRequests),
             ERASE_SESSION => Some(Rpc::EraseSession),
+            WHOLE_PAGE => Some(Rpc::WholePage),
+            WAKE_ERRORS => Some(Rpc::WakeErrors),
             _ => None,
         }
     }
@@ -143,6 +151,8 @@ impl Rpc {
             Rpc::Recoveries => RECOVERIES.to_owned(),
             Rpc::SampledRequests => SAMPLED_REQUESTS.to_owned(),
             Rpc::EraseSession => ERASE_SESSION.to_owned(),
+            Rpc::WholePage => WHOLE_PAGE.to_owned(),
+            Rpc::WakeErrors => WAKE_ERRORS.to_owned(),
         }
     }
 }
@@ -216,6 +226,8 @@ mod tests {
             (Rpc::Recoveries, "/recoveries"),
             (Rpc::SampledRequests, "/sampled-requests"),
             (Rpc::EraseSession, "/erase-session"),
+            (Rpc::WholePage, "/whole-page"),
+            (Rpc::WakeErrors, "/wake-errors"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

@@ -1,14 +1,14 @@
 //! The server side of node RPCs.
 
-use crate::page::{Page, PageError, PageRequest};
+use crate::page::{Extent, Page, PageError, PageRequest};
 use crate::rpc::{Rpc, read_body, response, status, unsupported};
 use crate::{
     BalanceReport, Excerpt, ExcerptRequest, ForwardBody, NodeReport, StoreComparison, TrafficCounters,
-    Watermarks,
+    WakeError, Watermarks,
 };
 use bytes::Bytes;
 use headwater_env::BoxFuture;
-use headwater_metadata::{Digest, Interest, Position, Session, StreamId, Tails};
+use headwater_metadata::{Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
 use headwater_policy::{Failure, Findings, SampledRequest};
@@ -53,7 +53,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// The newest bytes of a stream. `None` without a session.
     fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>>;
     /// Consecutive messages of a stream. `None` without a session.
-    fn page(&self, request: PageRequest) -> BoxFuture<'_, Option<Result<Page, PageError>>>;
+    fn page(&self, request: PageRequest, extent: Extent) -> BoxFuture<'_, Option<Result<Page, PageError>>>;
     /// Whether this node's store has the caller's marker. `None` stands for a caller whose store is full.
     fn compare_store(&self, marker: Option<u128>) -> BoxFuture<'_, StoreComparison>;
     /// Deletes the session's copies of deleted data, and returns the session or why that failed. `None` without a
@@ -61,6 +61,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn erase_session(&self) -> BoxFuture<'_, Option<Result<Session, String>>>;
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
+    /// The last failed wake of each subscription on this node. `None` while it is starting.
+    fn wake_errors(&self) -> Option<BTreeMap<SubscriptionId, WakeError>>;
 }
 
 /// Serves the RPCs of other nodes with `service`, replacing any earlier one.
@@ -107,9 +109,14 @@ async fn serve(
             None => unsupported(),
         },
         Rpc::Page => match decode(request).await {
-            Some(page) => response(service.page(page).await),
+            Some(page) => response(service.page(page, Extent::Preview).await),
             None => unsupported(),
         },
+        Rpc::WholePage => match decode(request).await {
+            Some(page) => response(service.page(page, Extent::Whole).await),
+            None => unsupported(),
+        },
+        Rpc::WakeErrors => response(service.wake_errors()),
         Rpc::CompareStore => {
             // Acts as release 3b67e78.
             headwater_env::fail_point!("peer.no_compare_store", {

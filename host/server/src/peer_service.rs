@@ -3,14 +3,15 @@
 use crate::Components;
 use arc_swap::ArcSwapOption;
 use headwater_env::BoxFuture;
-use headwater_metadata::{Digest, Interest, Position, Session, StreamId, Tails};
+use headwater_metadata::{Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
 use headwater_node_peer::{
-    BalanceReport, Excerpt, ExcerptRequest, NodeReport, Page, PageError, PageRequest, PeerService,
-    StoreComparison, TrafficCounters,
+    BalanceReport, Excerpt, ExcerptRequest, Extent, NodeReport, Page, PageError, PageRequest, PeerService,
+    StoreComparison, TrafficCounters, WakeError,
 };
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
+use headwater_node_subscriptions::Subscriptions;
 use headwater_policy::{Failure, Findings, Policies, SampledRequest};
 use headwater_raft::Metadata;
 use headwater_store::internal::Stores;
@@ -25,6 +26,8 @@ pub struct LocalService {
     pub stores: Stores,
     /// `None` while Raft starts, during which the node already serves RPCs.
     pub metadata: Option<Metadata>,
+    /// `None` until the node has started.
+    pub subscriptions: Option<Subscriptions>,
     /// Set when the node has started, and only for requests from other nodes.
     pub diagnosis: Option<Arc<Diagnosis>>,
 }
@@ -38,6 +41,7 @@ impl LocalService {
             movement: parts.movement.clone(),
             stores: parts.stores.clone(),
             metadata: Some(parts.metadata.clone()),
+            subscriptions: Some(parts.subscriptions.clone()),
             diagnosis,
         }
     }
@@ -108,8 +112,8 @@ impl PeerService for LocalService {
         Box::pin(async move { Some(request.read(&*self.streams.load_full()?).await) })
     }
 
-    fn page(&self, request: PageRequest) -> BoxFuture<'_, Option<Result<Page, PageError>>> {
-        Box::pin(async move { Some(request.read(&*self.streams.load_full()?).await) })
+    fn page(&self, request: PageRequest, extent: Extent) -> BoxFuture<'_, Option<Result<Page, PageError>>> {
+        Box::pin(async move { Some(request.read(&*self.streams.load_full()?, extent).await) })
     }
 
     fn compare_store(&self, marker: Option<u128>) -> BoxFuture<'_, StoreComparison> {
@@ -128,5 +132,9 @@ impl PeerService for LocalService {
 
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {
         self.streams.load_full().map(|streams| headwater_node_subscriptions::ends(&streams, interest))
+    }
+
+    fn wake_errors(&self) -> Option<BTreeMap<SubscriptionId, WakeError>> {
+        Some(self.subscriptions.as_ref()?.wake_errors())
     }
 }

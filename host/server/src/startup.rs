@@ -248,6 +248,7 @@ impl Startup {
             movement: movement.clone(),
             stores: storage.stores.clone(),
             metadata: None,
+            subscriptions: None,
             diagnosis: None,
         };
         headwater_node_peer::register(&transport, Arc::new(service), watermarks.clone());

@@ -82,6 +82,7 @@ impl Inner {
                 let (root, name) = (&subscription.interest.root, &subscription.name);
                 let again_s = again_ms.saturating_sub(now_ms).div_ceil(1_000);
                 tracing::warn!(?root, ?name, generation, ?why, again_s, "wake delivery failed");
+                self.errors.record(id, now_ms, &why);
                 Subscribe::Failed { subscription: id, generation, again_ms }
             }
         };

@@ -9,12 +9,15 @@
 //! - `deliver`, `webhook`, `address`: delivery to webhooks and wake streams
 //! - `cluster`: requests to the metadata log and peers
 //! - `keys`, `reseal`: signatures and tokens, and their key during a secret rotation
+//! - [`backlog`], `errors`: what operators see
 //! - [`shown`]: the representation sent to clients and workers
 
 mod address;
+pub mod backlog;
 mod cluster;
 pub mod compat;
 mod deliver;
+mod errors;
 mod keys;
 mod plan;
 mod reseal;
@@ -28,9 +31,10 @@ pub use keys::BadToken;
 
 use arc_swap::ArcSwapOption;
 use cluster::{awaits_recovery, positions, unread};
+use errors::LastErrors;
 use headwater_env::{Env, count};
 use headwater_metadata::*;
-use headwater_node_peer::Peers;
+use headwater_node_peer::{Peers, WakeError};
 use headwater_node_stream::{Log, Streams};
 use keys::Keyring;
 use percent_encoding::percent_decode_str;
@@ -129,6 +133,7 @@ struct Inner {
     sender: Sender,
     creating: Semaphore,
     counters: Counters,
+    errors: LastErrors,
 }
 
 /// A worker's acknowledgement, lease renewal or completion of a wake.
@@ -196,8 +201,21 @@ impl Dependencies {
         let sender = Sender::new(env.clone(), settings.loopback);
         let counters = Counters::default();
         let creating = Semaphore::new(1);
-        let inner =
-            Inner { node, address, log, peers, streams, env, agreed_ms, keys, sender, creating, counters };
+        let errors = LastErrors::default();
+        let inner = Inner {
+            node,
+            address,
+            log,
+            peers,
+            streams,
+            env,
+            agreed_ms,
+            keys,
+            sender,
+            creating,
+            counters,
+            errors,
+        };
         Subscriptions { inner: Arc::new(inner) }
     }
 }
@@ -206,6 +224,18 @@ impl Subscriptions {
     /// Returns a snapshot of the counters.
     pub fn counters(&self) -> CounterSnapshot {
         self.inner.counters.snapshot()
+    }
+
+    /// The last failed wake of each subscription on this node.
+    pub fn wake_errors(&self) -> BTreeMap<SubscriptionId, WakeError> {
+        self.inner.errors.list()
+    }
+
+    /// Fetches the uncommitted ends of all streams, for [`backlog::measure`]. The flag is false if some are missing.
+    pub async fn uncommitted_ends(&self) -> (Tails, bool) {
+        let everything = Interest { root: "/".into(), pattern: Some("**".into()), ..Interest::default() };
+        let (tails, is_complete) = self.inner.ends(&everything).await;
+        (tails, is_complete && !awaits_recovery(&self.inner.log.view(), &everything))
     }
 
     /// Issues and delivers wakes for the lifetime of the session. `leads` says whether this node also

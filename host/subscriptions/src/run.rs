@@ -6,7 +6,7 @@
 
 use super::plan::{Action, Planner};
 use super::slots::Slots;
-use super::{Inner, RequestError};
+use super::{Inner, RequestError, errors};
 use headwater_env::count;
 use headwater_metadata::{Subscribe, SubscriptionId, Tails};
 use headwater_node_stream::Streams;
@@ -94,11 +94,15 @@ impl Inner {
     async fn wake(&self, subscription: SubscriptionId, tails: Tails) {
         let abandons = self.log.view().subscription(subscription).is_some_and(|it| it.wake.is_some());
         let (wake, now_ms) = (self.env.entropy.u128(), self.agreed_ms().await);
+        let timeout = self.log.view().subscription(subscription).and_then(|it| errors::timeout(it, now_ms));
         match self.propose(Subscribe::Wake { subscription, wake, tails, now_ms }).await {
             Ok((answer, true)) => {
                 tracing::debug!(%subscription, ?answer, abandons, "wake command applied");
                 if abandons {
                     count(&self.counters.abandoned_wakes);
+                }
+                if let Some(why) = timeout {
+                    self.errors.record(subscription, now_ms, &why);
                 }
             }
             // A concurrent proposal won.

@@ -54,6 +54,56 @@ fn tail_returns_the_newest_messages_through_any_node() {
     });
 }
 
+#[test]
+fn a_long_message_is_read_whole_through_any_node() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).slots(&[1, 0]).slow_eviction().start().await?;
+        let send = |method| {
+            cluster.client().request(method, cluster.url(1, "/log")).content_type("application/json")
+        };
+        let long = json!("x".repeat(10_000)).to_string();
+        send("PUT").send().await?.expect(201)?;
+        send("POST").body(format!("[{long},2]")).follow().await?.expect(204)?;
+        for node in cluster.nodes() {
+            for (whole, expected) in [(false, &long[..4096]), (true, &long[..])] {
+                let request = json!({ "stream": "/log", "offset": "-1", "limit": 1, "whole": whole });
+                let read = || async { node.admin().post("/admin/tail", &request).await?.expect(200)?.json() };
+                let response = eventually("the owner", read).await?;
+                let message = &response["page"]["messages"][0];
+                let data = STANDARD.decode(message["data"].as_str().context("no data")?)?;
+                ensure!(data == expected.as_bytes() && message["size"] == long.len(), "{} bytes", data.len());
+            }
+        }
+        let several = json!({ "stream": "/log", "limit": 2, "whole": true });
+        cluster.node(1).admin().post("/admin/tail", &several).await?.expect(400)?;
+        Ok(())
+    });
+}
+
+#[test]
+fn expiry_and_closure_are_shown_and_polling_renews_no_ttl() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        let node = cluster.node(1);
+        let send = |method, name| cluster.client().request(method, cluster.url(1, name));
+        send("PUT", "/idle").header("stream-ttl", "7200").send().await?.expect(201)?;
+        send("POST", "/idle").header("stream-closed", "true").send().await?.expect(204)?;
+        let printed = node.command(&["stream", "/idle"]).await?;
+        ensure!(printed.contains("expires   after 2h without a read or an append"), "{printed}");
+        ensure!(printed.contains("closed    accepts no more appends"), "{printed}");
+
+        let created =
+            send("PUT", "/brief").header("stream-ttl", "3").body("data").send().await?.expect(201)?;
+        let offset = created.header("stream-next-offset").context("no offset")?;
+        let request = json!({ "stream": "/brief", "offset": offset, "limit": 1 });
+        eventually("the stream to expire", || async {
+            node.admin().post("/admin/tail", &request).await?.expect(404)
+        })
+        .await?;
+        Ok(())
+    });
+}
+
 /// The streams of each node, by group.
 async fn placement(cluster: &Cluster) -> Result<Value> {
     let mut counts = [[0; 3]; 2];

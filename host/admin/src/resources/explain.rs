@@ -41,8 +41,10 @@ pub async fn get(
     });
     let (evaluation, group) = evaluation.await.ok().unzip();
     let (now, violation) = evaluation.unzip();
+    let mut described = streams::describe(&view, stream);
+    described.eof = streams::is_closed(&state, stream).await;
     Ok(Json(Explanation {
-        stream: streams::describe(&view, stream),
+        stream: described,
         chosen: deciding_event(&view, stream).map(|event| describe_event(&view, event)),
         history: view.history(stream.id).iter().map(|event| describe_event(&view, event)).collect(),
         now,

@@ -5,11 +5,14 @@ use crate::extract::{LocalNode, Query, StreamName};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound, StreamParam};
 use crate::{AdminState, Problem};
+use futures_util::future::join;
 use headwater_metadata::{self as model, Command, Expiry, NodeId, Position, View};
 use headwater_node_api::retention::Retention;
 use headwater_node_api::streams::{ListStreamsQuery, Ownership, PendingTransfer, Stream, StreamPage};
 use headwater_node_api::values::show_duration;
+use headwater_node_peer::{Excerpt, ExcerptRequest};
 use headwater_node_protocol::offset::{self, Lineage, Offset};
+use headwater_node_protocol::time;
 use std::time::Duration;
 
 /// How long to wait for the owner to report a stream's tail.
@@ -45,7 +48,8 @@ pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> R
     let view = latest_view(&state).await;
     let stream = find(&view, &name)?;
     let mut response = describe(&view, stream);
-    let tail = durable_tail(&state, stream).await;
+    let (tail, eof) = join(durable_tail(&state, stream), is_closed(&state, stream)).await;
+    response.eof = eof;
     response.tail = Some(tail.map(|tail| tail.0));
     if let Some(transfer) = &mut response.transfer {
         transfer.held = Some(state.peers.blocked_transfer(NodeId(transfer.source), stream.id).await.ok());
@@ -64,6 +68,18 @@ pub async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<
         state.peers.tail(session.node, stream.id).await.ok()
     };
     state.env.timeout(TAIL_TIMEOUT, request).await.flatten()
+}
+
+/// Only the owner knows of a closure that is not committed yet. If it does not respond, the metadata decides.
+pub async fn is_closed(state: &AdminState, stream: &model::Stream) -> bool {
+    match stream.ownership {
+        model::Ownership::Opened(session) if !stream.eof => {
+            // An excerpt from beyond the tail reads nothing, so it renews no TTL.
+            let request = ExcerptRequest { stream: stream.id, from: Position(u64::MAX) };
+            matches!(state.peers.excerpt(session.node, request).await, Ok(Excerpt::Data { closed: true, .. }))
+        }
+        _ => stream.eof,
+    }
 }
 
 /// Accept the data loss of a damaged stream
@@ -132,6 +148,11 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         model::Ownership::Closed(node) => (Ownership::Released, None, Some(node.0)),
     };
     let model::Retention { age, bytes } = view.retention(stream.id);
+    let (ttl_seconds, expires_at) = match stream.expiry {
+        Expiry::Never => (None, None),
+        Expiry::Ttl(seconds) => (Some(seconds), None),
+        Expiry::At(at_ms) => (None, Some(time::format(at_ms))),
+    };
     Stream {
         name: stream.name.to_string(),
         id: stream.id.0,
@@ -146,6 +167,8 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         tail: None,
         earliest_offset: offset::encode(&Lineage::of(view, stream), stream.start),
         retention: Retention { age: age.map(Duration::from_secs).map(show_duration), bytes },
+        ttl_seconds,
+        expires_at,
         eof: stream.eof,
         damaged: stream.damaged,
         transfer: stream.transfer.map(|transfer| PendingTransfer {

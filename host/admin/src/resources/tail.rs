@@ -7,10 +7,10 @@ use crate::openapi::NotFound;
 use crate::{AdminState, Problem};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use headwater_metadata::version::V16;
+use headwater_metadata::version::{V16, V18};
 use headwater_metadata::{NodeId, Ownership, Position, Stream, View};
 use headwater_node_api::tail::{Message, MessagePage, Tail, TailRequest};
-use headwater_node_peer::{Excerpt, ExcerptRequest, PageError, PageRequest, RpcError};
+use headwater_node_peer::{Excerpt, ExcerptRequest, Extent, PageError, PageRequest, RpcError};
 use headwater_node_protocol::offset::{self, Lineage};
 use headwater_node_protocol::{last_messages, media, time};
 
@@ -40,8 +40,9 @@ pub async fn read(
         Ownership::Opened(session) => session.node,
         _ => state.node,
     };
+    let extent = extent(&view, &request)?;
     if let Some(page) = page_request(&view, stream, &request)? {
-        return read_page(&state, node, &view, stream, page).await.map(Json);
+        return read_page(&state, node, &view, stream, page, extent).await.map(Json);
     }
     let from = match &request.offset {
         Some(offset) => streams::resolve_offset(&view, stream, offset)?,
@@ -76,6 +77,17 @@ fn problem(stream: &Stream, error: PageError) -> Problem {
     }
 }
 
+fn extent(view: &View, request: &TailRequest) -> Result<Extent, Problem> {
+    match request.whole {
+        None | Some(false) => Ok(Extent::Preview),
+        Some(true) if request.limit != Some(1) => Err(Problem::bad("`whole` needs a `limit` of 1")),
+        Some(true) if view.version() < V18 => Err(Problem::unavailable(
+            "whole messages need cluster version 18; run `headwater upgrade finalize`",
+        )),
+        Some(true) => Ok(Extent::Whole),
+    }
+}
+
 /// Returns `None` if the request is for the newest data.
 fn page_request(view: &View, stream: &Stream, request: &TailRequest) -> Result<Option<PageRequest>, Problem> {
     let limit = match request.limit {
@@ -99,13 +111,14 @@ async fn read_page(
     view: &View,
     stream: &Stream,
     request: PageRequest,
+    extent: Extent,
 ) -> Result<Tail, Problem> {
     if view.version() < V16 {
         return Err(Problem::unavailable("pages need cluster version 16; run `headwater upgrade finalize`"));
     }
     let ask = async |node| {
         let failed = |error| Err(PageError::Failed(format!("node {node}: {error}")));
-        state.peers.page(node, request).await.unwrap_or_else(failed)
+        state.peers.page(node, request, extent).await.unwrap_or_else(failed)
     };
     let page = match ask(node).await {
         Err(PageError::Moved(owner)) => ask(owner).await,

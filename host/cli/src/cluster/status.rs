@@ -24,7 +24,8 @@ const NODE_COLUMNS: [&str; 12] = [
     "LABELS",
     "VERSION",
 ];
-const SUBSCRIPTION_COLUMNS: [&str; 7] = ["ROOT", "ID", "TYPE", "TO", "STATUS", "FAILURES", "RETRY AFTER"];
+const SUBSCRIPTION_COLUMNS: [&str; 9] =
+    ["ROOT", "ID", "TYPE", "TO", "STATUS", "FAILURES", "RETRY AFTER", "BACKLOG", "LAST ERROR"];
 
 pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/cluster").await?;
@@ -191,9 +192,26 @@ fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 12] {
     ]
 }
 
-fn subscription_row(subscription: Subscription) -> [String; 7] {
-    let Subscription { root, id, kind, to, status, failures, retry_after } = subscription;
-    [cell(root), cell(id), cell(kind), cell(to), cell(status), cell(failures), cell(retry_after)]
+fn subscription_row(subscription: Subscription) -> [String; 9] {
+    let Subscription { root, id, kind, to, status, failures, retry_after, backlog, last_error, .. } =
+        subscription;
+    let backlog =
+        backlog.map(|it| format!("{}{}", if it.complete { "" } else { "at least " }, byte_size(it.bytes)));
+    let last_error = last_error.map(|error| {
+        let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(error.at_ms));
+        format!("{at} {}", error.message)
+    });
+    [
+        cell(root),
+        cell(id),
+        cell(kind),
+        cell(to),
+        cell(status),
+        cell(failures),
+        cell(retry_after),
+        cell(backlog),
+        cell(last_error),
+    ]
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use headwater_node_api::tenants::MAX_AGE_SECONDS;
 use headwater_node_api::values::duration;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::time::Duration;
 
 /// Prints a response as JSON, or as `describe` words it.
 pub fn print<T: DeserializeOwned>(
@@ -41,7 +42,8 @@ pub fn stream(stream: &Stream) -> String {
         ("owner", Some(owner(stream))),
         ("size", Some(size(stream))),
         ("trimmed", (stream.start > 0).then(|| format!("before offset {}", stream.earliest_offset))),
-        ("retention", Some(retention(&stream.retention))),
+        ("retention", Some(retention(stream))),
+        ("expires", expiry(stream)),
         ("closed", stream.eof.then(|| "accepts no more appends".to_owned())),
         ("transfer", transfer),
         ("recovery", recovery),
@@ -95,7 +97,14 @@ fn size(stream: &Stream) -> String {
     }
 }
 
-fn retention(Retention { age, bytes }: &Retention) -> String {
+fn expiry(stream: &Stream) -> Option<String> {
+    let ttl = stream.ttl_seconds.map(|seconds| humantime::format_duration(Duration::from_secs(seconds)));
+    let idle = ttl.map(|ttl| format!("after {ttl} without a read or an append"));
+    idle.or_else(|| stream.expires_at.as_ref().map(|time| format!("at {time}")))
+}
+
+fn retention(stream: &Stream) -> String {
+    let Retention { age, bytes } = &stream.retention;
     // The API's largest unit is the minute.
     let age = age.as_ref().map(|text| {
         duration(text).map_or_else(|_| text.clone(), |age| humantime::format_duration(age).to_string())
@@ -104,6 +113,7 @@ fn retention(Retention { age, bytes }: &Retention) -> String {
         (Some(age), Some(bytes)) => format!("{age}, at most {bytes}"),
         (Some(age), None) => age,
         (None, Some(bytes)) => format!("at most {bytes}"),
+        (None, None) if expiry(stream).is_some() => "until the stream expires".to_owned(),
         (None, None) => "unlimited".to_owned(),
     }
 }
@@ -130,6 +140,20 @@ mod tests {
                         size      1.5 KiB\nretention unlimited";
         assert_eq!(stream(&ordinary), expected);
         assert_eq!(location(&ordinary), "/a is on node 2");
+    }
+
+    #[test]
+    fn either_kind_of_expiry_follows_the_retention() {
+        for (expiry, expected) in [
+            (json!({ "ttl_seconds": 7200 }), "expires   after 2h without a read or an append"),
+            (json!({ "expires_at": "2030-01-31T12:00:00.000Z" }), "expires   at 2030-01-31T12:00:00.000Z"),
+        ] {
+            let printed = stream(&described(expiry));
+            assert_eq!(
+                Vec::from_iter(printed.lines().skip(4)),
+                ["retention until the stream expires", expected]
+            );
+        }
     }
 
     #[test]
