@@ -13,11 +13,11 @@ use std::pin::pin;
 /// Arguments of `headwater serve`.
 #[derive(Args)]
 pub struct ServeCommand {
-    /// TOML file whose keys are these flags, such as node-id = 1. Flags and variables take precedence.
-    #[arg(long, env = "HEADWATER_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
+    /// TOML file whose keys are these flags, such as node-id = 1. Flags and variables take precedence.
+    #[arg(long, env = "HEADWATER_CONFIG", value_name = "FILE", help_heading = "Process")]
+    config: Option<PathBuf>,
 }
 
 /// Runs a node until it is signalled or loses its session.

@@ -33,37 +33,37 @@ const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 #[command(after_long_help = limits::help())]
 pub struct Settings {
     /// Identity and capacity of the node.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Node")]
     #[serde(flatten)]
     pub node: NodeFlags,
     /// The store, the WAL and open streams.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Storage")]
     #[serde(flatten)]
     pub storage: StorageFlags,
     /// The client listener.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Client listener")]
     #[serde(flatten)]
     pub client: ClientFlags,
     /// The admin listener.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Admin listener")]
     #[serde(flatten)]
     pub admin: AdminFlags,
     /// The peer listener, Raft and sessions.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Cluster and failover")]
     #[serde(flatten)]
     pub cluster: ClusterFlags,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "TLS")]
     #[serde(flatten)]
     pub(crate) tls: TlsFlags,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Access control")]
     #[serde(flatten)]
     pub(crate) access: AuthFlags,
     /// Logs and traces.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Logs and traces")]
     #[serde(flatten)]
     pub telemetry: TelemetryFlags,
     /// Memory and lifetime of the process.
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Process")]
     #[serde(flatten)]
     pub process: ProcessFlags,
 }
