@@ -1,7 +1,7 @@
 //! One try of a request: follows redirects to the stream's owner, or has a node forward it.
 
 use crate::address::parse_url;
-use crate::protocol::{FOLLOW_REDIRECTS, OWNER, REQUEST_ID};
+use crate::protocol::{FOLLOW_REDIRECTS, NEXT_OFFSET, OWNER, REQUEST_ID};
 use crate::redirect::{check_redirect, check_token_redirect};
 use crate::request::Request;
 use crate::response::Response;
@@ -120,7 +120,14 @@ impl Attempt<'_> {
         let Some(response) = env.timeout(timeout, transport.send(request)).await else {
             return Err(Error::new(ErrorKind::Interrupted, format!("timed out after {timeout:?}")));
         };
-        Response::read(env, url, response?).await
+        let response = response?;
+        if source.defers_body
+            && response.status().is_success()
+            && response.headers().contains_key(NEXT_OFFSET)
+        {
+            return Ok(Response::defer(url, response));
+        }
+        Response::read(env, url, response).await
     }
 
     fn timeout(&self) -> Duration {

@@ -45,6 +45,7 @@ mod attempt;
 mod batch;
 mod client;
 mod connector;
+mod download;
 mod error;
 mod history;
 mod intermediary;
@@ -88,6 +89,7 @@ pub use usage::{Quota, Usage, UsagePage};
 pub mod internal {
     pub use crate::address::{escape_path, node_url, parse_url};
     pub use crate::connector::Connector;
+    pub use crate::download::Download;
     pub use crate::intermediary::{explain_foreign, is_gateway_error};
     pub use crate::protocol::{FOLLOW_REDIRECTS, MAX_BODY, MAX_DEPTH};
     pub use crate::proxy::Proxies;

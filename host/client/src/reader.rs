@@ -15,7 +15,7 @@ pub const START: &str = "-1";
 pub const NOW: &str = "now";
 
 /// Responses are buffered, so keep them small.
-const PAGE_BYTES: usize = 8 << 20;
+pub(crate) const PAGE_BYTES: usize = 8 << 20;
 /// A node that cannot confirm its ownership responds at once, with no data and no end.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 

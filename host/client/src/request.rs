@@ -21,6 +21,8 @@ pub struct Request<'a> {
     pub unattended: bool,
     /// Whether the server may hold it until there is data.
     pub live: bool,
+    /// Whether the caller reads the stream data in the response by itself.
+    pub defers_body: bool,
 }
 
 impl<'a> Request<'a> {
@@ -35,6 +37,7 @@ impl<'a> Request<'a> {
             body: Bytes::new(),
             unattended: false,
             live: false,
+            defers_body: false,
         }
     }
 

@@ -1,4 +1,4 @@
-//! A complete response from the stream API, and its meaning as an error.
+//! A response from the stream API, and its meaning as an error.
 
 use crate::intermediary::explain_foreign;
 use crate::protocol::{CLOSED, EARLIEST, NEXT_OFFSET, NO_QUORUM, PRODUCER_EPOCH};
@@ -26,6 +26,8 @@ pub struct Response {
     pub url: String,
     pub headers: HeaderMap,
     pub body: Bytes,
+    /// The unread body, if the request asked for that.
+    pub deferred: Option<Incoming>,
     /// Whether an earlier attempt may have taken effect.
     pub repeated: bool,
 }
@@ -62,8 +64,22 @@ impl Response {
             url: url.to_owned(),
             headers: head.headers,
             body,
+            deferred: None,
             repeated: false,
         })
+    }
+
+    /// Leaves the body to the caller.
+    pub fn defer(url: &str, response: http::Response<Incoming>) -> Response {
+        let (head, body) = response.into_parts();
+        Response {
+            status: head.status,
+            url: url.to_owned(),
+            headers: head.headers,
+            body: Bytes::new(),
+            deferred: Some(body),
+            repeated: false,
+        }
     }
 
     /// A header as text.
@@ -150,15 +166,21 @@ impl Response {
 
 async fn read_body(env: &Env, mut body: Incoming, limit: usize) -> Result<Bytes> {
     let mut bytes = Vec::new();
-    loop {
-        let frame = match env.timeout(BODY_TIMEOUT, body.frame()).await {
-            None => return Err(Error::new(ErrorKind::Interrupted, format!("no data for {BODY_TIMEOUT:?}"))),
-            Some(None) => return Ok(bytes.into()),
-            Some(Some(frame)) => frame.map_err(|error| interrupted(&error))?,
-        };
-        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+    while let Some(piece) = read_piece(env, &mut body).await? {
+        bytes.extend_from_slice(&piece);
         if bytes.len() > limit {
             return Err(Error::response(format!("it exceeds {} MiB", limit >> 20)));
         }
+    }
+    Ok(bytes.into())
+}
+
+/// The next piece of a body, or `None` at its end.
+pub async fn read_piece(env: &Env, body: &mut Incoming) -> Result<Option<Bytes>> {
+    match env.timeout(BODY_TIMEOUT, body.frame()).await {
+        None => Err(Error::new(ErrorKind::Interrupted, format!("no data for {BODY_TIMEOUT:?}"))),
+        Some(None) => Ok(None),
+        Some(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
+        Some(Some(Err(error))) => Err(interrupted(&error)),
     }
 }
