@@ -1,6 +1,6 @@
 //! `headwater dev` for programs: free ports, JSON output and a directory that is deleted on exit.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, run};
 use serde_json::Value;
