@@ -1,7 +1,7 @@
 //! The dashboard in headless Chromium. The scripts in `dashboard/` drive the page and make the assertions.
 
 use crate::program::Program;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use headwater_harness::planted::Fault;
 use headwater_harness::{Cluster, eventually, run};
 use serde_json::{Value, json};
@@ -68,6 +68,32 @@ fn streams_are_searched_tailed_as_text_and_transferred() {
 #[test]
 fn history_is_browsed_by_page_and_by_time() {
     run_script("history", 2);
+}
+
+#[test]
+fn messages_fold_and_are_filtered_and_stay_exact() {
+    run_script("messages", 1);
+}
+
+#[test]
+fn subscriptions_show_their_backlog_and_last_error() {
+    run(async {
+        // Only node 2 knows the latest appends, and node 1 serves the page.
+        let cluster = headwater_harness::cluster!().nodes(2).slots(&[0, 1]).slow_eviction();
+        let cluster = cluster.env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1").start().await?;
+        Script::start("subscriptions", &cluster, &[])?.finish().await?;
+        // The node that did not see an error must ask the other.
+        for node in cluster.nodes() {
+            eventually("the backlog and the errors", || async {
+                let listed = node.command(&["subscriptions"]).await?;
+                let expected = [" 0 B ", "webhook responded with 503", "worker"];
+                ensure!(expected.iter().all(|text| listed.contains(text)), "{listed}");
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    });
 }
 
 #[test]

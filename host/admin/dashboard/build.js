@@ -1,13 +1,14 @@
 // Bundles src/ into dist/, which the binary embeds. With --check, fails if dist/ is out of date instead.
 import { build } from "esbuild"
-import { mkdir, readFile, writeFile } from "node:fs/promises"
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises"
 import { basename } from "node:path"
 import process from "node:process"
 
 process.chdir(import.meta.dirname)
 
 async function notice(name) {
-  const licence = await readFile(`node_modules/${name}/LICENSE`, "utf8")
+  const file = (await readdir(`node_modules/${name}`)).find((file) => file.startsWith("LICENSE"))
+  const licence = await readFile(`node_modules/${name}/${file}`, "utf8")
   return `/*! ${name}\n\n${licence.replaceAll("\r", "").trim()}\n*/`
 }
 

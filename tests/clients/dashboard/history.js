@@ -1,7 +1,8 @@
-// Browses a stream backwards, forwards and by time.
+// Browses a stream backwards, forwards, by offset and by time.
 import assert from "node:assert/strict"
 import { setTimeout as sleep } from "node:timers/promises"
 import {
+  admin,
   adminUrl,
   append,
   button,
@@ -11,89 +12,91 @@ import {
   eventually,
   fitsPhone,
   inBrowser,
+  JSON_TYPE,
   sees,
+  showsRows,
   step,
 } from "./page.js"
 
-const JSON_TYPE = "application/json"
 // Five and a half hours from UTC, so that a time that is sent unconverted selects other data.
 const ZONE = "Asia/Kolkata"
 const local = (time) => new Date(time).toLocaleString("sv", { timeZone: ZONE }).replace(" ", "T").replace(/:00$/, "")
-const messages = (from, to) => Array.from({ length: to - from }, (_, n) => `{"n":${from + n},"html":"<b>"}`)
+const numbers = (from, to) => Array.from({ length: to - from }, (_, n) => String(from + n))
 
 await inBrowser(
   async (page) => {
-    const history = card(page, "History")
-    const shows = (expected) =>
-      eventually(async () => assert.deepEqual(await history.locator(".line").allTextContents(), expected))
-    async function browse(name) {
-      await page.goto(`${adminUrl}/#/streams?name=${name}`)
-      await sees(card(page, "Stream"), name)
-      await button(page, "Browse history").click()
-    }
-    async function goTo(time) {
-      await page.getByLabel("Local time").fill(local(time))
-      await button(history, "Go to time").click()
+    const messages = card(page, "Messages")
+    const shows = (from, to) => showsRows(page, numbers(from, to))
+    // Finding a button by its role is slow among many rows.
+    const press = (name) => messages.getByText(name, { exact: true }).click()
+    async function jump(kind, label, value) {
+      await page.getByLabel("Jump to").selectOption(kind)
+      await page.getByLabel(label, { exact: true }).fill(value)
+      await press("Go")
     }
 
     await create("/log", JSON_TYPE)
-    await append("/log", `[${messages(0, 60)}]`, JSON_TYPE)
+    await append("/log", `[${numbers(0, 120)}]`, JSON_TYPE)
     // The input has whole seconds, and a read may start a second early.
     await sleep(3000)
     const between = Date.now()
-    await append("/log", `[${messages(60, 120)}]`, JSON_TYPE)
+    await append("/log", `[${numbers(120, 240)}]`, JSON_TYPE)
 
-    step("page backwards and forwards")
-    await browse("/log")
-    await shows(messages(70, 120))
-    assert.ok(await button(history, "Later").isDisabled())
-    await button(history, "Earlier").click()
-    await shows(messages(20, 70))
-    await button(history, "Earlier").click()
-    await shows(messages(0, 20))
-    assert.ok(await button(history, "Earlier").isDisabled())
-    await button(history, "Later").click()
-    await shows(messages(20, 70))
-    assert.equal(await history.locator("b").count(), 0)
+    step("load earlier and later messages")
+    await page.goto(`${adminUrl}/#/streams?name=/log`)
+    await shows(140, 240)
+    await press("Load earlier")
+    await shows(40, 240)
+    const held = await messages.getByText("140", { exact: true }).boundingBox()
+    const box = await page.getByRole("log").boundingBox()
+    assert.ok(held.y > box.y && held.y < box.y + 100, "the row that was first has moved")
+    await press("Load earlier")
+    await shows(0, 240)
+    assert.equal(await messages.getByText(/^Load (earlier|later)$/).count(), 0)
+    await press("Oldest")
+    await shows(0, 100)
+    await press("Load later")
+    await shows(0, 200)
     await fitsPhone(page)
 
-    step("a client can read from an offset that is shown")
-    const offset = await history.locator(".offset").nth(5).textContent()
-    const read = await (await fetch(`${clientUrl}/log?offset=${offset}`)).json()
-    assert.deepEqual(read.map(JSON.stringify), messages(25, 120))
+    step("a client and the page can read from an offset that is shown")
+    const offset = await messages.locator(".offset").nth(25).textContent()
+    assert.deepEqual((await (await fetch(`${clientUrl}/log?offset=${offset}`)).json()).map(String), numbers(25, 240))
+    await jump("offset", "Offset", ` "${offset}" `)
+    await shows(25, 125)
+    await jump("offset", "Offset", "25")
+    await sees(page.getByRole("alert"), "The offset is malformed")
+    await page.goBack()
+    await page.reload()
+    await shows(25, 125)
 
     step("go to a time")
-    await goTo(between)
-    await shows(messages(60, 110))
-    await goTo(between + 3_600_000)
-    await sees(history, "No data since")
-    await button(history, "Earlier").click()
-    await shows(messages(70, 120))
-    await button(history, "Oldest").click()
-    await shows(messages(0, 50))
+    await jump("time", "Local time", local(between))
+    await shows(120, 220)
+    await jump("time", "Local time", local(between + 3_600_000))
+    await sees(messages, "No messages since")
+    await press("Load earlier")
+    await shows(140, 240)
 
-    step("new and long messages")
-    await append("/log", JSON.stringify("x".repeat(10_238)), JSON_TYPE)
-    await button(history, "Newest").click()
-    await sees(history, "The first 4 KiB of 10 KiB")
-    await button(history, "Live tail").click()
-    await sees(page.getByRole("log"), messages(119, 120)[0])
-
-    for (const [name, type, data, expected] of [
-      ["/text", "text/plain", "one\n\nthree\u202E", ["one", "", String.raw`three\u{202E}`]],
-      ["/binary", "application/octet-stream", Uint8Array.of(0, 255, 65), [`${"00 ff 41".padEnd(48)} ..A`]],
-    ]) {
-      step(`browse ${type}`)
-      await create(name, type)
-      await append(name, data, type)
-      await browse(name)
-      await shows(expected)
+    step("follow, up to the limit of loaded messages")
+    await append("/log", `[${numbers(240, 1100)}]`, JSON_TYPE)
+    await press("Follow")
+    await shows(1000, 1100)
+    for (let from = 900; from >= 0; from -= 100) {
+      await press("Load earlier")
+      await shows(from, Math.min(from + 1000, 1100))
     }
+    await press("Load later")
+    await shows(100, 1100)
 
-    step("an empty stream")
-    await create("/empty")
-    await browse("/empty")
-    await sees(history, "No data.")
+    step("an offset that is trimmed")
+    const first = await messages.locator(".offset").first().textContent()
+    await eventually(() => admin("streams/log/trim", { before: first }))
+    await jump("offset", "Offset", offset)
+    await sees(messages, "The data at that offset is trimmed")
+    await shows(100, 200)
+    await button(messages, "Newest").click()
+    await shows(1000, 1100)
   },
   { timezoneId: ZONE },
 )

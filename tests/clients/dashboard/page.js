@@ -77,6 +77,11 @@ export function showsColumns(page, name, expected) {
   )
 }
 
+/** Waits until the rows of messages have these texts. */
+export function showsRows(page, expected) {
+  return eventually(async () => assert.deepEqual(await page.locator(".line").allTextContents(), expected))
+}
+
 /** Fails if the page or its dialog scrolls sideways on a small phone. */
 export async function fitsPhone(page) {
   const size = page.viewportSize()
@@ -86,8 +91,8 @@ export async function fitsPhone(page) {
   await page.setViewportSize(size)
 }
 
-async function send(url, method, type, body) {
-  const response = await fetch(url, { method, body, headers: { "content-type": type } })
+async function send(url, method, type, body, headers) {
+  const response = await fetch(url, { method, body, headers: { "content-type": type, ...headers } })
   assert.ok(response.ok, `${method} ${url}: ${response.status}`)
   return response
 }
@@ -99,8 +104,12 @@ export async function admin(path, body) {
   ).json()
 }
 
-export const create = (name, type = "text/plain", body) => eventually(() => send(clientUrl + name, "PUT", type, body))
-export const append = (name, body, type = "text/plain") => eventually(() => send(clientUrl + name, "POST", type, body))
+export const JSON_TYPE = "application/json"
+
+export const create = (name, type = "text/plain", body, headers) =>
+  eventually(() => send(clientUrl + name, "PUT", type, body, headers))
+export const append = (name, body, type = "text/plain", headers) =>
+  eventually(() => send(clientUrl + name, "POST", type, body, headers))
 
 /** Creates streams and appends to each, which places them in this order. */
 export async function place(names) {

@@ -15,6 +15,7 @@ import {
   open,
   ownedBy,
   sees,
+  showsRows,
   step,
 } from "./page.js"
 
@@ -67,22 +68,11 @@ await inBrowser(async (page) => {
   await sees(tail, "after the transfer")
   assert.equal(await tail.getByText(HTML).count(), 1)
 
-  step("the tail is bounded")
-  await append(NAME, numbered("line ", 2000).join("\n"))
-  await sees(tail, "line 1999")
-  await sees(tail, "Earlier data is not shown")
-  assert.equal(await tail.locator(".line").count(), 500)
-
-  for (const [name, type, data, expected] of [
-    ["/json", "application/json", '[{"a":"<i>"},{"b":2}]', ['{"a":"<i>"}', '{"b":2}']],
-    ["/binary", "application/octet-stream", Uint8Array.of(0, 255, 65), [`${"00 ff 41".padEnd(48)} ..A`]],
-  ]) {
-    step(`tail ${type}`)
-    await create(name, type)
-    await append(name, data, type)
-    await page.goto(`${adminUrl}/#/streams?name=${name}`)
-    await eventually(async () => assert.deepEqual(await tail.locator(".line").allTextContents(), expected))
-  }
+  step("a burst skips to the newest lines")
+  const burst = numbered("line ", 2000)
+  await append(NAME, burst.join("\n"))
+  await showsRows(page, burst.slice(-100))
+  await button(tail, "Load earlier").waitFor()
 
   step("usage against quotas")
   const segments = page.getByRole("table", { name: "Usage by segment" })

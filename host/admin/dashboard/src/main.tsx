@@ -7,6 +7,8 @@ import "./styles/shell.css"
 import "./styles/overview.css"
 import "./styles/placement.css"
 import "./styles/streams.css"
+import "./styles/messages.css"
+import "./styles/subscriptions.css"
 import "./styles/usage.css"
 import "./styles/policies.css"
 

@@ -122,6 +122,9 @@ export interface Stream {
   last_owner: number | null
   bytes: number
   retention: { age: string | null; bytes: number | null }
+  /** Absent, like `expires_at`, if a proxy led the request to an older node. */
+  ttl_seconds?: number | null
+  expires_at?: string | null
   eof: boolean
   damaged: boolean
   transfer: { source: number; target: number } | null
@@ -170,22 +173,43 @@ export interface Explanation {
   violation: string | null
 }
 
-export interface Tail {
-  content_type: string
+export interface StoredMessage {
+  offset: string
+  size: number
   data: string
-  skipped: boolean
-  next_offset: string
-  closed: boolean
 }
 
 /** The response to a tail request with a `limit`. */
-export interface TailPage extends Tail {
-  page: {
-    start_offset: string
-    has_earlier: boolean
-    has_later: boolean
-    messages: { offset: string; size: number; data: string }[]
-  }
+export interface TailPage {
+  content_type: string
+  skipped: boolean
+  next_offset: string
+  closed: boolean
+  page: { start_offset: string; has_earlier: boolean; has_later: boolean; messages: StoredMessage[] }
+}
+
+export interface Backlog {
+  streams: number
+  bytes: number
+  complete: boolean
+  largest: { stream: string; bytes: number; acked_offset: string }[]
+}
+
+/** Older nodes omit the optional fields. */
+export interface Subscription {
+  root: string
+  id: string
+  type: string
+  to: string
+  status: string
+  failures: number
+  retry_after: number | null
+  pattern?: string | null
+  linked_streams?: number
+  description?: string | null
+  wake?: { delivered: boolean; worker: string | null } | null
+  backlog?: Backlog
+  last_error?: { message: string; at_ms: number; node: number } | null
 }
 
 export interface Policy {

@@ -29,6 +29,17 @@ export function age(milliseconds: number): string {
   return seconds < 7200 ? `${Math.floor(seconds / 60)} min` : `${Math.floor(seconds / 3600)} h`
 }
 
+/** An exact duration, such as "1 h 30 min". */
+export function duration(seconds: number): string {
+  const parts = [
+    [Math.floor(seconds / 86_400), "d"],
+    [Math.floor(seconds / 3600) % 24, "h"],
+    [Math.floor(seconds / 60) % 60, "min"],
+    [seconds % 60, "s"],
+  ] as const
+  return parts.flatMap(([value, unit]) => (value > 0 ? `${count(value)} ${unit}` : [])).join(" ") || "0 s"
+}
+
 /** The local time, with the date unless it is today. */
 export function time(milliseconds: number): string {
   const date = new Date(milliseconds)

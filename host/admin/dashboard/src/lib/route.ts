@@ -1,7 +1,7 @@
 import { query } from "../api/client"
 import { Store } from "./store"
 
-export const VIEWS = ["overview", "traffic", "usage", "streams", "policies"] as const
+export const VIEWS = ["overview", "traffic", "usage", "streams", "subscriptions", "policies"] as const
 export type View = (typeof VIEWS)[number]
 
 function parse(): { view: View; parameters: URLSearchParams } {

@@ -6,10 +6,11 @@ import { Warnings } from "./Warnings"
 /** The result of a rehearsal, as `policy activate` prints it. */
 export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
   const { passed, summary, regressions, causes, warnings, gaps } = rehearsal
+  const isCutShort = !passed && regressions.length === 0
   return (
     <>
-      <Notice tone={passed ? "good" : "error"}>
-        <strong>Rehearsal {passed ? "passed" : "failed"}:</strong> <Text>{summary}</Text>.
+      <Notice tone={passed ? "good" : isCutShort ? "info" : "error"}>
+        <strong>Rehearsal {passed ? "passed" : isCutShort ? "cut short" : "failed"}:</strong> <Text>{summary}</Text>.
         {regressions
           .flatMap(({ examples }) => examples)
           .map(({ input, reason }) => (

@@ -8,6 +8,7 @@ import { useStore } from "../lib/store"
 import { Overview } from "../overview/Overview"
 import { Policies } from "../policies/Policies"
 import { Streams } from "../streams/Streams"
+import { Subscriptions } from "../subscriptions/Subscriptions"
 import { Top } from "../traffic/Top"
 import { DialogHost } from "../ui/dialog"
 import { Toast } from "../ui/toast"
@@ -17,7 +18,14 @@ import { SessionContext } from "./session"
 import { SignIn } from "./SignIn"
 import { StaleBanner } from "./StaleBanner"
 
-const VIEWS = { overview: Overview, traffic: Top, usage: Usage, streams: Streams, policies: Policies }
+const VIEWS = {
+  overview: Overview,
+  traffic: Top,
+  usage: Usage,
+  streams: Streams,
+  subscriptions: Subscriptions,
+  policies: Policies,
+}
 
 export function App() {
   const [reason, bearer] = [useStore(rejection), useStore(token)]

@@ -1,15 +1,14 @@
 import type { ComponentChildren } from "preact"
-import { useLayoutEffect, useRef, useState } from "preact/hooks"
+import { useLayoutEffect, useRef } from "preact/hooks"
 import { query } from "../api/client"
 import { FAST, SLOW, usePoll } from "../api/poll"
 import type { Explanation, Stream } from "../api/types"
-import { bytes } from "../lib/format"
+import { bytes, duration, time } from "../lib/format"
+import { Messages } from "../messages/Messages"
 import { Action } from "../ui/action"
 import { Pending, Staleness } from "../ui/Card"
 import { ask } from "../ui/dialog"
 import { Text } from "../ui/Text"
-import { History } from "./History"
-import { LiveTail } from "./LiveTail"
 import { StreamState } from "./StreamState"
 import { TransferDialog } from "./TransferDialog"
 import { Why } from "./Why"
@@ -41,16 +40,10 @@ export function Details({ name }: { name: string }) {
         </header>
         {stream ? <Facts stream={stream} /> : <Pending source={source} />}
       </section>
-      {stream && <Data key={stream.id} name={stream.name} />}
+      {stream && <Messages key={stream.id} stream={stream.name} />}
       {explanation && <Why explanation={explanation} />}
     </>
   )
-}
-
-function Data({ name }: { name: string }) {
-  const [isLive, setLive] = useState(true)
-  if (isLive) return <LiveTail name={name} onBrowse={() => setLive(false)} />
-  return <History name={name} onFollow={() => setLive(true)} />
 }
 
 function decode(name: string): string {
@@ -64,11 +57,12 @@ function decode(name: string): string {
 function Facts({ stream }: { stream: Stream }) {
   const { age, bytes: size } = stream.retention
   const limits = [age, size === null ? null : bytes(size)].filter((limit) => limit !== null)
+  const expires = (stream.ttl_seconds ?? stream.expires_at ?? null) !== null
   return (
     <dl class="facts">
       <Fact name="Owner">{stream.owner === null ? "None" : `Node ${stream.owner}`}</Fact>
       <Fact name="State">
-        <StreamState stream={stream} /> {stream.eof && "Closed to appends"}
+        <StreamState stream={stream} />
       </Fact>
       <Fact name="Content type">
         <Text>{stream.content_type}</Text>
@@ -76,9 +70,25 @@ function Facts({ stream }: { stream: Stream }) {
       <Fact name="Size">
         <span title="Excludes the latest appends, and data that a fork inherits">{bytes(stream.bytes)}</span>
       </Fact>
-      <Fact name="Retention">{limits.join(", ") || "Unlimited"}</Fact>
+      <Fact name="Retention">{limits.join(", ") || (expires ? "Until it expires" : "Unlimited")}</Fact>
+      <Fact name="Expires">
+        <Expiry {...stream} />
+      </Fact>
     </dl>
   )
+}
+
+function Expiry({ ttl_seconds: ttl, expires_at: at }: Stream) {
+  if (at)
+    return (
+      <time dateTime={at} title={at}>
+        {time(Date.parse(at))}
+      </time>
+    )
+  if (typeof ttl !== "number") return <>{ttl === null ? "Never" : "Unknown"}</>
+  // A larger number was rounded when the response was parsed.
+  const idle = Number.isSafeInteger(ttl) ? duration(ttl) : "over 285 million years"
+  return <span title="Loading messages here counts as a read">After {idle} without a read or an append</span>
 }
 
 function Fact({ name, children }: { name: string; children: ComponentChildren }) {

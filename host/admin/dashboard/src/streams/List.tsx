@@ -3,7 +3,7 @@ import { query } from "../api/client"
 import { SLOW, usePoll } from "../api/poll"
 import type { StreamPage } from "../api/types"
 import { bytes } from "../lib/format"
-import { link } from "../lib/route"
+import { link, route } from "../lib/route"
 import { Card, Pending, Staleness } from "../ui/Card"
 import { Empty } from "../ui/status"
 import { Table } from "../ui/Table"
@@ -21,7 +21,8 @@ export function List({ prefix, selected }: { prefix: string; selected: string | 
   useEffect(() => setTyped(prefix), [prefix])
   useEffect(() => {
     if (typed === prefix) return undefined
-    const timer = setTimeout(() => location.replace(link("streams", { prefix: typed, name: selected })), TYPING_PAUSE)
+    const search = () => link("streams", { ...Object.fromEntries(route.value.parameters), prefix: typed })
+    const timer = setTimeout(() => location.replace(search()), TYPING_PAUSE)
     return () => clearTimeout(timer)
   }, [typed, selected])
 
@@ -33,7 +34,7 @@ export function List({ prefix, selected }: { prefix: string; selected: string | 
       <input
         type="search"
         aria-label="Prefix"
-        placeholder="Search by prefix, such as /orders/"
+        placeholder="Prefix, such as /orders/"
         spellcheck={false}
         autocapitalize="off"
         value={typed}

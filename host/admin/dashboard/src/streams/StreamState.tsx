@@ -4,9 +4,20 @@ import { Badge } from "../ui/status"
 const OWNERSHIP: Record<string, string> = { unplaced: "Unplaced", placed: "Placed", closed: "Released" }
 
 export function StreamState({ stream }: { stream: Stream }) {
-  if (stream.damaged) return <Badge tone="error">Damaged</Badge>
-  if (stream.waits_for !== null) return <Badge tone="warning">Recovering</Badge>
-  if (stream.transfer) return <Badge tone="info">Moving to {stream.transfer.target}</Badge>
-  if (stream.ownership === "opened") return <Badge tone="good">Open</Badge>
-  return <Badge>{OWNERSHIP[stream.ownership] ?? stream.ownership}</Badge>
+  const closed = stream.eof && <Badge title="Accepts no more appends">Closed</Badge>
+  return (
+    <>
+      {closed} <Condition {...stream} />
+    </>
+  )
+}
+
+function Condition({ damaged, waits_for, transfer, eof, ownership }: Stream) {
+  if (damaged) return <Badge tone="error">Damaged</Badge>
+  if (waits_for !== null) return <Badge tone="warning">Recovering</Badge>
+  if (transfer) return <Badge tone="info">Moving to {transfer.target}</Badge>
+  // A closed stream can be open on its owner, which would read as a contradiction.
+  if (eof) return null
+  if (ownership === "opened") return <Badge tone="good">Open</Badge>
+  return <Badge>{OWNERSHIP[ownership] ?? ownership}</Badge>
 }

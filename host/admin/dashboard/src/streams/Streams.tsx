@@ -20,7 +20,7 @@ export function Streams() {
         </div>
       ) : (
         <div class="card placeholder">
-          <Empty>Select a stream to follow or browse its data and see why it is on its node.</Empty>
+          <Empty>Select a stream to follow or search its messages and see why it is on its node.</Empty>
         </div>
       )}
     </div>

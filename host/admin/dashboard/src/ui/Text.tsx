@@ -1,3 +1,6 @@
+import { useState } from "preact/hooks"
+import { count } from "../lib/format"
+
 /** Control and formatting characters other than tab and newline. They could hide or reorder the text around them. */
 const INVISIBLE = /((?:(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/u
 
@@ -13,6 +16,26 @@ export function Text({ children }: { children: string }) {
     <bdi dir="ltr">
       {parts.map((part, index) => (index % 2 ? <span class="escape">{Array.from(part, escape).join("")}</span> : part))}
     </bdi>
+  )
+}
+
+/** Like `Text`, but shows only the first `length` characters until the user asks for more. */
+export function LongText({ length = 8192, children }: { length?: number; children: string }) {
+  const [shown, setShown] = useState(length)
+  // The cut must not split a surrogate pair.
+  const end = (children.codePointAt(shown - 1) ?? 0) > 0xffff ? shown + 1 : shown
+  return (
+    <>
+      <Text>{children.slice(0, end)}</Text>
+      {end < children.length && (
+        <>
+          …{" "}
+          <button type="button" class="link" onClick={() => setShown(shown * 4)}>
+            Show more ({count(children.length - end)} left)
+          </button>
+        </>
+      )}
+    </>
   )
 }
 

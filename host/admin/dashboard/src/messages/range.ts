@@ -1,0 +1,105 @@
+// Loads consecutive messages of a stream, and extends them in either direction.
+
+import { request, toApiError } from "../api/client"
+import type { TailPage } from "../api/types"
+import { decode, isCut, unit, type Message } from "./message"
+
+const PAGE_SIZE = 100
+/** The largest page of the API. */
+const MAX_PAGE_SIZE = 200
+const MAX_LOADED = 1000
+const LINE_FEED = 0x0a
+
+/** Where to begin. Without either, the range has the newest messages. */
+export interface Start {
+  offset?: string
+  since?: string
+}
+
+/** Messages without a gap. */
+export interface Range {
+  contentType: string
+  messages: Message[]
+  start: string
+  next: string
+  hasEarlier: boolean
+  hasLater: boolean
+  /** Whether the stream is closed and ends at `next`. */
+  isClosed: boolean
+  /** Whether the requested offset was trimmed. */
+  skipped: boolean
+}
+
+type Selection = Start & { before?: string; whole?: boolean }
+
+async function page(stream: string, selection: Selection, limit: number, signal: AbortSignal): Promise<Range> {
+  const response = await request<TailPage>("POST", "tail", { stream, limit, ...selection }, signal)
+  const { start_offset, has_earlier, has_later, messages } = response.page
+  return {
+    contentType: response.content_type,
+    messages: messages.map((message) => decode(message, response.content_type)),
+    start: start_offset,
+    next: response.next_offset,
+    hasEarlier: has_earlier,
+    hasLater: has_later,
+    isClosed: response.closed,
+    skipped: response.skipped && selection.offset !== undefined && selection.offset !== "-1",
+  }
+}
+
+/** The node scans all of each message to find its start, so it may have time for only a few large ones. */
+async function lastPage(stream: string, before: string | undefined, signal: AbortSignal): Promise<Range> {
+  // The first timeout may only mean that the node was busy.
+  for (const limit of [PAGE_SIZE, PAGE_SIZE, 10]) {
+    try {
+      return await page(stream, { before }, limit, signal)
+    } catch (error) {
+      if (!/too large for one page|timed out/.test(toApiError(error).message)) throw error
+    }
+  }
+  return page(stream, { before }, 1, signal)
+}
+
+export const isNewest = ({ offset, since }: Start) => offset === undefined && since === undefined
+
+export function load(stream: string, start: Start, signal: AbortSignal): Promise<Range> {
+  return isNewest(start) ? lastPage(stream, undefined, signal) : page(stream, start, PAGE_SIZE, signal)
+}
+
+export async function loadEarlier(stream: string, range: Range, signal: AbortSignal): Promise<Range> {
+  const { messages: added, start, hasEarlier } = await lastPage(stream, range.start, signal)
+  const messages = [...added, ...range.messages]
+  const dropped = messages.splice(MAX_LOADED).at(0)
+  const end = dropped && { next: dropped.offset, hasLater: true, isClosed: false }
+  return { ...range, messages, start: added.length > 0 ? start : range.start, hasEarlier, ...end }
+}
+
+export async function loadLater(stream: string, range: Range, signal: AbortSignal, limit = PAGE_SIZE): Promise<Range> {
+  // An empty response renews no TTL, so the last row is read again only if something follows it.
+  let [kept, added] = [range.messages, await page(stream, { offset: range.next }, limit, signal)]
+  const last = kept.at(-1)
+  if (last && added.messages.length > 0 && mayContinue(last, range.contentType)) {
+    ;[kept, added] = [kept.slice(0, -1), await page(stream, { offset: last.offset }, limit, signal)]
+  }
+  if (added.skipped || kept.length === 0) return added
+  const messages = added.messages.length > 0 ? [...kept, ...added.messages].slice(-MAX_LOADED) : kept
+  const start = messages[0]?.offset ?? range.start
+  return { ...added, messages, start, hasEarlier: range.hasEarlier || start !== kept[0]?.offset }
+}
+
+function mayContinue(message: Message, contentType: string): boolean {
+  return unit(contentType) !== "message" && !isCut(message) && message.bytes.at(-1) !== LINE_FEED
+}
+
+/** Adds the new messages, or starts over at the newest if they do not fit into one page. */
+export async function follow(stream: string, range: Range, signal: AbortSignal): Promise<Range> {
+  const extended = await loadLater(stream, range, signal, MAX_PAGE_SIZE)
+  return extended.hasLater ? lastPage(stream, undefined, signal) : extended
+}
+
+/** Loads up to 1 MiB of a message that is cut. */
+export async function loadWhole(stream: string, { offset }: Message, signal: AbortSignal): Promise<Message> {
+  const [message] = (await page(stream, { offset, whole: true }, 1, signal)).messages
+  if (message?.offset !== offset) throw new Error("cannot load the whole message: it has been trimmed")
+  return message
+}
