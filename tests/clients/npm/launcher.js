@@ -51,11 +51,13 @@ assert.equal(launch(["--unknown"]).status, 2)
 assert.equal(launch(["-c", 'cat; echo "$0"', "a b"], { ...shell, input: "input " }).stdout, "input a b\n")
 for (const name of ["TERM", "KILL"]) assert.equal(launch(["-c", `kill -${name} $$`], shell).signal, `SIG${name}`)
 
-for (const name of ["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "ALRM"]) {
+async function assertForwarded(name) {
   const script = `trap "exit 42" ${name}; echo ready; while kill -0 ${process.pid}; do sleep 0.05; done`
   const child = spawn(process.execPath, [launcher, "-c", script], shell)
   await once(child.stdout, "data")
   child.kill(`SIG${name}`)
   assert.deepEqual(await once(child, "exit"), [42, null], name)
 }
+
+await Promise.all(["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "ALRM"].map(assertForwarded))
 console.log("passed")
