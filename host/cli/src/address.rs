@@ -21,7 +21,7 @@ pub fn stream_path(text: &str) -> Result<String> {
 }
 
 /// Splits a URL before its path, which is not normalized. Returns `None` for a plain name.
-fn split_url(text: &str) -> Option<(&str, &str)> {
+pub fn split_url(text: &str) -> Option<(&str, &str)> {
     let is_scheme = |text: &str| text.eq_ignore_ascii_case("http") || text.eq_ignore_ascii_case("https");
     let after_scheme = text.split_once("://").filter(|(scheme, _)| is_scheme(scheme)).map(|(_, rest)| rest);
     let path = after_scheme.unwrap_or(text).trim_start_matches(|c| c != '/');

@@ -26,7 +26,7 @@ impl CaArgs {
 }
 
 /// Reads a file of CA certificates.
-fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
+pub fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
     Roots::from_pem(read_text(env, file)?.as_bytes())
         .with_context(|| format!("cannot use {}", file.display()))
 }
@@ -45,15 +45,20 @@ pub struct Credentials {
 impl Credentials {
     /// The stream token, which has no value if none was given.
     pub fn token(&self, env: &Env) -> Result<Token> {
-        if let Some(file) = &self.token_file {
-            return file_token(env, file, |env, file| Ok(bearer(&read_text(env, file)?)?));
-        }
-        let token = Token::default();
-        if let Some(text) = token_variable() {
-            token.set(bearer(&text).with_context(|| format!("cannot use {TOKEN_VARIABLE}"))?);
-        }
-        Ok(token)
+        stream_token(env, self.token_file.as_deref(), TOKEN_VARIABLE)
     }
+}
+
+/// The token in a file, or else in a variable.
+pub fn stream_token(env: &Env, file: Option<&Path>, variable: &str) -> Result<Token> {
+    if let Some(file) = file {
+        return file_token(env, file, |env, file| Ok(bearer(&read_text(env, file)?)?));
+    }
+    let token = Token::default();
+    if let Some(text) = read_variable(variable) {
+        token.set(bearer(&text).with_context(|| format!("cannot use {variable}"))?);
+    }
+    Ok(token)
 }
 
 /// Reads a token from a file now, and again whenever a server rejects it.
@@ -70,7 +75,11 @@ pub fn file_token(env: &Env, file: &Path, read: fn(&Env, &Path) -> Result<Header
 
 /// The value of `HEADWATER_TOKEN`, unless it is empty.
 pub fn token_variable() -> Option<String> {
-    let token = std::env::var_os(TOKEN_VARIABLE).filter(|token| !token.is_empty())?;
+    read_variable(TOKEN_VARIABLE)
+}
+
+fn read_variable(name: &str) -> Option<String> {
+    let token = std::env::var_os(name).filter(|token| !token.is_empty())?;
     Some(token.to_string_lossy().into_owned())
 }
 

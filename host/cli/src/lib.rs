@@ -19,6 +19,7 @@ mod compat;
 mod completions;
 mod config_file;
 mod confirm;
+mod copy;
 mod credentials;
 mod defaults;
 mod demo;
@@ -27,6 +28,7 @@ mod dev_control;
 mod dev_tls;
 mod doctor;
 mod erasure;
+mod help;
 mod local_cluster;
 pub mod logging;
 mod memory;
@@ -53,12 +55,13 @@ mod usage;
 mod verify;
 mod version;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_store::StoreError;
 use std::error::Error;
+use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -79,6 +82,12 @@ enum Command {
     Serve(Box<serve::ServeCommand>),
     #[command(flatten)]
     Stream(stream::StreamCommand),
+    /// Copy streams between any two Durable Streams servers.
+    ///
+    /// Keeps bytes, JSON messages, content type, expiry and closure, but not offsets or producer state. Repeat the
+    /// command to resume: it compares what the destination holds, and refuses a stream with other data. If streams
+    /// of a prefix fail, it copies the others, prints the failed names to stdout and exits with 1.
+    Copy(Box<copy::CopyArgs>),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
     /// List the cluster's problems and their remedies. Exits with 1 if any is an error.
@@ -130,7 +139,7 @@ pub fn main() -> ExitCode {
             return Exit::Usage.into();
         }
     };
-    let cli = match Cli::try_parse_from(arguments) {
+    let cli = match parse(arguments) {
         Ok(cli) => cli,
         Err(e) => {
             // An unusable store is not a usage error, however early it is found.
@@ -159,12 +168,18 @@ pub fn main() -> ExitCode {
     exit.into()
 }
 
+fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut matches = help::grouped(Cli::command()).try_get_matches_from(arguments)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut Cli::command()))
+}
+
 async fn run(command: Command) -> Exit {
     let env = Env::real();
     let running = match command {
         Command::Dev(args) => dev::run(args, env).boxed_local(),
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
         Command::Stream(command) => stream::run(command, env).boxed_local(),
+        Command::Copy(args) => copy::run(*args, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
         Command::Doctor { admin } => doctor::run(admin, env).boxed_local(),
         Command::Defaults(args) => defaults::run(args, env).boxed_local(),

@@ -88,11 +88,13 @@ fn render() -> String {
     let commands = descendants(&root);
     let common_rows = common_rows(&commands);
 
-    let mut page = format!("{INTRODUCTION}\n| Command | Purpose |\n| --- | --- |\n");
-    for command in root.get_subcommands().filter(|it| commands.iter().any(|shown| std::ptr::eq(*shown, *it)))
-    {
-        let (name, about) = (command.get_name(), command.get_about().map(ToString::to_string));
-        writeln!(page, "| [`{name}`](#headwater-{name}) | {} |", escape(&about.unwrap_or_default())).unwrap();
+    let mut page = INTRODUCTION.to_owned();
+    for (heading, names) in crate::help::GROUPS {
+        writeln!(page, "\n| {heading} | Purpose |\n| --- | --- |").unwrap();
+        for name in names.iter().filter(|name| **name != "help") {
+            let about = root.find_subcommand(name).and_then(Command::get_about).unwrap().to_string();
+            writeln!(page, "| [`{name}`](#headwater-{name}) | {} |", escape(&about)).unwrap();
+        }
     }
     write!(page, "\n## Common options\n{}", table(common_rows.iter().cloned())).unwrap();
     for command in commands {

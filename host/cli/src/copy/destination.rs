@@ -1,0 +1,211 @@
+//! Extends a destination stream, so that it stays a prefix of its source.
+//!
+//! What the stream already holds is compared and never written again. Each append is conditional on the stream's
+//! length, so it takes effect at most once, even if a killed run left it in flight or another run sends it too.
+
+use super::Run;
+use super::format::Format;
+use super::reader::{BATCH_BYTES, Reader};
+use super::retry::Retry;
+use super::side::Side;
+use crate::output::format::{byte_size, sanitize};
+use crate::paths;
+use anyhow::{Result, anyhow, bail, ensure};
+use bytes::{Buf, Bytes};
+use headwater_client::{AppendOptions, Error, ErrorKind, Expiry, Metadata, Stream};
+use headwater_node_protocol::media::same_type;
+use headwater_node_protocol::time;
+use std::time::Duration;
+
+const REMEDY: &str = "choose another TO, or delete the destination stream if you do not need its data";
+/// How long a conflicting append may take to become readable.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub struct Destination {
+    stream: Stream,
+    format: Format,
+    reader: Reader,
+    /// Records that were read from the stream and are not yet compared.
+    unmatched: Bytes,
+    /// The number of bytes or messages that are known to equal the source's.
+    position: u64,
+    /// Lowered whenever the server rejects a body as too large.
+    batch_bytes: usize,
+    is_source_trimmed: bool,
+}
+
+impl Destination {
+    /// Creates the stream with the settings of `source`, unless it exists.
+    pub async fn open(run: &Run, path: &str, source: &Metadata) -> Result<Destination> {
+        let stream =
+            run.destination.stream_at(path.to_owned()).with_content_type(source.content_type.as_str());
+        let found = head_or_create(&stream, source).await.map_err(failure)?;
+        ensure!(
+            same_type(&found.content_type, &source.content_type),
+            "the destination has the content type {}, not {}; {REMEDY}",
+            found.content_type,
+            source.content_type
+        );
+        ensure!(
+            found.earliest_offset.is_none(),
+            "the destination was trimmed, so it cannot be compared with the source; {REMEDY}"
+        );
+        if !same_expiry(&found.expiry, &source.expiry) {
+            let (name, kept, wanted) =
+                (paths::display(path), describe(&found.expiry), describe(&source.expiry));
+            note!("warning: the destination {name} has {kept}, but its source has {wanted}");
+        }
+        let format = Format::of(&source.content_type);
+        Ok(Destination {
+            reader: Reader::new(Side::Destination, stream.clone(), format),
+            stream,
+            format,
+            unmatched: Bytes::new(),
+            position: 0,
+            batch_bytes: BATCH_BYTES,
+            is_source_trimmed: source.earliest_offset.is_some(),
+        })
+    }
+
+    /// Makes the stream continue with `records`.
+    pub async fn write(&mut self, run: &Run, mut records: Bytes) -> Result<()> {
+        while !records.is_empty() {
+            let length = self.write_some(run, &records).await?;
+            self.position += self.format.count(&records[..length]);
+            records.advance(length);
+        }
+        Ok(())
+    }
+
+    /// Matches or appends the first of `records`, and returns their length.
+    async fn write_some(&mut self, run: &Run, records: &Bytes) -> Result<usize> {
+        let (mut retry, mut limit) = (Retry::new(&run.env), self.batch_bytes);
+        loop {
+            // Reading before every append also finds other writers, and a TO that is FROM under another URL.
+            self.look_ahead(run).await?;
+            if self.has_unmatched() {
+                return self.compare(run, records);
+            }
+            ensure!(!self.is_closed(), "the destination is closed, but the source has more data; {REMEDY}");
+            let batch = records.slice(..self.format.fit(records, limit));
+            let Err(error) = self.append(&batch).await else {
+                run.progress.copied_bytes.update(|count| count + batch.len() as u64);
+                return Ok(batch.len());
+            };
+            let can_split = self.format.fit(&batch, batch.len() / 2) < batch.len();
+            match (error.kind(), error.status()) {
+                (_, Some(413)) if can_split => (limit, self.batch_bytes) = (batch.len() / 2, batch.len() / 2),
+                // One message may be at fault, or be too deep to fit in an array.
+                (_, Some(400)) if can_split && self.format == Format::Json => limit = batch.len() / 2,
+                (_, Some(413)) => bail!(
+                    "{} ({}) exceeds the destination's limit on a body; raise that limit and repeat the command",
+                    self.format.describe(self.position),
+                    byte_size(batch.len() as u64)
+                ),
+                (ErrorKind::Conflict | ErrorKind::Closed, _) => ensure!(
+                    retry.wait(CONFLICT_TIMEOUT).await,
+                    "the destination rejects the append, perhaps for another writer's Stream-Seq: {error}; {REMEDY}"
+                ),
+                (ErrorKind::Interrupted | ErrorKind::Unavailable, _)
+                    if retry.wait(run.retry_timeout).await => {}
+                _ => {
+                    return Err(failure(error).context(format!("at {}", self.format.describe(self.position))));
+                }
+            }
+        }
+    }
+
+    async fn append(&mut self, batch: &Bytes) -> Result<(), Error> {
+        // Every server has `Stream-Seq`, so runs exclude each other by sending the position at which they start.
+        // The `!` sorts before anything that an application sends later. The offset also excludes other writers,
+        // on servers that support it.
+        let seq = format!("!{:020}", self.position);
+        let options = AppendOptions::default().seq(seq).expected_offset(self.reader.offset());
+        let offset = self.stream.append_with(self.format.body(batch), options).await?;
+        self.reader.skip_to(offset);
+        Ok(())
+    }
+
+    fn compare(&mut self, run: &Run, records: &[u8]) -> Result<usize> {
+        let (length, held) = self.format.compare(records, &self.unmatched).map_err(|index| {
+            let place = self.format.describe(self.position + index);
+            self.refusal(&format!("the destination holds other data: {place} differs from the source"))
+        })?;
+        // An idle stream must not keep its buffer.
+        self.unmatched =
+            if held < self.unmatched.len() { self.unmatched.slice(held..) } else { Bytes::new() };
+        run.progress.matched_bytes.update(|count| count + length as u64);
+        Ok(length)
+    }
+
+    /// Reads on, unless there are records left to compare.
+    pub async fn look_ahead(&mut self, run: &Run) -> Result<()> {
+        if self.unmatched.is_empty() {
+            self.unmatched = self.reader.next(run).await?;
+        }
+        Ok(())
+    }
+
+    pub fn has_unmatched(&self) -> bool {
+        !self.unmatched.is_empty()
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.reader.is_closed()
+    }
+
+    pub async fn close(&self) -> Result<()> {
+        if !self.is_closed() {
+            self.stream.close().await.map_err(failure)?;
+        }
+        Ok(())
+    }
+
+    /// The error for a stream that goes on, or is closed, where its source ends.
+    pub fn surplus(&self) -> anyhow::Error {
+        if !self.has_unmatched() {
+            return anyhow!("the destination is closed, but the source is open; {REMEDY}");
+        }
+        let place = self.format.describe(self.position);
+        self.refusal(&format!("the destination holds other data: {place} is missing from the source"))
+    }
+
+    fn refusal(&self, cause: &str) -> anyhow::Error {
+        let trimmed =
+            if self.is_source_trimmed { ", which may have been trimmed since an earlier copy" } else { "" };
+        anyhow!("{cause}{trimmed}; {REMEDY}")
+    }
+}
+
+fn failure(error: Error) -> anyhow::Error {
+    Side::Destination.failure(error)
+}
+
+async fn head_or_create(stream: &Stream, source: &Metadata) -> Result<Metadata, Error> {
+    match stream.head().await {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        found => return found,
+    }
+    match stream.create_with(&source.content_type, source.expiry.clone()).await {
+        // Another run may have created and closed it meanwhile.
+        Err(error) if error.status() == Some(409) => stream.head().await.map_err(|_| error),
+        Err(error) => Err(error),
+        // The server may have added a default expiry.
+        Ok(_) => stream.head().await,
+    }
+}
+
+fn same_expiry(a: &Expiry, b: &Expiry) -> bool {
+    match (a, b) {
+        (Expiry::At(a), Expiry::At(b)) => time::parse(a) == time::parse(b),
+        _ => a == b,
+    }
+}
+
+fn describe(expiry: &Expiry) -> String {
+    match expiry {
+        Expiry::Ttl(seconds) => format!("a TTL of {seconds} s"),
+        Expiry::At(at) => format!("the expiry time {}", sanitize(at)),
+        _ => "no expiry".to_owned(),
+    }
+}
