@@ -2,6 +2,7 @@
 //! also a pattern. Here, a segment includes the slash that ends it.
 
 use crate::document::{Result, Value};
+use crate::list::{self, List};
 use crate::prefix::{self, MAX_PREFIX};
 use std::borrow::Cow;
 
@@ -27,6 +28,26 @@ pub fn parse(value: Value) -> Result<Vec<u8>> {
         return Ok(pattern);
     };
     Err(value.must(requirement))
+}
+
+/// Fails if `value` is one pattern too many. Patterns are tried in turn, so the limit bounds the fuel of a lookup.
+pub fn check_count(value: Value, earlier: usize, limit: usize) -> Result<()> {
+    if earlier == limit {
+        return Err(value.error(&format!("more than {limit} rules with a `pattern`")));
+    }
+    Ok(())
+}
+
+/// The list of a pattern's segments, for [`matches_name`].
+pub fn encode(pattern: &[u8]) -> Vec<u8> {
+    let segments: Vec<_> = segments(pattern).iter().map(|it| it.to_vec()).collect();
+    list::encode(&segments)
+}
+
+/// Whether an encoded pattern matches the result of [`split_name`].
+pub fn matches_name(segments: List, name: &[Cow<'_, [u8]>]) -> bool {
+    segments.len() <= name.len()
+        && (0..segments.len()).all(|index| matches(segments.get(index), &name[index]))
 }
 
 pub fn segments(pattern: &[u8]) -> Vec<&[u8]> {
@@ -71,11 +92,24 @@ pub fn split_name(name: &str) -> Vec<Cow<'_, [u8]>> {
 }
 
 /// Whether a segment of a pattern matches a segment of a name.
-pub fn matches(expected: &[u8], segment: &[u8]) -> bool {
+fn matches(expected: &[u8], segment: &[u8]) -> bool {
     match expected {
         ANY => matches!(segment, [_, .., b'/']),
-        _ => segment.starts_with(expected),
+        _ => starts_with(segment, expected),
     }
+}
+
+/// Compares eight bytes at a time. The standard library compares single bytes, which takes too much fuel for a route.
+fn starts_with(mut bytes: &[u8], mut prefix: &[u8]) -> bool {
+    while let (Some((word, rest)), Some((expected, rest_of_prefix))) =
+        (bytes.split_first_chunk(), prefix.split_first_chunk())
+    {
+        if u64::from_le_bytes(*word) != u64::from_le_bytes(*expected) {
+            return false;
+        }
+        (bytes, prefix) = (rest, rest_of_prefix);
+    }
+    bytes.starts_with(prefix)
 }
 
 /// Narrows a pattern to the names that one of a lower rank also matches. `None` if there are no such names.

@@ -12,7 +12,6 @@ use std::collections::BinaryHeap;
 const KEYS: [&str; 8] =
     ["prefix", "pattern", "require", "exclude", "prefer", "nodes-per-tenant", "together", "follow-writers"];
 const MAX_RULES: usize = 1024;
-/// Patterns are tried in turn, so this bounds the fuel of a lookup.
 const MAX_PATTERNS: usize = 32;
 /// Bytes of a path that select its prefix and tenant.
 const MAX_PATH: usize = 3 * MAX_PREFIX;
@@ -27,7 +26,7 @@ const PATTERNS: usize = 2;
 // The fields of a compiled rule.
 const PATH: usize = 0;
 pub const REQUIRE: usize = 1;
-const EXCLUDE: usize = 2;
+pub const EXCLUDE: usize = 2;
 pub const PREFER: usize = 3;
 const NODES_PER_TENANT: usize = 4;
 const TOGETHER: usize = 5;
@@ -49,8 +48,8 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
             (None, Some(pattern)) => {
                 placeholders.check(pattern, "use * to match any segment");
                 let path = paths.add_pattern(pattern, rules.len())?;
-                let segments: Vec<_> = pattern::segments(&path).iter().map(|it| it.to_vec()).collect();
-                (path, list::encode(&segments))
+                let segments = pattern::encode(&path);
+                (path, segments)
             }
             (Some(_), Some(pattern)) => return Err(pattern.must("not be used with `prefix`")),
             (None, None) => {
@@ -105,9 +104,7 @@ impl Paths {
         if self.patterns.iter().any(|(other, _)| *other == path) {
             return Err(value.error("an earlier rule has the same pattern"));
         }
-        if self.patterns.len() == MAX_PATTERNS {
-            return Err(value.error(&format!("more than {MAX_PATTERNS} rules with a `pattern`")));
-        }
+        pattern::check_count(value, self.patterns.len(), MAX_PATTERNS)?;
         let rank = pattern::rank(&path);
         let position = self.patterns.partition_point(|(other, _)| pattern::rank(other) >= rank);
         self.patterns.insert(position, (path.clone(), rule));
@@ -161,11 +158,8 @@ impl<'a> Rule<'a> {
             return None;
         }
         let name = pattern::split_name(name);
-        patterns.iter().map(|index| Self::at(table, index)).find(|rule| {
-            let segments = List(rule.0.get(SEGMENTS));
-            segments.len() <= name.len()
-                && (0..segments.len()).all(|index| pattern::matches(segments.get(index), &name[index]))
-        })
+        let mut rules = patterns.iter().map(|index| Self::at(table, index));
+        rules.find(|rule| pattern::matches_name(List(rule.0.get(SEGMENTS)), &name))
     }
 
     /// The normalized prefix or pattern.

@@ -11,13 +11,16 @@ pub const MAX_PREFIX: usize = 128;
 pub fn parse(value: Value) -> Result<Range> {
     let start = parse_path(value)?;
     if start.contains(&b'*') {
-        return Err(
-            value.must("not contain *; it is literal, but a [[place]] rule can have a `pattern` instead")
-        );
+        return Err(value.must("not contain *; it is literal, so use `pattern` instead"));
     }
+    Ok(range(start))
+}
+
+/// The range of the paths that start with these normalized bytes.
+pub fn range(start: Vec<u8>) -> Range {
     let mut end = start.clone();
     end.push(0xff);
-    Ok(start..end)
+    start..end
 }
 
 /// Validates and normalizes the start of a path.

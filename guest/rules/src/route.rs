@@ -1,15 +1,17 @@
 //! `[[route]]` rules. Two maps give the rules that match a client and a path, as bit sets. The first rule in
-//! both applies.
+//! both applies, unless it has a pattern that the path does not match.
 
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::warnings::Placeholders;
-use crate::{network, prefix, ranges};
+use crate::{network, pattern, prefix, ranges};
 use headwater_policy_sdk::v3::{Decision, NodeId, Ownership, Request, RequestFields, Status};
 
 // These bound the size of the table.
 const MAX_RULES: usize = 256;
 const MAX_NETWORKS: usize = 1024;
+/// Fewer than for placement, because a route has less fuel.
+const MAX_PATTERNS: usize = 12;
 // The host's limits.
 const MAX_ADDRESS_NAME: usize = 32;
 const MAX_REASON: usize = 200;
@@ -19,6 +21,8 @@ const CLIENTS: usize = 0;
 const PATHS: usize = 1;
 const ACTIONS: usize = 2;
 const LONGEST_PREFIX: usize = 3;
+/// The encoded pattern of each rule. Empty for a rule without one.
+const PATTERNS: usize = 4;
 
 // An action is one of these bytes, followed by an address name or a reason.
 const REDIRECT: u8 = 0;
@@ -30,9 +34,10 @@ const UNAVAILABLE: u8 = 4;
 pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut networks, mut prefixes, mut actions) = (Vec::new(), Vec::new(), Vec::new());
     let (mut network_count, mut longest, mut exhaustive) = (0, 0, false);
+    let mut patterns: Vec<Vec<u8>> = Vec::new();
     for (index, rule) in document::rules(section, MAX_RULES)?.into_iter().enumerate() {
-        let [clients, prefix, action @ ..] =
-            rule.fields(["clients", "prefix", "action", "address", "status", "reason"])?;
+        let [clients, prefix, pattern, action @ ..] =
+            rule.fields(["clients", "prefix", "pattern", "action", "address", "status", "reason"])?;
         if exhaustive {
             return Err(
                 rule.error("unreachable rule: the previous one matches every request, so put that last")
@@ -50,11 +55,24 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
                 }
             }
         }
-        let paths = prefix.map_or(Ok(ranges::all()), prefix::parse)?;
-        if let Some(prefix) = prefix {
-            placeholders.check(prefix, "write a [[route]] rule for each path");
-        }
-        exhaustive = clients.is_none() && paths.start.len() <= 1;
+        let (paths, segments) = match (prefix, pattern) {
+            (None, None) => (ranges::all(), Vec::new()),
+            (Some(prefix), None) => {
+                placeholders.check(prefix, "use `pattern` with * to match any segment");
+                (prefix::parse(prefix)?, Vec::new())
+            }
+            (None, Some(pattern)) => {
+                placeholders.check(pattern, "use * to match any segment");
+                let earlier = patterns.iter().filter(|it| !it.is_empty()).count();
+                pattern::check_count(pattern, earlier, MAX_PATTERNS)?;
+                let path = pattern::parse(pattern)?;
+                let before_star = path.split(|byte| *byte == b'*').next().unwrap_or_default();
+                (prefix::range(before_star.to_vec()), pattern::encode(&path))
+            }
+            (Some(_), Some(pattern)) => return Err(pattern.must("not be used with `prefix`")),
+        };
+        exhaustive = clients.is_none() && pattern.is_none() && paths.start.len() <= 1;
+        patterns.push(segments);
         longest = longest.max(paths.start.len());
         prefixes.push((paths, index));
         actions.push(compile_action(action)?);
@@ -70,6 +88,7 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
         ranges::encode(&prefixes, &add),
         list::encode(&actions),
         encode_number(longest),
+        list::encode(&patterns),
     ]))
 }
 
@@ -148,7 +167,19 @@ fn find_action<'a>(table: List<'a>, request: &Request) -> Option<&'a [u8]> {
     let by_client = network::with_key(request.client, |key| ranges::get(table.get(CLIENTS), key));
     let path = prefix::normalize(&request.path, number(table.get(LONGEST_PREFIX)));
     let by_path = ranges::get(table.get(PATHS), &path);
-    let (index, both) =
-        by_client.iter().zip(by_path).map(|(a, b)| a & b).enumerate().find(|(_, both)| *both != 0)?;
-    Some(List(table.get(ACTIONS)).get(index * 8 + both.trailing_zeros() as usize))
+    let mut name = None;
+    for (index, (clients, paths)) in by_client.iter().zip(by_path).enumerate() {
+        let mut both = clients & paths;
+        while both != 0 {
+            let rule = index * 8 + both.trailing_zeros() as usize;
+            let segments = List(table.get(PATTERNS)).get(rule);
+            let split = || pattern::split_name(&request.path);
+            if segments.is_empty() || pattern::matches_name(List(segments), name.get_or_insert_with(split)) {
+                return Some(List(table.get(ACTIONS)).get(rule));
+            }
+            // Clears the lowest bit.
+            both &= both - 1;
+        }
+    }
+    None
 }

@@ -114,6 +114,46 @@ fn warns_about_rules_that_no_node_satisfies() {
 }
 
 #[test]
+fn warns_about_each_label_and_value_that_no_node_has() {
+    let nodes = [node(1, 0, &[("kind", "gpu")]), node(2, 0, &[("kind", "cpu"), ("zone", "a")])];
+    for (keys, expected) in [
+        ("exclude = { knid = 'gpu' }", &["excludes the label knid"][..]),
+        ("exclude = { kind = ['GPU', 'cpu', 'tpu'] }", &["excludes kind=GPU", "excludes kind=tpu"]),
+        ("require = { kind = ['gpu', 'cpuu'] }", &["requires kind=cpuu"]),
+        ("prefer = { kind = 'gpu', zone = 'b' }", &["prefers zone=b"]),
+        ("require.kind = ['gpu', 'cpu']\nexclude.zone = 'a'", &[]),
+    ] {
+        let expected = expected.iter().map(|it| format!("rule \"/\" {it}, which no available node has"));
+        assert_eq!(rules(&place_rule("/", keys)).warnings(&nodes), Vec::from_iter(expected));
+    }
+    let unmet = rules(&place_rule("/", "require = { kind = 'gpu', zone = 'b' }")).warnings(&nodes);
+    assert!(unmet.len() == 2 && unmet[1].contains("requires zone=b, which"), "{unmet:?}");
+
+    let many = String::from_iter((0..21).map(|n| place_rule(&format!("/{n}/"), "exclude.knid = 'gpu'")));
+    let warnings = rules(&many).warnings(&nodes);
+    assert!(warnings.len() == 20 && warnings[19].starts_with("there are more warnings"), "{warnings:?}");
+}
+
+#[test]
+fn a_route_with_a_pattern_applies_in_its_turn() {
+    let rules = rules(
+        "[[route]]\nprefix = '/t/own/'\n\
+         [[route]]\npattern = '/t/*/private/'\naction = 'reject'\nreason = 'no'\n\
+         [[route]]\npattern = '/*/a'\nclients = '::1'\naction = 'reject'\nreason = 'no'\n\
+         [[route]]\naction = 'forward'",
+    );
+    let rejected = Decision::Reject(Status::Forbidden, "no".into());
+    for path in ["/t/b/private/1", "/%74/b/priv%61te/", &format!("/t/{}/private/1", "%62".repeat(999))] {
+        assert_eq!(route(&rules, "", path), rejected, "{path}");
+    }
+    for path in ["/t/a/private", "/t//private/1", "/t/a/b/private/1", "/u/a/private/1"] {
+        assert_eq!(route(&rules, "", path), Decision::Forward(2), "{path}");
+    }
+    assert_eq!(route(&rules, "::1", "/u/a/private/1"), rejected);
+    assert_eq!(route(&rules, "", "/t/own/private/1"), Decision::Redirect(2));
+}
+
+#[test]
 fn a_star_matches_one_segment_of_any_length() {
     let rules = rules("[[place]]\npattern = '/t/*/räume/'\ntogether = true");
     for tenant in ["a", "*", "a%2Fb", &"a".repeat(63), &"a".repeat(64), &"%C3%BC".repeat(1000)] {
@@ -235,6 +275,7 @@ fn only_the_request_fields_in_use_are_selected() {
     let client = RequestFields { client: true, ..RequestFields::default() };
     assert_eq!(rules("[[route]]\nclients = '::1'").request_fields(), client);
     assert!(rules("[[route]]\nprefix = '/a'").request_fields().path);
+    assert!(rules("[[route]]\npattern = '/*/a'").request_fields().path);
 }
 
 #[test]
@@ -268,6 +309,8 @@ fn errors_name_the_line_and_the_cause() {
         ((0..33).map(|n| place_rule(&format!("/*/{n}"), "")).collect(), "line 98: more than 32 rules"),
         (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
         (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
+        (route("prefix = '/a'\npattern = '/*/a'"), "line 3: `pattern` must not be used with `prefix`"),
+        (route("pattern = '/*/a'\n").repeat(13), "line 26: more than 12 rules"),
         (route("prefix = '/a/../b'"), "line 2: `prefix` must not have . or .. segments"),
         (route("prefix = '/100%'"), "line 2: `prefix` must spell %"),
         (route(&format!("prefix = '/{}'", "a".repeat(128))), "line 2: `prefix` must be at most 128"),

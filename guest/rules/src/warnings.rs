@@ -2,7 +2,7 @@
 
 use crate::document::Value;
 use crate::list::{self, List};
-use crate::place::{LIFTS_REQUIRE, PREFER, REQUIRE, Rule};
+use crate::place::{EXCLUDE, LIFTS_REQUIRE, PREFER, REQUIRE, Rule};
 use crate::{pattern, selector};
 use headwater_policy_sdk::v3::Candidate;
 
@@ -40,23 +40,82 @@ pub fn all(table: &[u8], placeholders: List, nodes: &[Candidate]) -> Vec<String>
     for rule in Rule::all(table).map(Ranked::new) {
         ranked.insert(ranked.partition_point(|other| other.rank >= rule.rank), rule);
     }
-    let unmet = Rule::all(table).filter(|_| !nodes.is_empty()).filter_map(|rule| unmet(rule, nodes));
+    let labels = Labels::of(nodes);
+    let about_nodes =
+        Rule::all(table).filter(|_| !nodes.is_empty()).flat_map(|rule| check(rule, nodes, &labels));
     let placeholders = (0..placeholders.len()).map(|index| placeholders.text(index).to_owned());
     let dropped = ranked.iter().rev().filter_map(|rule| dropped_require(table, rule, &ranked));
-    unmet.chain(placeholders).chain(dropped).take(MAX_WARNINGS).collect()
+    let mut warnings: Vec<_> =
+        about_nodes.chain(placeholders).chain(dropped).take(MAX_WARNINGS + 1).collect();
+    if warnings.len() > MAX_WARNINGS {
+        warnings.truncate(MAX_WARNINGS - 1);
+        warnings.push("there are more warnings; correct these to see them".to_owned());
+    }
+    warnings
 }
 
-fn unmet(rule: Rule, nodes: &[Candidate]) -> Option<String> {
+/// Compares a rule with the nodes.
+fn check(rule: Rule, nodes: &[Candidate], labels: &Labels) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let unmet = unmet_selector(rule, nodes);
+    if let Some(field) = unmet {
+        let prefer = selector::describe(rule.selector(PREFER));
+        warnings.push(match field {
+            PREFER => {
+                format!("{}, prefers {prefer}: no node matches, so this has no effect", rule.describe())
+            }
+            _ => format!("{}: no node matches, so its streams get 503 until one does", rule.describe()),
+        });
+    }
+    for (field, verb) in [(REQUIRE, "requires"), (EXCLUDE, "excludes"), (PREFER, "prefers")] {
+        let terms = rule.selector(field);
+        // The warning above has named the only label.
+        if unmet == Some(field) && terms.len() == 1 {
+            continue;
+        }
+        for label in terms.iter().flat_map(|term| labels.unknown(List(term))) {
+            warnings.push(format!("{} {verb} {label}, which no available node has", rule.name()));
+        }
+    }
+    warnings
+}
+
+/// The selector that leaves the rule without a node, or that has no effect.
+fn unmet_selector(rule: Rule, nodes: &[Candidate]) -> Option<usize> {
     let mut permitted = nodes.iter().filter(|node| rule.permits(node)).peekable();
+    if permitted.peek().is_none() {
+        return Some(REQUIRE);
+    }
     let prefer = rule.selector(PREFER);
-    let problem = if permitted.peek().is_none() {
-        ": no node matches, so its streams get 503 until one does".to_owned()
-    } else if prefer.len() > 0 && permitted.all(|node| selector::score(prefer, node) == 0) {
-        format!(", prefers {}: no node matches, so this has no effect", selector::describe(prefer))
-    } else {
-        return None;
-    };
-    Some(format!("{}{problem}", rule.describe()))
+    (prefer.len() > 0 && permitted.all(|node| selector::score(prefer, node) == 0)).then_some(PREFER)
+}
+
+/// The sorted keys and values of the labels of all nodes.
+struct Labels<'a>(Vec<(&'a str, &'a str)>);
+
+impl<'a> Labels<'a> {
+    fn of(nodes: &'a [Candidate]) -> Self {
+        let mut labels = Vec::new();
+        for label in nodes.iter().flat_map(|node| &node.labels) {
+            let pair = (label.key.as_str(), label.value.as_str());
+            if let Err(position) = labels.binary_search(&pair) {
+                labels.insert(position, pair);
+            }
+        }
+        Self(labels)
+    }
+
+    /// Describes the key of a selector's term if no node has it, and otherwise each value that no node has.
+    fn unknown(&self, term: List) -> Vec<String> {
+        let key = term.text(0);
+        if self.0.binary_search_by(|(known, _)| (*known).cmp(key)).is_err() {
+            return vec![format!("the label {key}")];
+        }
+        let values = (1..term.len()).map(|index| term.text(index));
+        let unknown =
+            values.filter(|value| self.0.binary_search_by(|known| known.cmp(&(key, value))).is_err());
+        unknown.map(|value| format!("{key}={value}")).collect()
+    }
 }
 
 /// A rule, decoded once for comparison with all others.

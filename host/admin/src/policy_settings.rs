@@ -9,7 +9,7 @@ use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
 use headwater_metadata::version::{V15, V16};
 use headwater_metadata::{Digest, Placement, View};
 use headwater_node_api::policies::{FailureMode, PolicySettings};
-use headwater_policy::{CheckError, Planner};
+use headwater_policy::{CheckError, Planner, shipped};
 use http::StatusCode;
 
 /// Combines the requested settings with their defaults. The caller sets `can_refuse`.
@@ -106,9 +106,28 @@ pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Ve
     let (view, policies, config) = (state.metadata.view(), state.policies.clone(), config.clone());
     let evaluation = state.controller.evaluate(&view, move |view, _| {
         let trial = policies.trial_configured(policy, &config).ok()?;
-        Some(trial.warnings(&view.candidates(trial.description().needs)))
+        let mut warnings = trial.warnings(&view.candidates(trial.description().needs));
+        if trial.description().name == "rules" {
+            warnings.extend(unknown_addresses(view, &config));
+        }
+        Some(warnings)
     });
     evaluation.await.ok().flatten().unwrap_or_default()
+}
+
+/// Warns about each named address in a configuration of `rules` that no node has.
+fn unknown_addresses(view: &View, config: &Config) -> Vec<String> {
+    let mut names = shipped::addresses_in_rules(config.text());
+    for addresses in view.registered_nodes().filter_map(|node| view.addresses(node.id)) {
+        names.retain(|name| !addresses.contains_key(name));
+    }
+    let warning = |name| {
+        format!(
+            "a route redirects to the address {name:?}, which no node has, so its requests are forwarded; \
+             see --advertise-named"
+        )
+    };
+    names.into_iter().map(warning).collect()
 }
 
 /// The settings of the active policy.

@@ -180,6 +180,29 @@ fn largest_patterns_fit_the_fuel_limit() {
     assert_eq!(rules.configured(&Config::new(config.as_str())).unwrap().warnings(&[]), [""; 0]);
 }
 
+/// Otherwise a client could evade a rejection with a path that makes the policy fail.
+#[test]
+fn the_costliest_route_fits_the_fuel_limit() {
+    let (long, wide) = ("a".repeat(54), "a".repeat(122));
+    let networks = |rule| String::from_iter((0..4).map(|n| format!("'fd00::{rule:x}:{n}',")));
+    let prefixes =
+        (12..256).map(|n| format!("[[route]]\nprefix='/{wide}{n}x/'\nclients=[{}]\n", networks(n)));
+    // Only the last pattern matches, and the others differ from it in their last bytes.
+    let patterns =
+        (10..22).map(|n| format!("[[route]]\npattern='/*/*/*/*/*/*/{long}/{long}{n}/'\naction='forward'\n"));
+    let config = Config::new(String::from_iter(prefixes.chain(patterns)).as_str());
+    // One escape makes the policy decode a segment, and adds little to the fuel that long requests get.
+    let (any, literal) = (format!("%61{}/", "a".repeat(63)), format!("%61{}", &long[1..]));
+    let path = format!("/%61{wide}aa/{}{literal}/{literal}21/", any.repeat(5));
+    let case = format!(
+        "nodes=[{{id=1}},{{id=2}}]\n[[route]]\nname='a'\nhere=1\noperation='read'\nownership.opened=2\n\
+         request={{path='{path}',client='fd00::ff:3'}}\nexpect.forward=2"
+    );
+    let outcome =
+        Suite::parse(&case).unwrap().run(&policy("rules").configured(&config).unwrap()).unwrap().remove(0);
+    assert!(outcome.passed(), "{:?}", outcome.lines);
+}
+
 #[test]
 fn the_examples_in_the_docs_are_valid() {
     let rules = policy("rules");
