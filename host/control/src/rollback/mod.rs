@@ -34,6 +34,8 @@ pub async fn run(controller: Arc<Controller>, me: NodeId) {
                 propose(&controller, command).await;
             }
         }
+        // The policy may be activated again before the next sample. Its last faults belong to this activation.
+        counts.insert(active.policy, controller.policies.faults(active.policy));
     }
 }
 
