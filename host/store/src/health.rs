@@ -187,9 +187,8 @@ impl TestWrite {
         store.wait_for_throttle().await;
         let started = store.now();
         let put = || {
-            let object = TestObject { store: store.clone(), path: layout::probe(store.env().entropy.u128()) };
-            count(&store.counters().puts);
-            object.create()
+            let object = TestObject::new(store);
+            async move { object.create().await }
         };
         let write = async {
             match store.backend().is_remote() {
@@ -203,21 +202,38 @@ impl TestWrite {
 }
 
 /// Deleted on drop, because a write that failed or was abandoned may have been stored.
-struct TestObject {
+pub(crate) struct TestObject {
     store: Store,
     path: Path,
+    is_deleted: bool,
 }
 
 impl TestObject {
-    async fn create(self) -> Result<PutResult, Error> {
+    pub fn new(store: &Store) -> TestObject {
+        let path = layout::probe(store.env().entropy.u128());
+        TestObject { store: store.clone(), path, is_deleted: false }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub async fn create(&self) -> Result<PutResult, Error> {
+        count(&self.store.counters().puts);
         let payload = PutPayload::from_static(b"test");
         self.store.objects().put_opts(&self.path, payload, PutMode::Create.into()).await
+    }
+
+    /// For a caller that has deleted the object itself.
+    pub fn into_deleted(mut self) -> Path {
+        self.is_deleted = true;
+        self.path.clone()
     }
 }
 
 impl Drop for TestObject {
     fn drop(&mut self) {
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        if let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| !self.is_deleted) {
             runtime.spawn(delete_test_object(self.store.clone(), self.path.clone()));
         }
     }

@@ -129,6 +129,18 @@ async fn versioning_is_noticed_when_it_is_turned_on_or_off() {
 }
 
 #[tokio::test]
+async fn a_failing_store_does_not_clear_the_versioning_warning() {
+    let (store, server) = setup().await;
+    for (status, expected) in
+        [("200 OK", true), ("503 Service Unavailable", true), ("400 Bad Request", false), ("500 Oops", false)]
+    {
+        server.lock().unwrap().version_status = Some(status);
+        store.check_versioning().await;
+        assert_eq!(store.condition().keeps_versions, expected, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn a_copy_that_exceeds_the_write_limit_of_its_key_finds_the_original() {
     let (store, server) = setup().await;
     store.create_object(&Path::from("first"), "x".into()).await.unwrap();

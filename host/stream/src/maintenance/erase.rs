@@ -6,6 +6,7 @@ use super::live::Source;
 use super::relocate::{PAGE_SIZE, Packing, Unread};
 use crate::api::StreamError;
 use crate::{Inner, Streams};
+use futures_util::future::{join, join_all};
 use headwater_env::BoxFuture;
 use headwater_metadata::erasure::{Checked, ErasureCommand, MAX_REMNANTS};
 use headwater_metadata::objects::ObjectRange;
@@ -314,11 +315,14 @@ impl Findings {
 
 impl Inner {
     async fn erase_session(self: Arc<Self>) -> Result<(), EraseError> {
+        let checks = join_all(self.stores.all().map(|store| store.check_versioning()));
+        let (erased, _) = join(self.erase_copies(), checks).await;
+        erased
+    }
+
+    async fn erase_copies(self: &Arc<Self>) -> Result<(), EraseError> {
         let deadline = self.env.clock.monotonic() + SESSION_TIMEOUT;
         self.barrier().await?;
-        for store in self.stores.all() {
-            store.check_versioning().await;
-        }
         // Rewrites, recoveries and commits that began with an older view can still upload deleted bytes.
         let rewritten = self.env.timeout_at(deadline, self.rewrite_lock.lock()).await;
         drop(rewritten.ok_or(EraseError::Timeout("waiting for a compaction"))?);
@@ -334,7 +338,8 @@ impl Inner {
             self.pause(deadline, "committing the WAL").await?;
         }
         // A copy of a data object that is still in flight could arrive after the object's deletion.
-        self.stores.main.wait_for_copies().await;
+        let arrived = self.env.timeout_at(deadline, self.stores.main.wait_for_copies()).await;
+        arrived.ok_or(EraseError::Timeout("waiting for uploads in flight"))?;
         loop {
             self.trim_wal().await;
             if is_wal_erased(&self.wal, end).await && self.delete_orphans().await {
