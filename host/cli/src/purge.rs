@@ -69,6 +69,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
                     return Ok(body);
                 }
                 progress.show(&purge, now);
+                causes.forget_after_progress(purge.rewritten_objects);
                 purge.blockers
             }
             Err(error) => vec![format!("{error:#}")],
@@ -89,17 +90,27 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
     }
 }
 
-/// When each cause first held the purge up. A new attempt has no blockers until it fails, so none is forgotten.
+/// When each cause first held the purge up. A new attempt has no blockers until it fails, so only progress shows that a
+/// cause has ended.
 #[derive(Default)]
-struct Causes(BTreeMap<String, Duration>);
+struct Causes {
+    since: BTreeMap<String, Duration>,
+    rewritten_objects: u64,
+}
 
 impl Causes {
+    fn forget_after_progress(&mut self, rewritten_objects: u64) {
+        if rewritten_objects > self.rewritten_objects {
+            *self = Causes { since: BTreeMap::new(), rewritten_objects };
+        }
+    }
+
     /// Returns `None` for a new cause.
     fn age(&mut self, blocker: &str, now: Duration) -> Option<Duration> {
         // The rest quotes an error, whose timings and keys change with each attempt.
         let cause = Vec::from_iter(blocker.split(' ').take(CAUSE_WORDS)).join(" ");
-        let since = self.0.get(&cause).copied();
-        self.0.entry(cause).or_insert(now);
+        let since = self.since.get(&cause).copied();
+        self.since.entry(cause).or_insert(now);
         since.map(|since| now.saturating_sub(since))
     }
 }
@@ -154,5 +165,17 @@ mod tests {
         assert_eq!(age("node 2 is unreachable (timed out after 3 s)", 10), None);
         assert_eq!(age("node 3 is unreachable (timed out after 3 s)", 20), None);
         assert_eq!(age("the store is failing: Error performing GET data/7 in 803µs", 31), Some(30));
+    }
+
+    #[test]
+    fn a_cause_that_returns_after_progress_is_new() {
+        let mut causes = Causes::default();
+        for (rewritten_objects, second, age) in
+            [(0, 0, None), (0, 20, Some(20)), (5, 40, None), (5, 50, Some(10))]
+        {
+            causes.forget_after_progress(rewritten_objects);
+            let found = causes.age("node 2 is unreachable", Duration::from_secs(second));
+            assert_eq!(found, age.map(Duration::from_secs));
+        }
     }
 }
