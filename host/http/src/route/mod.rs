@@ -108,8 +108,7 @@ impl Router<'_> {
                         ));
                     }
                     match attempts.moved(shared.node, owner) {
-                        // Even a timer of zero waits for the next millisecond.
-                        Retry::After(Duration::ZERO) => {}
+                        Retry::Now => {}
                         Retry::After(delay) => shared.env.clock.sleep(delay).await,
                         Retry::Send(node) => {
                             // The policy has not yet chosen how to reach this owner.

@@ -41,6 +41,8 @@ pub enum Step {
 /// The action after a handler found that the stream has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
+    /// Route again at once. Even a timer of zero would wait for the next millisecond.
+    Now,
     /// Route again after this delay.
     After(Duration),
     /// Redirect or forward without consulting the view again.
@@ -80,7 +82,11 @@ impl Attempts {
     pub fn moved(&mut self, here: NodeId, owner: NodeId) -> Retry {
         let earlier = self.moves;
         self.moves += 1;
-        if owner == here || earlier == 0 { Retry::After(RETRY_STEP * earlier) } else { Retry::Send(owner) }
+        match earlier {
+            0 => Retry::Now,
+            _ if owner == here => Retry::After(RETRY_STEP * earlier),
+            _ => Retry::Send(owner),
+        }
     }
 }
 
@@ -128,7 +134,7 @@ mod tests {
     #[test]
     fn a_moved_stream_is_routed_again_but_never_sent_to_this_node() {
         let mut attempts = Attempts::default();
-        assert_eq!(attempts.moved(HERE, OTHER), Retry::After(Duration::ZERO));
+        assert_eq!(attempts.moved(HERE, OTHER), Retry::Now);
         assert_eq!(attempts.moved(HERE, OTHER), Retry::Send(OTHER));
         assert_eq!(attempts.moved(HERE, HERE), Retry::After(RETRY_STEP * 2));
     }
