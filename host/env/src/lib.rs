@@ -153,6 +153,10 @@ pub trait Clock: Send + Sync {
     fn monotonic(&self) -> Duration;
     /// Like `monotonic`, but includes time spent suspended.
     fn boot(&self) -> Duration;
+    /// The CPU time that the calling thread has used. By default, all elapsed time counts.
+    fn thread_time(&self) -> Duration {
+        self.monotonic()
+    }
     /// Resolves after `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
 }

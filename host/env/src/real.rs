@@ -61,6 +61,10 @@ impl Clock for RealClock {
         self.read(platform::boot_time)
     }
 
+    fn thread_time(&self) -> Duration {
+        platform::thread_time()
+    }
+
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }

@@ -1,8 +1,10 @@
 //! Time budget for policy calls. Fuel bounds time only roughly: a memory-bound policy can take a hundred
 //! times longer on the same fuel and still succeed.
 //!
-//! The budget applies to the average, so that a machine stall during one call is not blamed on the policy.
+//! Only the CPU time of the calling thread is charged, so that a node that is starved of CPU does not blame the
+//! policy. The budget applies to the average, because a stall of a virtual machine can count as CPU time.
 
+use headwater_env::Clock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -10,6 +12,24 @@ use std::time::Duration;
 const MAX_CREDIT: Duration = Duration::from_secs(1);
 /// Maximum charge per call. Fuel runs out sooner, so any excess is a machine stall.
 const MAX_CHARGE: Duration = Duration::from_millis(200);
+
+/// How long a call took.
+pub(crate) struct Timing {
+    /// Includes the time in which the thread waited for a CPU.
+    pub elapsed: Duration,
+    pub cpu: Duration,
+}
+
+impl Timing {
+    pub(crate) fn of<T>(clock: &dyn Clock, call: impl FnOnce() -> T) -> (T, Timing) {
+        let start = clock.monotonic();
+        let cpu_start = clock.thread_time();
+        let result = call();
+        let cpu = clock.thread_time().saturating_sub(cpu_start);
+        let elapsed = clock.monotonic().saturating_sub(start);
+        (result, Timing { elapsed, cpu })
+    }
+}
 
 /// A token bucket of time, refilled and charged by each call.
 pub(crate) struct TimeBudget {

@@ -237,6 +237,8 @@ fn failing_routing_is_suspended_and_recovers() {
 #[derive(Default)]
 struct SteppingClock {
     step: AtomicU64,
+    /// The time passes while the thread waits for a CPU.
+    is_starved: bool,
     now: AtomicU64,
 }
 
@@ -249,6 +251,9 @@ impl Clock for SteppingClock {
     }
     fn boot(&self) -> Duration {
         self.monotonic()
+    }
+    fn thread_time(&self) -> Duration {
+        if self.is_starved { Duration::ZERO } else { self.monotonic() }
     }
     fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
@@ -280,6 +285,21 @@ fn slow_routing_is_suspended_and_recovers() {
     clock.step.store(1, Relaxed);
     let recovered = (0..1_000_000).position(|_| route_once().is_none()).expect("it is probed");
     assert!((0..1_000).all(|_| route_once().is_none()), "back after {recovered} requests");
+}
+
+#[test]
+fn waiting_for_a_cpu_is_not_the_fault_of_the_policy() {
+    let clock = SteppingClock { step: 150_000.into(), is_starved: true, ..SteppingClock::default() };
+    let policies = Policies::new(Options { clock: Arc::new(clock), ..Options::default() }).expect("engines");
+    let (digest, component) = builtin();
+    policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
+    policies.set_active(digest).expect("ready");
+    for _ in 0..100 {
+        assert_builtin_works(&policies);
+        let routed = policies.route(NodeId(1), Operation::Read, Ownership::Unplaced, |_| true);
+        assert_eq!((routed.policy, routed.fallback), (Some(digest), None));
+    }
+    assert_eq!(policies.faults(digest), 0);
 }
 
 /// Cases: WSM-02.

@@ -38,6 +38,11 @@ pub(super) fn monotonic_time() -> Duration {
     START.0 + START.1.elapsed()
 }
 
+/// The CPU time of the calling thread.
+pub(super) fn thread_time() -> Duration {
+    read(ClockId::ThreadCPUTime)
+}
+
 /// Identifies the running kernel.
 pub(super) fn boot_id() -> String {
     id_or_random(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim())

@@ -10,6 +10,7 @@ use crate::counters::Cause;
 use crate::engine::Limits;
 use crate::fault::Fault;
 use crate::program::Program;
+use crate::time_budget::Timing;
 use crate::{context, placement, scenario};
 use bytes::Bytes;
 use headwater_env::{Backoff, count};
@@ -69,12 +70,10 @@ impl Policies {
         program: &Program,
         request: &PlaceRequest<'_>,
     ) -> Result<Verdict, Fault> {
-        let start = self.options.clock.monotonic();
-        let result = self.call_place(program, request);
-        let took = self.options.clock.monotonic().saturating_sub(start);
-        self.counters.placement_latency.observe(took);
+        let (result, timing) = Timing::of(&*self.options.clock, || self.call_place(program, request));
+        self.counters.placement_latency.observe(timing.elapsed);
         let verdict = result?;
-        if !entry.time.spend(took, placement::time(request.candidates.len())) {
+        if !entry.time.spend(timing.cpu, placement::time(request.candidates.len())) {
             // Keep the result, because the other nodes have the same one.
             entry.fault(Cause::Slow);
         }

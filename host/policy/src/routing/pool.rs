@@ -11,7 +11,7 @@ use crate::counters::{Cause, Counters};
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_return};
 use crate::program::{Instance, Program};
-use crate::time_budget::TimeBudget;
+use crate::time_budget::{TimeBudget, Timing};
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{Clock, count};
 use std::sync::OnceLock;
@@ -23,7 +23,7 @@ use wasmtime::Store;
 const SUSPEND_AFTER_FAULTS: u32 = 100;
 /// A suspended policy is probed once per this many requests.
 const PROBE_INTERVAL: u32 = 1000;
-/// The average time limit of a call. QuickJS needs about a tenth of it, the built-in policy a thousandth.
+/// The average CPU time limit of a call. QuickJS needs about a tenth of it, the built-in policy a thousandth.
 const ROUTE_BUDGET: Duration = Duration::from_millis(1);
 /// Additional fuel, so that a long request does not make the policy fail.
 const FUEL_PER_REQUEST_BYTE: u64 = 50;
@@ -91,13 +91,12 @@ impl Pool {
         input: RouteRequest<'_>,
         may_suspend: bool,
     ) -> Result<Action, Fault> {
-        let start = clock.monotonic();
-        let result = if may_suspend { self.route(counters, input) } else { self.invoke(counters, input) };
-        let took = clock.monotonic().saturating_sub(start);
-        counters.route_latency.observe(took);
+        let call = || if may_suspend { self.route(counters, input) } else { self.invoke(counters, input) };
+        let (result, timing) = Timing::of(clock, call);
+        counters.route_latency.observe(timing.elapsed);
         // Charge failed calls too, or a slow policy that sometimes succeeds would never be suspended.
         let skipped = matches!(result, Err(Fault { cause: Cause::Host | Cause::Suspended, .. }));
-        if !may_suspend || skipped || self.time.spend(took, ROUTE_BUDGET) {
+        if !may_suspend || skipped || self.time.spend(timing.cpu, ROUTE_BUDGET) {
             return result;
         }
         self.faults.fetch_max(SUSPEND_AFTER_FAULTS, Relaxed);
