@@ -19,7 +19,7 @@ pub struct PreviewRequest {
 pub struct Preview {
     /// Policy digest.
     pub digest: String,
-    /// What the policy would break. Null if it is active with this configuration.
+    /// The first step of a rehearsal. Null if the policy is active with this configuration.
     pub rehearsal: Option<Rehearsal>,
     /// Streams that are assigned to a node.
     pub streams: u64,

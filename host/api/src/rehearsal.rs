@@ -1,9 +1,82 @@
 //! `/admin/policies/{policy}/rehearse`.
 
 use crate::policies::FailureMode;
+use crate::query::{distinct_parameters, unknown_parameter};
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use std::fmt;
+use std::str::FromStr;
+use utoipa::{IntoParams, ToSchema};
+
+/// The value of [`RehearsalQuery::step`] for the first step.
+pub const FIRST_STEP: &str = "first";
+
+/// Selects one step of a rehearsal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RehearsalQuery {
+    /// Respond after about 3 s. Pass `first`, and then `next_step` of the last response until that is null.
+    #[param(value_type = Option<String>, nullable = false)]
+    pub step: Option<RehearsalStep>,
+}
+
+impl FromStr for RehearsalQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parameters = distinct_parameters(text)?;
+        let step = parameters.remove("step").map(|step| step.parse()).transpose()?;
+        match parameters.keys().next() {
+            Some(name) => Err(unknown_parameter(name)),
+            None => Ok(RehearsalQuery { step }),
+        }
+    }
+}
+
+/// Where a step begins. Its text is opaque to clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RehearsalStep {
+    /// In the sample of streams.
+    pub streams: SampleCursor,
+    /// In the sample of requests.
+    pub requests: SampleCursor,
+}
+
+/// A position in a sample that is ordered by hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SampleCursor {
+    /// How many items have been tried.
+    pub tried: u64,
+    /// The hash of the last of them.
+    pub last: u64,
+}
+
+impl FromStr for RehearsalStep {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == FIRST_STEP {
+            return Ok(RehearsalStep::default());
+        }
+        let cursor = |text: &str| {
+            let (tried, last) = text.split_once('-')?;
+            Some(SampleCursor { tried: tried.parse::<u32>().ok()?.into(), last: last.parse().ok()? })
+        };
+        let step = text.split_once('.').and_then(|(streams, requests)| {
+            Some(RehearsalStep { streams: cursor(streams)?, requests: cursor(requests)? })
+        });
+        step.ok_or_else(|| {
+            format!("invalid step `{text}`: expected `first`, or `next_step` of the last response")
+        })
+    }
+}
+
+impl fmt::Display for RehearsalStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RehearsalStep { streams, requests } = self;
+        write!(f, "{}-{}.{}-{}", streams.tried, streams.last, requests.tried, requests.last)
+    }
+}
 
 /// The settings to rehearse. They default as in an activation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -23,7 +96,7 @@ pub struct RehearsalRequest {
 pub struct Rehearsal {
     /// Policy digest.
     pub digest: String,
-    /// Whether there are no regressions.
+    /// Whether the whole sample was tried without a regression.
     pub passed: bool,
     /// The verdict in one sentence.
     pub summary: String,
@@ -41,6 +114,19 @@ pub struct Rehearsal {
     pub warnings: Vec<String>,
     /// What could not be tried, and why.
     pub gaps: Vec<String>,
+    /// The number of sampled streams and requests that have not been tried yet.
+    #[serde(default)]
+    pub remaining: u64,
+    /// The step that continues the rehearsal. Null once it has passed or has found a regression.
+    pub next_step: Option<String>,
+}
+
+impl Rehearsal {
+    /// Adds the gaps of the previous step. All other fields already cover it.
+    pub fn keep_gaps(&mut self, previous: Rehearsal) {
+        let earlier = Vec::from_iter(previous.gaps.into_iter().filter(|gap| !self.gaps.contains(gap)));
+        self.gaps.extend(earlier);
+    }
 }
 
 /// Streams or requests that would stop working in the same way.
@@ -74,5 +160,21 @@ string_enum! {
         Rejected = "rejected",
         /// The policy fails to route the request.
         RouteFailed = "route-failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_survives_its_text() {
+        let streams = SampleCursor { tried: 231, last: u64::MAX };
+        let step = RehearsalStep { streams, requests: SampleCursor { tried: 3, last: 7 } };
+        assert_eq!(format!("step={step}").parse(), Ok(RehearsalQuery { step: Some(step) }));
+        assert_eq!("step=first".parse(), Ok(RehearsalQuery { step: Some(RehearsalStep::default()) }));
+        for query in ["step=", "step=2", "step=1-2.3", "step=18446744073709551615-0.0-0", "stpe=first"] {
+            assert!(query.parse::<RehearsalQuery>().is_err(), "{query}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Cluster, eventually, placed_stream, run};
+use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/prebuilt/probe.wasm");
@@ -63,8 +64,31 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
     activate(cluster, "rules --check --dry-run", placeholder, 0, &["not a placeholder"]).await?;
     let longer = format!("{GPU}[[place]]\nprefix = '/gpu/large/'\nnodes-per-tenant = 1");
     activate(cluster, "rules --check --dry-run", &longer, 0, &["drops kind=gpu"]).await?;
+    let misspelled = format!("{GPU}exclude.knid = 'gpu'\n[[route]]\naddress = 'internl'");
+    let warnings = ["excludes the label knid", "the address \"internl\", which no node has"];
+    activate(cluster, "rules --check --dry-run", &misspelled, 0, &warnings).await?;
     ensure!(log().await? == before);
     activate(cluster, "rules --check", GPU, 0, &["rehearsal passed", ") is active on every node"]).await
+}
+
+#[test]
+fn a_check_finishes_its_sample_on_a_slow_node() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        let node = cluster.node(1);
+        node.command(&["policy", "push", PROBE, "--name", "probe"]).await?;
+        for name in ["a", "b", "c"] {
+            cluster.client().create(node.url(&format!("/{name}"))).await?;
+        }
+        // Each step has time for two streams at most.
+        node.admin().arm("rehearsal.item", "sleep:1001").await?;
+        let finished = ["rehearsing: ", "rehearsal passed", "a sample of 3 streams"];
+        activate(&cluster, "probe --check --dry-run", "", 0, &finished).await?;
+        let response = node.admin().post("/admin/policies/probe/rehearse", &json!({})).await?;
+        let verdict = response.expect(200)?.json()?;
+        ensure!(verdict["passed"] == true && verdict["streams"] == 3, "{verdict}");
+        activate(&cluster, "probe", "", 0, &["rehearsal cut short", "activating anyway"]).await
+    });
 }
 
 async fn refused(cluster: &Cluster, url: &str) -> Result<()> {

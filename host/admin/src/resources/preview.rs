@@ -2,7 +2,7 @@
 
 use super::policies::resolve;
 use super::rebalance::describe_transfer;
-use super::rehearsal::rehearse;
+use super::rehearsal;
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
@@ -11,6 +11,7 @@ use crate::{Problem, deadline, policy_settings};
 use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, NodeId, Stream, View};
 use headwater_node_api::preview::{Preview, PreviewNode, PreviewRequest};
+use headwater_node_api::rehearsal::RehearsalStep;
 use headwater_node_control::rebalance::PlanError;
 use headwater_node_control::{figures, preview};
 use std::cmp::Reverse;
@@ -44,7 +45,10 @@ pub async fn run(
     let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
     let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
     let is_active = policy == view.active_policy().policy && settings == *view.policy_settings();
-    let rehearsal = if is_active { None } else { Some(rehearse(&state, policy, &settings).await?) };
+    let rehearsal = match is_active {
+        true => None,
+        false => Some(rehearsal::step(&state, policy, &settings, RehearsalStep::default()).await?),
+    };
     let (_guard, has_time) = deadline::start(&state.env);
     let preview =
         preview::plan(&state.controller, policy, settings, has_time).await.map_err(|error| match error {

@@ -2,46 +2,55 @@
 
 use super::policies::{resolve, run_validation};
 use crate::body::Json;
-use crate::extract::{LocalNode, PathParam};
+use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::latest_view;
-use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::openapi::{BadRequest, Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_status::policy_label;
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::Settings;
 use headwater_metadata::{Digest, View};
-use headwater_node_api::rehearsal::{Regression, RegressionKind, Rehearsal, RehearsalRequest};
+use headwater_node_api::rehearsal::{
+    Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep,
+};
 use headwater_node_control::rehearsal::{self, Findings};
 use headwater_policy::Policies;
 use std::cell::LazyCell;
 use std::time::Duration;
 
+// The time of one step.
 const PLACEMENT_TIME: Duration = Duration::from_secs(2);
 const ROUTING_TIME: Duration = Duration::from_secs(1);
 
 /// Find what a policy would refuse, reject or fail on that works now
 ///
-/// It is tried for up to 3 s, on a sample of the streams, recent placements and recent requests.
+/// It is tried on a sample of the streams, recent placements and recent requests. With a slow policy this can take
+/// minutes, so use `step` to follow the progress.
 #[utoipa::path(
     post,
     path = "/admin/policies/{policy}/rehearse",
     operation_id = "rehearsePolicy",
-    params(PolicyParam),
+    params(PolicyParam, RehearsalQuery),
     request_body = RehearsalRequest,
     responses(
         (status = 200, body = Rehearsal, description = "The verdict. The cluster is unchanged."),
-        NotFound, Conflict, Refused,
+        BadRequest, NotFound, Conflict, Refused,
     ),
 )]
 pub async fn run(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
+    Query(query): Query<RehearsalQuery>,
     Json(request): Json<RehearsalRequest>,
 ) -> Result<Json<Rehearsal>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &reference)?;
     let settings = policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
     let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
-    Ok(Json(rehearse(&state, policy, &settings).await?))
+    let rehearsal = match query.step {
+        Some(from) => step(&state, policy, &settings, from).await?,
+        None => rehearse(&state, policy, &settings).await?,
+    };
+    Ok(Json(rehearsal))
 }
 
 /// Fails unless the policy passes a rehearsal.
@@ -55,31 +64,51 @@ pub async fn check(state: &AdminState, policy: Digest, settings: &Settings) -> R
     )))
 }
 
-/// Rehearses a policy that is compiled on this node.
-pub async fn rehearse(state: &AdminState, policy: Digest, settings: &Settings) -> Result<Rehearsal, Problem> {
+/// Runs steps until there is a verdict.
+async fn rehearse(state: &AdminState, policy: Digest, settings: &Settings) -> Result<Rehearsal, Problem> {
+    let mut rehearsal = step(state, policy, settings, RehearsalStep::default()).await?;
+    while let Some(from) = rehearsal.next_step.take() {
+        let mut next = step(state, policy, settings, from.parse().map_err(Problem::bad)?).await?;
+        next.keep_gaps(rehearsal);
+        rehearsal = next;
+    }
+    Ok(rehearsal)
+}
+
+/// Runs one step of the rehearsal of a policy that is compiled on this node.
+pub async fn step(
+    state: &AdminState,
+    policy: Digest,
+    settings: &Settings,
+    from: RehearsalStep,
+) -> Result<Rehearsal, Problem> {
     let active = View::clone(&state.metadata.view());
     let next = active.with_policy(policy, settings.clone());
-    let (streams, samples) = tokio::join!(
-        biased;
-        compare(state, &active, &next, PLACEMENT_TIME, rehearsal::placements),
-        state.peers.sampled_requests(),
-    );
+    let streams = compare(state, &active, &next, PLACEMENT_TIME, move |policies, active, next, has_time| {
+        rehearsal::placements(policies, active, next, from.streams, has_time)
+    });
+    let (streams, samples) = tokio::join!(biased; streams, state.peers.sampled_requests());
     let streams = streams?;
     let requests = compare(state, &active, &next, ROUTING_TIME, move |policies, active, next, has_time| {
-        rehearsal::requests(policies, active, next, samples, has_time)
+        rehearsal::requests(policies, active, next, samples, from.requests, has_time)
     });
     let requests = requests.await?.map_err(|error| Problem::conflict(error.to_string()))?;
+    let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
+    let remaining = streams.remaining + requests.remaining;
+    let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor };
     Ok(Rehearsal {
         digest: policy.to_string(),
-        passed: streams.regressions.is_empty() && requests.regressions.is_empty(),
+        passed: is_clean && remaining == 0,
         summary: format!("{} {}", policy_label(&active, policy), summary(&streams, &requests)),
         active: policy_label(&active, active.active_policy().policy),
-        streams: streams.tried,
-        requests: requests.tried,
+        streams: streams.cursor.tried,
+        requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams),
         warnings: policy_settings::warnings(state, policy, &settings.config).await,
         regressions: [streams.regressions, requests.regressions].concat(),
         gaps: [streams.gaps, requests.gaps].concat(),
+        remaining,
+        next_step: (is_clean && remaining > 0).then(|| next_step.to_string()),
     })
 }
 
@@ -107,7 +136,11 @@ async fn compare<T: Send + 'static>(
 }
 
 fn summary(streams: &Findings, requests: &Findings) -> String {
-    let tried = |it: &Findings, noun| format!("{} {noun}{}", it.tried, if it.tried == 1 { "" } else { "s" });
+    let tried = |it: &Findings, noun| match it.cursor.tried {
+        1 => format!("1 {noun}"),
+        tried => format!("{tried} {noun}s"),
+    };
+    let remaining = streams.remaining + requests.remaining;
     let regressions = streams.regressions.iter().chain(&requests.regressions);
     let (streams, requests) = (tried(streams, "stream"), tried(requests, "request"));
     let effects = regressions.map(|Regression { kind, count, .. }| match kind {
@@ -117,6 +150,7 @@ fn summary(streams: &Findings, requests: &Findings) -> String {
         _ => format!("fail on {count} of {requests}"),
     });
     match Vec::from_iter(effects).join(" and ").as_str() {
+        "" if remaining > 0 => format!("was tried on {streams} and {requests}, and {remaining} more remain"),
         "" => format!("breaks nothing in a sample of {streams} and {requests}"),
         effects => format!("would {effects} in the sample"),
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::policies::{self, ActivateRequest, FailureMode, PolicyList};
-use headwater_node_api::rehearsal::{Rehearsal, RehearsalRequest};
+use headwater_node_api::rehearsal::{FIRST_STEP, Rehearsal, RehearsalRequest};
 use headwater_node_api::values::show_duration;
 use http::{Method, StatusCode};
 use serde_json::Value;
@@ -40,7 +40,7 @@ pub struct ActivateArgs {
     /// placed. From 1s to 1d.
     #[arg(long, value_name = "TIME", value_parser = policies::probation)]
     probation: Option<Duration>,
-    /// Change nothing and exit with 1 if the rehearsal fails. The default at a terminal.
+    /// Rehearse the whole sample. Change nothing and exit with 1 if that fails. The default at a terminal.
     #[arg(long)]
     check: bool,
     /// Activate even if the rehearsal fails. Overrides --check.
@@ -68,8 +68,8 @@ pub async fn run(
     if request.digest == "native" && !dry_run {
         return activate(client, &request, &[], as_json).await;
     }
-    let body = match with_progress(env, rehearse(client, &request)).await? {
-        Attempt::Done(body) => body,
+    let (body, rehearsal) = match rehearse(client, env, &request, blocks || dry_run).await? {
+        Attempt::Done(body, rehearsal) => (body, *rehearsal),
         Attempt::Unsupported(error) | Attempt::Failed(error) if dry_run || (check && !force) => {
             return Err(error);
         }
@@ -79,7 +79,6 @@ pub async fn run(
             return activate(client, &request, &[], as_json).await;
         }
     };
-    let rehearsal: Rehearsal = decode(&body)?;
     let is_blocked = blocks && !rehearsal.passed;
     match as_json {
         true if dry_run || is_blocked => print_json(&body),
@@ -88,6 +87,11 @@ pub async fn run(
         _ => note!("{}", render(&rehearsal)),
     }
     let active = sanitize(&rehearsal.active);
+    ensure!(
+        !is_blocked || !rehearsal.regressions.is_empty(),
+        "nothing was changed, and {active} is still active: this node's release cannot finish a rehearsal; \
+         upgrade it, or activate with --force"
+    );
     ensure!(
         !is_blocked,
         "nothing was changed, and {active} is still active: correct the policy, or activate it with --force"
@@ -107,15 +111,20 @@ pub async fn run(
 }
 
 enum Attempt {
-    Done(Value),
+    Done(Value, Box<Rehearsal>),
     /// The node's release has no rehearsals.
     Unsupported(anyhow::Error),
     /// There is no verdict, but an activation may still succeed.
     Failed(anyhow::Error),
 }
 
-/// Fails if the activation would fail in the same way.
-async fn rehearse(client: &AdminClient, request: &ActivateRequest) -> Result<Attempt> {
+/// Runs the first step, or all of them. Fails if the activation would fail in the same way.
+async fn rehearse(
+    client: &AdminClient,
+    env: &Env,
+    request: &ActivateRequest,
+    all_steps: bool,
+) -> Result<Attempt> {
     let path = format!("{}/rehearse", paths::admin_policy(&request.digest));
     let body = RehearsalRequest { config: request.config.clone(), on_failure: request.on_failure };
     // The path exists if it rejects the method. After a POST, 404 could also mean an unknown policy.
@@ -124,12 +133,31 @@ async fn rehearse(client: &AdminClient, request: &ActivateRequest) -> Result<Att
         client.get("/admin/policies").await?;
         return Ok(Attempt::Unsupported(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
     }
-    let (status, result) = client.try_submit(&path, &body).await?;
-    match result {
-        Err(error) if status == StatusCode::CONFLICT || status.is_server_error() => {
-            Ok(Attempt::Failed(error.context("cannot rehearse")))
+    let (mut path, mut previous) = (format!("{path}?step={FIRST_STEP}"), None);
+    loop {
+        let (status, result) = with_progress(env, client.try_submit(&path, &body)).await?;
+        let mut response = match result {
+            Err(error) if status == StatusCode::CONFLICT || status.is_server_error() => {
+                return Ok(Attempt::Failed(error.context("cannot rehearse")));
+            }
+            result => result?,
+        };
+        let mut rehearsal: Rehearsal = decode(&response)?;
+        if let Some(previous) = previous {
+            rehearsal.keep_gaps(previous);
         }
-        result => result.map(Attempt::Done),
+        // Earlier releases have no steps, and pass a sample that they have cut short.
+        rehearsal.passed &= !rehearsal.gaps.iter().any(|gap| gap.starts_with("time ran out"));
+        let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
+            response["passed"] = rehearsal.passed.into();
+            response["gaps"] = rehearsal.gaps.clone().into();
+            return Ok(Attempt::Done(response, Box::new(rehearsal)));
+        };
+        let tried = rehearsal.streams + rehearsal.requests;
+        note!("rehearsing: {tried} of {} sampled streams and requests", tried + rehearsal.remaining);
+        // The name may select another upload by now.
+        path = format!("{}/rehearse?step={step}", paths::admin_policy(&rehearsal.digest));
+        previous = Some(rehearsal);
     }
 }
 
@@ -188,7 +216,12 @@ async fn activate(
 
 fn render(rehearsal: &Rehearsal) -> String {
     let Rehearsal { passed, summary, regressions, causes, warnings, gaps, .. } = rehearsal;
-    let mut lines = vec![format!("rehearsal {}: {summary}", if *passed { "passed" } else { "failed" })];
+    let verdict = match regressions.is_empty() {
+        true if *passed => "passed",
+        true => "cut short",
+        false => "failed",
+    };
+    let mut lines = vec![format!("rehearsal {verdict}: {summary}")];
     let examples = regressions.iter().flat_map(|regression| &regression.examples);
     lines.extend(examples.map(|example| format!("  {}: {}", example.input, example.reason)));
     for (label, texts) in [("likely cause", causes), ("warning", warnings), ("incomplete", gaps)] {

@@ -20,7 +20,7 @@ pub fn likely_causes(next: &View, findings: &Findings) -> Vec<String> {
             let labels =
                 nodes.iter().flat_map(|node| &node.labels).map(|(key, value)| format!("{key}={value}"));
             causes.push(label_cause(regression.examples.iter().map(|it| &*it.reason), &labels.collect()));
-        } else if regression.count == findings.tried {
+        } else if regression.count == findings.cursor.tried {
             causes.push(
                 "the policy refuses every stream; it does not request labels, so it sees none".to_owned(),
             );

@@ -1,6 +1,7 @@
 //! Finds what a policy would refuse, reject or fail on that works under the active one.
 //!
-//! The functions block, and their cost does not depend on the number of streams.
+//! The functions block, and their cost does not depend on the number of streams. Each call is one step, which
+//! takes a new sample and continues in it from a cursor.
 
 mod causes;
 mod placements;
@@ -12,7 +13,8 @@ pub use placements::placements;
 pub use requests::requests;
 
 use headwater_metadata::decision::Decision;
-use headwater_node_api::rehearsal::{Regression, RegressionExample, RegressionKind};
+use headwater_node_api::rehearsal::{Regression, RegressionExample, RegressionKind, SampleCursor};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 const MAX_EXAMPLES: usize = 6;
 const MAX_EXAMPLES_PER_REASON: usize = 3;
@@ -20,8 +22,10 @@ const MAX_EXAMPLES_PER_REASON: usize = 3;
 /// The result for streams or for requests.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// How many were tried.
-    pub tried: u64,
+    /// What this step and the earlier ones have tried.
+    pub cursor: SampleCursor,
+    /// How many are left for later steps.
+    pub remaining: u64,
     /// Those that would stop working.
     pub regressions: Vec<Regression>,
     /// What was not tried.
@@ -29,6 +33,32 @@ pub struct Findings {
 }
 
 impl Findings {
+    fn starting_at(cursor: SampleCursor) -> Findings {
+        Findings { cursor, ..Findings::default() }
+    }
+
+    /// Calls `attempt` for the items after the cursor, while `has_time` returns true.
+    ///
+    /// The order is that of the hashes of their keys. Unlike an index, it is the same in the next step's sample.
+    fn try_each<T, K: Hash>(
+        &mut self,
+        items: Vec<T>,
+        key: impl Fn(&T) -> K,
+        has_time: &dyn Fn() -> bool,
+        mut attempt: impl FnMut(&mut Findings, T),
+    ) {
+        let mut pending = Vec::from_iter(items.into_iter().map(|item| (hash(key(&item)), item)));
+        pending.retain(|(hash, _)| *hash > self.cursor.last);
+        pending.sort_by_key(|(hash, _)| *hash);
+        self.remaining = pending.len() as u64;
+        for (hash, item) in pending.into_iter().take_while(|_| has_time()) {
+            headwater_env::fail_point_blocking!("rehearsal.item");
+            self.cursor = SampleCursor { tried: self.cursor.tried + 1, last: hash };
+            self.remaining -= 1;
+            attempt(self, item);
+        }
+    }
+
     fn add(&mut self, kind: RegressionKind, input: String, reason: String) {
         let index = self.regressions.iter().position(|it| it.kind == kind).unwrap_or_else(|| {
             self.regressions.push(Regression { kind, count: 0, examples: Vec::new() });
@@ -41,7 +71,8 @@ impl Findings {
             && similar < MAX_EXAMPLES_PER_REASON
             && examples.iter().all(|it| it.input != input)
         {
-            examples.push(RegressionExample { input, reason });
+            let position = examples.partition_point(|it| it.input < input);
+            examples.insert(position, RegressionExample { input, reason });
         }
     }
 }
@@ -66,9 +97,37 @@ impl Harm {
     }
 }
 
-/// Takes from each source in turn, so that a time limit cuts all of them alike.
-fn interleave<T>(sources: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
-    let mut ranked: Vec<_> = sources.into_iter().flat_map(|source| source.into_iter().enumerate()).collect();
-    ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, item)| item).collect()
+/// Never 0, which is the cursor before the first item.
+fn hash(key: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    hasher.finish().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn steps_try_each_item_once_while_the_sample_changes() {
+        let (mut cursor, mut tried) = (SampleCursor::default(), Vec::new());
+        for step in 0.. {
+            let newer = 2000 + 50 * step..2050 + 50 * step;
+            let items = Vec::from_iter(newer.chain(0..1189_u64));
+            let time = Cell::new(122_u32);
+            let has_time = || time.replace(time.get().saturating_sub(1)) > 0;
+            let mut findings = Findings::starting_at(cursor);
+            findings.try_each(items, |item| *item, &has_time, |_, item| tried.push(item));
+            cursor = findings.cursor;
+            if findings.remaining == 0 {
+                break;
+            }
+            assert_eq!(cursor.tried, 122 * (step + 1));
+        }
+        assert_eq!(cursor.tried, tried.len() as u64);
+        tried.retain(|item| *item < 2000);
+        tried.sort_unstable();
+        assert_eq!(tried, Vec::from_iter(0..1189));
+    }
 }

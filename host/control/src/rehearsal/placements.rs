@@ -4,40 +4,39 @@ use super::sample::{self, Case};
 use super::{Findings, Harm};
 use headwater_metadata::decision::{Decision, Trigger};
 use headwater_metadata::{NodeId, Ownership, Placement, Stream, View};
-use headwater_node_api::rehearsal::RegressionKind;
+use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_policy::{Planner, Policies};
 
 /// Compares the policy of `next` with that of `active` while `has_time` returns true. Both must be compiled.
-pub fn placements(policies: &Policies, active: &View, next: &View, has_time: &dyn Fn() -> bool) -> Findings {
-    let (mut findings, nodes) = (Findings::default(), next.choices());
+pub fn placements(
+    policies: &Policies,
+    active: &View,
+    next: &View,
+    from: SampleCursor,
+    has_time: &dyn Fn() -> bool,
+) -> Findings {
+    let (mut findings, nodes) = (Findings::starting_at(from), next.choices());
     if nodes.is_empty() {
         findings.gaps.push("no node accepts streams, so none was placed".to_owned());
         return findings;
     }
     let cases = sample::cases(active, next.policy_settings().config.text(), &policies.placements());
-    for (Case { stream, proposer, is_made_up }, node) in cases.iter().zip(nodes.iter().cycle()) {
-        if !has_time() {
-            findings.gaps.push(format!(
-                "time ran out after {} of {} sampled streams",
-                findings.tried,
-                cases.len()
-            ));
-            break;
-        }
-        findings.tried += 1;
-        let proposer = proposer.unwrap_or(node.id);
-        let Some((trigger, decision)) = regression(&Planner(policies), active, next, stream, proposer) else {
-            continue;
+    let name = |case: &Case| case.stream.name.clone();
+    findings.try_each(cases, name, has_time, |findings, Case { stream, proposer, is_made_up }| {
+        let proposer = proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
+        let Some((trigger, decision)) = regression(&Planner(policies), active, next, &stream, proposer)
+        else {
+            return;
         };
         let remark = match trigger {
             Trigger::Revival => " (when reopened)",
             Trigger::Failover => " (in a failover)",
-            _ if *is_made_up => " (if created)",
+            _ if is_made_up => " (if created)",
             _ => "",
         };
         let kind = if decision.failed { RegressionKind::PlacementFailed } else { RegressionKind::Refused };
         findings.add(kind, format!("{}{remark}", stream.name), decision.reason.to_string());
-    }
+    });
     findings
 }
 

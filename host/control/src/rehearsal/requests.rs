@@ -1,9 +1,9 @@
 //! Routes the nodes' recent requests with both policies.
 
-use super::{Findings, Harm, interleave};
+use super::{Findings, Harm};
 use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Digest, NodeId, View};
-use headwater_node_api::rehearsal::RegressionKind;
+use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_node_peer::PerNode;
 use headwater_policy::{Action, NotReady, Policies, RouteReplay, SampledRequest};
 
@@ -13,40 +13,38 @@ pub fn requests(
     active: &View,
     next: &View,
     samples: PerNode<Vec<SampledRequest>>,
+    from: SampleCursor,
     has_time: &dyn Fn() -> bool,
 ) -> Result<Findings, NotReady> {
-    let mut findings = Findings::default();
+    let mut findings = Findings::starting_at(from);
     if next.active_policy().policy == Digest::BUILTIN {
         return Ok(findings);
     }
     // Without a policy that runs, the native rule admits everything.
     let (active, next) = (Router::of(policies, active).ok(), Router::of(policies, next)?);
-    let samples = interleave(samples.into_iter().filter_map(|(node, sample)| {
-        let gap = |error| findings.gaps.push(format!("the requests of node {node} are missing: {error}"));
-        Some(sample.map_err(gap).ok()?.into_iter().map(|request| (node, request)).collect())
-    }));
-    if let Some(header) = samples.iter().find_map(|(_, request)| next.replay.unknown_header(request)) {
+    let mut sampled = Vec::new();
+    for (node, sample) in samples {
+        match sample {
+            Ok(sample) => sampled.extend(sample.into_iter().map(|request| (node, request))),
+            Err(error) => findings.gaps.push(format!("the requests of node {node} are missing: {error}")),
+        }
+    }
+    if let Some(header) = sampled.iter().find_map(|(_, request)| next.replay.unknown_header(request)) {
         findings.gaps.push(format!(
             "requests that were sampled without the header {header} were left out: it is recorded only while the \
              active or the shadow policy reads it"
         ));
     }
-    for (node, request) in samples.iter().filter(|(_, request)| next.knows(request)) {
-        if !has_time() {
-            findings.gaps.push(format!(
-                "time ran out after {} of {} sampled requests",
-                findings.tried,
-                samples.len()
-            ));
-            break;
-        }
-        findings.tried += 1;
-        let Some((harm, kind, reason)) = next.problem(*node, request) else { continue };
-        let before = active.as_ref().filter(|it| it.knows(request)).and_then(|it| it.problem(*node, request));
+    sampled.retain(|(_, request)| next.knows(request));
+    let key = |(node, request): &(NodeId, SampledRequest)| (node.0, format!("{request:?}"));
+    findings.try_each(sampled, key, has_time, |findings, (node, request)| {
+        let Some((harm, kind, reason)) = next.problem(node, &request) else { return };
+        let before =
+            active.as_ref().filter(|it| it.knows(&request)).and_then(|it| it.problem(node, &request));
         if before.is_none_or(|(before, ..)| harm > before) {
             findings.add(kind, request.to_string(), reason);
         }
-    }
+    });
     Ok(findings)
 }
 

@@ -1,6 +1,5 @@
 //! Selects the streams of a rehearsal with a bounded number of lookups.
 
-use super::interleave;
 use headwater_metadata::{
     Expiry, NodeId, Ownership, Position, Runs, Stream, StreamEpoch, StreamId, View, canonical_name,
 };
@@ -45,12 +44,11 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
             view.stream(id).cloned().unwrap_or_else(|| unplaced(id, &record.stream, &record.content_type));
         Case { stream, proposer: Some(NodeId(record.proposer)), is_made_up: false }
     };
-    let mut cases = interleave([
-        placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect(),
-        paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)).collect(),
-        by_prefix(view, BY_PREFIX).into_iter().map(existing).collect(),
-        by_id(view).take(BY_ID).map(existing).collect(),
-    ]);
+    let mut cases: Vec<Case> =
+        placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect();
+    cases.extend(paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)));
+    cases.extend(by_prefix(view, BY_PREFIX).into_iter().map(existing));
+    cases.extend(by_id(view).take(BY_ID).map(existing));
     if cases.is_empty() {
         cases.push(under("/"));
     }
