@@ -36,6 +36,8 @@ fn an_operator_finds_and_fixes_a_misplaced_stream() {
         expect(node, "explain /gpu/a%20b", 0, &["violation", "an operator (forced)", "now       node 2"])
             .await?;
         eventually("the violation", || expect(node, "cluster", 0, &["violating 1 stream"])).await?;
+        let warning = ["policy_violated", "forbids the current node of 1 stream", "`headwater rebalance`"];
+        eventually("the warning", || expect(node, "doctor", 0, &warning)).await?;
         expect(node, "rebalance --status", 0, &["rebalance manual", "/gpu/a%20b", "kind=gpu"]).await?;
 
         expect(node, "rebalance --budget 5", 2, &["--auto"]).await?;

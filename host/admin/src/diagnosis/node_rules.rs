@@ -50,6 +50,8 @@ pub struct PolicyFacts {
     pub without_effect: Option<String>,
     /// Whether that is the policy's own fault.
     pub is_broken: bool,
+    /// The number of open streams on a node that the policy forbids. Only the leader counts them.
+    pub violations: u64,
 }
 
 /// How long a condition may last before it is a problem.
@@ -82,10 +84,20 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     findings.extend(overload(facts.overload));
     findings.extend(divergence(facts.consistency));
     findings.extend(failing_policy(&facts.policy));
+    findings.extend(violations(&facts.policy));
     findings.extend(overdue(&facts.durations).filter_map(|(it, lasted)| lasting(facts, it, lasted)));
     findings.extend(stuck_transfers(facts));
     findings.extend(facts.certificates.iter().flat_map(|it| certificate(it, facts.now_ms)));
     findings
+}
+
+fn violations(policy: &PolicyFacts) -> Option<Finding> {
+    (policy.violations > 0).then(|| {
+        let message =
+            format!("policy {} forbids the current node of {}", policy.name, streams(policy.violations));
+        let remedy = "run `headwater rebalance` to move them; `headwater rebalance --status` lists them";
+        warning("policy_violated", message, remedy)
+    })
 }
 
 fn store(store: &StoreCondition) -> Vec<Finding> {

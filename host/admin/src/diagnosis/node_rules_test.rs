@@ -24,6 +24,7 @@ fn healthy() -> Facts {
             failure: None,
             without_effect: None,
             is_broken: false,
+            violations: 0,
         },
         certificates: vec![CertificateStatus {
             role: "peer",

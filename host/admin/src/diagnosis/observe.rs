@@ -267,7 +267,10 @@ impl Diagnosis {
         let (policies, active) = (&self.sources.policies, view.active_policy());
         let (failure, now) = (self.policy_failure.lock(), self.sources.env.clock.monotonic());
         let failure = failure.as_ref().filter(|it| it.activation == active.index && now < it.expires);
+        let violations = self.sources.movement.balance().violations;
+        let violations = violations.filter(|(checked_at, _)| *checked_at >= view.constraints_index());
         PolicyFacts {
+            violations: violations.map_or(0, |(_, found)| found.count),
             name: policy_name(view, active.policy),
             digest: active.policy,
             failure: failure.map(|it| it.message.clone()),
