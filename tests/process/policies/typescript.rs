@@ -34,8 +34,11 @@ const ADDITIONS: &str = r#"
     }
     return place(input, config)
   },
-  route({ operation, here, owner }) {
+  headers: ["User-Agent"],
+  route({ operation, here, owner, request }) {
     console.warn(operation)
+    const agent = request?.headers["User-Agent"]
+    if (agent === "robot" && agent === request?.headers["user-agent"]) return { reject: 403, reason: agent }
     if (here === 9) throw new Error("no route")
     return owner === undefined || owner === here ? "here" : { redirect: owner }
   },
@@ -128,6 +131,7 @@ fn the_template_builds_and_places_streams() -> Result<()> {
     let unit_tests = output(Command::new("npm").arg("test").current_dir(&project), 0)?;
     ensure!(unit_tests.contains("pass 4"), "{unit_tests}");
     replace(&project.join("src/policy.ts"), "\n  place,\n})", ADDITIONS)?;
+    replace(&project.join("src/policy.ts"), "{ labels: true }", "{ labels: true, request: true }")?;
     output(&mut build(&project), 0)?;
     std::thread::scope(|scope| {
         let offline = scope.spawn(|| check_offline(&project));
@@ -153,6 +157,8 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     for stream in ["/rooms/a/chat", "/rooms/a/presence", "/rooms/b/chat", "/rooms/c/chat"] {
         ensure!(placed_stream(&cluster, node, stream).await? == 2, "{stream} is outside the zone");
     }
+    let robot = cluster.client().get(node.url("/rooms/a/chat")).header("user-agent", "robot");
+    robot.send().await?.expect(403)?;
     let thrown = format!("in place {}: RangeError: no room for café", location(project, "new RangeError")?);
     for (stream, reason) in [
         ("/rooms/d/chat", "room /rooms/d in zone eu"),

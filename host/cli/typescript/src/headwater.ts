@@ -8,7 +8,7 @@ export interface Policy<Config> {
   summary: string
   /** Optional inputs. Each one makes calls slower. */
   needs?: { labels?: boolean; load?: boolean; traffic?: boolean; request?: boolean }
-  /** The request headers that `route` reads, in lower case. Requires `needs.request`. */
+  /** The request headers that `route` reads. Names are case-insensitive. Requires `needs.request`. */
   headers?: string[]
   /** Parses the text of `--config`, which is empty by default. Throw to reject it. Runs before each placement. */
   configure: (text: string) => Config
@@ -223,7 +223,19 @@ function liftRequest({ path, host, client, headers }: WitRequest): Routing["requ
       ? [24, 16, 8, 0].map((bits) => (val >>> bits) & 255).join(".")
       : val.flatMap((half) => [48, 32, 16, 0].map((bits) => hex(half >> BigInt(bits)))).join(":"),
   )
-  return { path, host, client: address, headers: Object.fromEntries(headers.map(({ name, value }) => [name, value])) }
+  return { path, host, client: address, headers: liftHeaders(headers) }
+}
+
+/** The keys are in lower case, and any other spelling finds them too. */
+function liftHeaders(headers: WitRequest["headers"]): Partial<Record<string, string>> {
+  const values: Partial<Record<string | symbol, string>> = Object.fromEntries(
+    headers.map(({ name, value }) => [name, value]),
+  )
+  const keyOf = (name: string | symbol) => (typeof name === "string" && !(name in values) ? name.toLowerCase() : name)
+  return new Proxy(values, {
+    get: (_, name) => values[keyOf(name)],
+    has: (_, name) => keyOf(name) in values,
+  })
 }
 
 function lowerVerdict(verdict: Verdict) {
