@@ -9,8 +9,10 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("batches") => fuzz::batches,
     Ok("json") => fuzz::json,
     Ok("last_messages") => fuzz::last_messages,
+    Ok("password_file") => fuzz::password_file,
+    Ok("postgres_url") => fuzz::postgres_url,
     Ok("requests") => fuzz::requests,
-    _ => panic!("set FUZZ_TARGET to batches, json, last_messages or requests"),
+    _ => panic!("set FUZZ_TARGET to batches, json, last_messages, password_file, postgres_url or requests"),
 });
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| TARGET(input));

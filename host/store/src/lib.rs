@@ -79,6 +79,9 @@ pub mod internal {
     pub use crate::budget::Budget;
     pub use crate::health::time_write;
     pub use crate::listing::Listing;
+    pub use crate::postgres::fuzz::{
+        connection_string as fuzz_postgres_url, password_file as fuzz_password_file,
+    };
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};

@@ -10,6 +10,7 @@
 
 mod connection;
 mod error;
+pub(crate) mod fuzz;
 mod password;
 mod pool;
 mod primary;

@@ -1,4 +1,4 @@
-//! Fuzz targets for the parsers of network input. A target panics when it finds a bug.
+//! Fuzz targets for the parsers of network input and of PostgreSQL settings. A target panics when it finds a bug.
 //!
 //! `tests/run long fuzz` runs them under libFuzzer. The unit tests replay `tests/tools/fuzz/corpus` and seeded
 //! mutations of it.
@@ -11,6 +11,7 @@ mod last_messages;
 mod requests;
 
 pub use batches::check as batches;
+pub use headwater_store::internal::{fuzz_password_file as password_file, fuzz_postgres_url as postgres_url};
 pub use json::check as json;
 pub use last_messages::check as last_messages;
 pub use requests::check as requests;
@@ -52,6 +53,8 @@ mod tests {
         corpus("batches").iter().for_each(|input| super::batches(input));
         corpus("json").iter().for_each(|input| super::json(input));
         corpus("last_messages").iter().for_each(|input| super::last_messages(input));
+        corpus("password_file").iter().for_each(|input| super::password_file(input));
+        corpus("postgres_url").iter().for_each(|input| super::postgres_url(input));
         corpus("requests").iter().for_each(|input| super::requests(input));
     }
 
@@ -71,6 +74,16 @@ mod tests {
         #[test]
         fn fuzz_last_messages(input in mutation("last_messages")) {
             super::last_messages(&input);
+        }
+
+        #[test]
+        fn fuzz_password_files(input in mutation("password_file")) {
+            super::password_file(&input);
+        }
+
+        #[test]
+        fn fuzz_postgres_urls(input in mutation("postgres_url")) {
+            super::postgres_url(&input);
         }
 
         #[test]

@@ -41,12 +41,12 @@ pub(super) fn read(
     }
 }
 
-fn decode(bytes: &[u8]) -> String {
+pub(super) fn decode(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()
 }
 
 /// The password of the first `host:port:database:user:password` line that matches.
-fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
+pub(super) fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
     let matches =
         |fields: &[String]| fields.iter().zip(wanted).all(|(field, it)| field == "*" || field == it);
     let lines = text.lines().filter(|line| !line.starts_with('#')).map(fields);
@@ -54,7 +54,7 @@ fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
 }
 
 /// The only line of a file, unless it looks like a line of `.pgpass`.
-fn bare(text: &str) -> Option<String> {
+pub(super) fn bare(text: &str) -> Option<String> {
     let line = text.trim_end_matches(['\r', '\n']);
     let is_port = |field: &str| field == "*" || field.parse::<u16>().is_ok();
     // Such a line holds the password for another server, which this one must not get.

@@ -147,7 +147,6 @@ pub fn url_of_keywords(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn keywords_become_a_url() {
@@ -156,20 +155,6 @@ mod tests {
         assert_eq!(parts(&url).unwrap()["options"], "-c a=b'c");
         for text in ["", "./a=b", "s3://bucket?host=a", "host='a", "host=a password=b"] {
             assert_eq!(url_of_keywords(text), None, "{text}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn any_keyword_value_survives_the_url(value in ".+") {
-            let quoted = value.replace('\\', r"\\").replace('\'', r"\'");
-            let url = url_of_keywords(&format!("options='{quoted}'")).unwrap();
-            prop_assert_eq!(&parts(&url).unwrap()["options"], &value);
-        }
-
-        #[test]
-        fn never_panics(text in r"[a-z0-9:@/?&=,%'\[\] \\é]*") {
-            let _ = (parts(&format!("postgres://{text}")), url_of_keywords(&format!("host={text}")));
         }
     }
 }
