@@ -99,6 +99,38 @@ fn a_database_crash_and_cut_connections_lose_nothing() {
     });
 }
 
+/// Delays some inserts before they lock their row, so that the copy wins, and some afterwards, so that it waits.
+const STRAGGLERS: &str = "
+    CREATE SEQUENCE calls;
+    GRANT USAGE ON SEQUENCE calls TO PUBLIC;
+    CREATE FUNCTION straggle() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        IF nextval('calls') % 41 = 0 THEN PERFORM pg_sleep(1); END IF;
+        RETURN NEW;
+    END $$;
+    CREATE TRIGGER early BEFORE INSERT ON wal FOR EACH ROW EXECUTE FUNCTION straggle();
+    CREATE TRIGGER late AFTER INSERT ON wal FOR EACH ROW EXECUTE FUNCTION straggle();
+";
+
+#[test]
+fn copies_of_slow_statements_lose_and_repeat_nothing() {
+    run(async {
+        let database = Postgres::start().await?;
+        let cluster = cluster!().nodes(1).slow_eviction().each(database.as_wal_store("wal")).start().await?;
+        let (node, load) = (cluster.node(1), start_load(&cluster).await?);
+        database.sql(STRAGGLERS).await?;
+        eventually("hedged writes", || async {
+            let hedges = node.admin().metric("headwater_wal_store_hedged_requests_total").await?;
+            ensure!(hedges >= 4.0, "{hedges}");
+            Ok(())
+        })
+        .await?;
+        // The recovery races with the copies that are still running in the database.
+        node.restart_hard().await?;
+        load.progress(30).await?;
+        load.verify(&cluster).await
+    });
+}
+
 #[test]
 fn a_rolling_move_from_a_bucket_to_a_database_and_back_loses_nothing() {
     run(async {
