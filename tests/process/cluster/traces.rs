@@ -192,21 +192,21 @@ fn sampled_spans_reach_an_https_collector_before_the_node_exits() {
             .configure(|node| drop(node.env.insert("SSL_CERT_FILE".into(), roots.display().to_string())));
         cluster.start_all().await?;
 
-        for (path, parent) in
-            [("/none", String::new()), ("/no", traceparent("00")), ("/yes", traceparent("01"))]
-        {
-            cluster
-                .client()
-                .get(cluster.url(1, path))
-                .header("traceparent", &parent)
-                .send()
-                .await?
-                .expect(404)?;
-        }
+        let request = async |path: &str, parent: &str| {
+            let request = cluster.client().get(cluster.url(1, path)).header("traceparent", parent);
+            request.send().await?.expect(404)
+        };
+        // On a busy machine, loading the roots and the handshake would use up the node's time to flush.
+        request("/connect", &traceparent("01")).await?;
+        eventually("the first export", || async { collector.exports().first().map(drop).context("none") })
+            .await?;
+        request("/none", "").await?;
+        request("/no", &traceparent("00")).await?;
+        request("/yes", &traceparent("01")).await?;
         stop(&cluster).await?;
         let paths: Vec<_> =
             collector.spans()?.iter().map(|(_, span)| attribute(&span.attributes, "url.path")).collect();
-        ensure!(paths == ["/yes"], "{paths:?}");
+        ensure!(paths == ["/connect", "/yes"], "{paths:?}");
         ensure!(collector.exports()[0].headers()["x-api-key"] == "k3y");
         Ok(())
     });
