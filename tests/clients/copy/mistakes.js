@@ -92,6 +92,12 @@ assert.equal(String(await read(source)), `abc${appended}`)
 const cluster = await proxy(headwater, ({ forward }) => forward())
 await start([`${headwater}/some/`, `${cluster}/some/inner/`, "--follow"]).ends(1, /TO lies within FROM/)
 
+// A mistyped prefix must not pass for a complete copy at the cut-over.
+const mistyped = start([`${headwater}/smoe/`, `${reference}/some/`, "--follow"])
+await mistyped.until(() => mistyped.stderr.includes("following 0 open streams"))
+mistyped.kill("SIGTERM")
+await mistyped.ends(1, /no streams below \/smoe\//)
+
 // A trimmed source is copied from what it retains, and cannot be compared after another trim.
 const [trimmed, target] = [`${headwater}/trimmed`, `${headwater}/trimmed-copy`]
 const trim = (url, { headers }) => succeed("POST", `${url}/__ds/trim?before=${headers["stream-next-offset"]}`)

@@ -167,7 +167,12 @@ impl Destination {
             return anyhow!("the destination is closed, but the source is open; {REMEDY}");
         }
         let place = self.format.describe(self.position);
-        self.refusal(&format!("the destination holds other data: {place} is missing from the source"))
+        let cause = format!("the destination holds other data: {place} is missing from the source");
+        if self.is_source_trimmed {
+            return self.refusal(&cause);
+        }
+        // After a cut-over, this is the live stream.
+        anyhow!("{cause}; keep it if writers have moved there, and otherwise choose another TO")
     }
 
     fn refusal(&self, cause: &str) -> anyhow::Error {

@@ -72,7 +72,7 @@ async fn copy(run: &Run, mut selection: Selection, args: &CopyArgs) -> Result<()
     let mut jobs = Vec::new();
     loop {
         let (started, is_last) = (run.env.clock.monotonic(), !args.follow || stop.is_cancelled());
-        let added = selection.take_new(&run.source).await?;
+        let added = selection.take_new(&run.source, is_last).await?;
         run.progress.streams.update(|count| count + added.len() as u64);
         jobs.extend(added);
         jobs = round(run, &mut selection, jobs, args, is_last).await?;

@@ -20,7 +20,7 @@ pub struct Selection {
     /// The names that have no job yet. `None` if the source lists them.
     given: Option<BTreeSet<String>>,
     listed: BTreeSet<String>,
-    may_be_empty: bool,
+    has_listed_any: bool,
 }
 
 impl Selection {
@@ -41,7 +41,7 @@ impl Selection {
             to: args.to.path.clone(),
             given,
             listed: BTreeSet::new(),
-            may_be_empty: args.follow,
+            has_listed_any: false,
         })
     }
 
@@ -50,11 +50,12 @@ impl Selection {
         self.given.is_none()
     }
 
-    /// Returns a job for each stream that has had none.
-    pub async fn take_new(&mut self, source: &Client) -> Result<Vec<Job>> {
+    /// Returns a job for each stream that has had none. The last call fails if there never was one, because a
+    /// mistyped prefix must not pass for a complete copy.
+    pub async fn take_new(&mut self, source: &Client, is_last: bool) -> Result<Vec<Job>> {
         let names = match self.given.as_mut().map(std::mem::take) {
             Some(names) => names,
-            None => self.list_new(source).await?,
+            None => self.list_new(source, is_last).await?,
         };
         let job =
             |name: String| Job::new(self.from.clone() + &name, self.to.clone() + &name, self.can_grow());
@@ -66,7 +67,7 @@ impl Selection {
         self.listed.remove(&source_path[self.from.len()..]);
     }
 
-    async fn list_new(&mut self, source: &Client) -> Result<BTreeSet<String>> {
+    async fn list_new(&mut self, source: &Client, is_last: bool) -> Result<BTreeSet<String>> {
         let (mut names, mut after) = (BTreeSet::new(), None::<String>);
         loop {
             let page = source.list(&self.from, after.as_deref()).await.map_err(explain_listing)?;
@@ -77,7 +78,8 @@ impl Selection {
                 break;
             }
         }
-        ensure!(self.may_be_empty || !names.is_empty(), "the source has no streams below {}", self.from);
+        self.has_listed_any |= !names.is_empty();
+        ensure!(self.has_listed_any || !is_last, "the source has no streams below {}", self.from);
         // Two URLs can reach one cluster. Copying the copies would never end.
         let nested = self.to.strip_prefix(&self.from).filter(|rest| !rest.is_empty());
         let is_copy = |name: &String| {
