@@ -1,7 +1,7 @@
 //! Turns the nodes' reports and the metadata into the list of problems. Pure.
 
 use super::durations::{Condition, Durations};
-use super::node_rules::{NO_LEADER, overdue};
+use super::node_rules::{NO_LEADER, POLICY_VIOLATED, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
 use crate::policy_status::{failed_probation, policy_label};
 use crate::set_aside;
@@ -244,6 +244,9 @@ fn reported(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         }
     }
     let merge = |(first, affected, differs): (&Finding, Vec<NodeId>, bool)| {
+        if first.code == POLICY_VIOLATED {
+            return problem(None, first.clone());
+        }
         let message = match differs {
             true => format!("node {}: {} (likewise {})", affected[0], first.message, nodes(&affected[1..])),
             false => format!("{}: {}", nodes(&affected), first.message),

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// The cluster rules drop this finding when they know its cause.
 pub const NO_LEADER: &str = "no_leader";
+/// The leader reports this finding, but it is not about that node.
+pub const POLICY_VIOLATED: &str = "policy_violated";
 
 const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 86_400);
 
@@ -96,7 +98,7 @@ fn violations(policy: &PolicyFacts) -> Option<Finding> {
         let message =
             format!("policy {} forbids the current node of {}", policy.name, streams(policy.violations));
         let remedy = "run `headwater rebalance` to move them; `headwater rebalance --status` lists them";
-        warning("policy_violated", message, remedy)
+        warning(POLICY_VIOLATED, message, remedy)
     })
 }
 
