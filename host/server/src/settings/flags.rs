@@ -103,8 +103,8 @@ pub struct ClientFlags {
     /// streamed, so a higher value does not buffer more data.
     #[arg(long, env = "HEADWATER_MAX_CATCH_UP", value_name = "SIZE", default_value = "256MiB", value_parser = size)]
     pub max_catch_up: u64,
-    /// Timeout for idle connections, for reading request headers and between request body chunks. A stalled
-    /// response write times out after twice this value.
+    /// Timeout for reading request headers and between request body chunks. A stalled response write times out
+    /// after twice this value, and an idle connection after three times.
     #[arg(long, env = "HEADWATER_CLIENT_TIMEOUT", value_name = "TIME", default_value = "30s", value_parser = duration)]
     #[serde(serialize_with = "as_duration")]
     pub client_timeout: Duration,
