@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests read fixtures and run real processes")]
 
+mod chats;
 mod compare;
 mod fixtures;
 mod flags;

@@ -1,5 +1,6 @@
 //! Rolls three processes of the released binary to the current build under load: `tests/run long upgrade`.
 
+use crate::chats;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
@@ -41,6 +42,7 @@ impl Rollout {
             .arg("--snapshot-every", &SNAPSHOT_EVERY.to_string())
             .start()
             .await?;
+        chats::write(&cluster).await?;
         let shape = Shape { streams: 6, pause: Duration::from_millis(50), ..Shape::default() };
         let load = Load::start(&cluster, shape).await?;
         // Release 089f542 does not report its version.
@@ -202,6 +204,7 @@ impl Rollout {
     async fn verify(self) -> Result<()> {
         let Rollout { cluster, load, steps, .. } = self;
         load.verify(&cluster).await?;
+        chats::verify(&cluster).await?;
         for stream in (0..steps.get()).map(|step| format!("/kept/{step}")) {
             reads_everywhere(&cluster, &stream, format!("first of {stream}\n").as_bytes()).await?;
         }
