@@ -23,8 +23,11 @@ async fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) ->
     // The suite's webhook receivers are on loopback.
     let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
     let cluster = cluster.slow_eviction().start().await?;
-    suite::passes(&cluster.node(node).base(), cluster.dir(), &[]).await?;
     let admin = cluster.node(node).admin();
+    // Release f6034de6 does not know this header of the owner, so it passes it on to the client.
+    let is_release = admin.node(node).await?["version"] != env!("CARGO_PKG_VERSION");
+    let undescribed = is_release.then_some("headwater-setback");
+    suite::passes(&cluster.node(node).base(), cluster.dir(), &[], undescribed).await?;
     let redirects = admin.metric("headwater_http_redirects_total").await?;
     let forwards = admin.metric("headwater_http_forwards_total").await?;
     ensure!(is_right(redirects, forwards), "{redirects} redirects and {forwards} forwards");
@@ -87,7 +90,7 @@ fn the_official_suite_with_tls_and_tokens() {
             ["token", "create", "--prefix", "/v1/", "--allow", "create,append,read,delete,subscribe"];
         let token = entry.command(&create).await?;
         let variables = [("HEADWATER_TOKEN", token.trim()), ("NODE_EXTRA_CA_CERTS", &ca_file)];
-        suite::passes(&entry.base(), cluster.dir(), &variables).await?;
+        suite::passes(&entry.base(), cluster.dir(), &variables, None).await?;
         let forwards = entry.admin().metric("headwater_http_forwards_total").await?;
         ensure!(entry.base().starts_with("https:") && forwards > 300.0, "{forwards} forwarded requests");
         cluster.client().get(entry.url("/v1/stream/any")).send().await?.expect(401)?;

@@ -33,7 +33,13 @@ fn directory() -> PathBuf {
 
 /// Runs the suite against `url`, with its output in `scratch` and `variables` added to its environment. The
 /// machine may be too slow for a timed test, so those that fail are retried once, on their own.
-pub async fn passes(url: &str, scratch: &Path, variables: &[(&str, &str)]) -> Result<()> {
+/// `undescribed` is a header that responses may have although the OpenAPI document does not.
+pub async fn passes(
+    url: &str,
+    scratch: &Path,
+    variables: &[(&str, &str)],
+    undescribed: Option<&str>,
+) -> Result<()> {
     let report = run_vitest(url, scratch, variables, &[]).await?;
     let mut tests = tests(&report);
     let is_late = |test: &&Test| test.status == "failed" && TIMED.iter().any(|it| test.name.starts_with(it));
@@ -45,7 +51,7 @@ pub async fn passes(url: &str, scratch: &Path, variables: &[(&str, &str)]) -> Re
         tests.extend(again.into_iter().filter(|test| late.contains(&test.name)));
     }
     check_report(&report, &tests)?;
-    check_responses(&std::fs::read_to_string(scratch.join(RESPONSES))?)
+    check_responses(&std::fs::read_to_string(scratch.join(RESPONSES))?, undescribed)
 }
 
 /// Runs the named tests, or all if `names` is empty. Returns the report.
@@ -141,12 +147,13 @@ fn check_report(report: &Value, tests: &[Test]) -> Result<()> {
 }
 
 /// Checks every response that the suite received against the OpenAPI document.
-fn check_responses(responses: &str) -> Result<()> {
+fn check_responses(responses: &str, undescribed: Option<&str>) -> Result<()> {
     let mut wrong = BTreeSet::new();
     for line in responses.lines() {
         let response: Value = serde_json::from_str(line)?;
         let text = |key: &str| response[key].as_str().unwrap_or_default();
         let headers = response["headers"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let headers = headers.filter(|name| Some(*name) != undescribed);
         let status = response["status"].as_u64().and_then(|status| u16::try_from(status).ok()).unwrap_or(0);
         let (method, path) = (text("method"), text("path"));
         let seen = Seen { method, path, status, headers: headers.map(str::to_owned).collect(), json: None };
