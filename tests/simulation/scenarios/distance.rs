@@ -92,7 +92,8 @@ fn planted_heartbeat_timeout_of_one_interval_loses_the_quorum() {
         set_round_trip(cluster, 120);
         let error = stay_idle(cluster, Duration::from_secs(30)).await.unwrap_err().to_string();
         println!("{error}");
-        ensure!(error.contains("lost the quorum"), "{error}");
+        // A lease can end just before the quorum does.
+        until(|| NODES.into_iter().any(|node| !cluster.parts(node).metadata.status().quorum)).await;
         Ok(())
     });
 }
