@@ -1,6 +1,7 @@
-//! Released names of items that were renamed. The product does not use them.
+//! Released names of items that were renamed, and the responses of earlier releases.
 
 use crate::client::AdminClient;
+use headwater_node_api::rehearsal::Rehearsal;
 use std::time::Duration;
 
 /// Alias of [`Response`](crate::client::Response).
@@ -11,4 +12,9 @@ impl AdminClient {
     pub fn patience(self, timeout: Duration) -> AdminClient {
         self.timeout(timeout)
     }
+}
+
+/// Earlier releases have no steps. They pass a sample that they have cut short, and say so only in this text.
+pub(crate) fn was_cut_short(rehearsal: &Rehearsal) -> bool {
+    rehearsal.gaps.iter().any(|gap| gap.starts_with("time ran out"))
 }

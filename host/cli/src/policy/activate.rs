@@ -4,7 +4,7 @@ use super::deploy::print_active;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json};
-use crate::paths;
+use crate::{compat, paths};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use headwater_env::Env;
@@ -146,8 +146,7 @@ async fn rehearse(
         if let Some(previous) = previous {
             rehearsal.keep_gaps(previous);
         }
-        // Earlier releases have no steps, and pass a sample that they have cut short.
-        rehearsal.passed &= !rehearsal.gaps.iter().any(|gap| gap.starts_with("time ran out"));
+        rehearsal.passed &= !compat::was_cut_short(&rehearsal);
         let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
             response["passed"] = rehearsal.passed.into();
             response["gaps"] = rehearsal.gaps.clone().into();
