@@ -4,7 +4,7 @@ mod oracle;
 
 use crate::harness::{Cluster, client_url, machine};
 use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::Client;
 use headwater_harness::chaos::Random;
 use headwater_metadata::decision::{Config, OnFailure, Settings};
@@ -15,13 +15,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const NODES: [u64; 3] = [1, 2, 3];
 const KINDS: [&str; 2] = ["gpu", "cpu"];
 const STREAMS: [&str; 9] =
     ["/a/1/x", "/a/1/y", "/a/1/z", "/a/12/x", "/a/12/y", "/b/1", "/b/1/x", "/b/2/x", "/free"];
 const ROUNDS: u64 = 8;
+/// Covers a node that is set aside for crashing, which returns after twice the life of its previous process.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Acknowledged records and their streams.
 type Acknowledged = Arc<Mutex<Vec<(&'static str, String)>>>;
@@ -100,6 +102,8 @@ impl Simulation {
         for stream in STREAMS {
             self.cluster.append(1, stream, "open\n").await;
         }
+        // A node that is set aside as doubtful keeps its streams in a rebalance.
+        self.wait_for_candidates().await?;
         let mut split = None;
         // A transfer that was pending, or a node that was not ready, takes another attempt.
         for _ in 0..5 {
@@ -113,6 +117,17 @@ impl Simulation {
         bail!("the group {split:?} stays split")
     }
 
+    /// Waits until every node accepts streams.
+    async fn wait_for_candidates(&self) -> Result<()> {
+        let metadata = &self.cluster.parts(1).metadata;
+        let all_accept = async {
+            while metadata.view().choices().len() < NODES.len() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        timeout(RETURN_TIMEOUT, all_accept).await.context("a node does not accept streams again")
+    }
+
     /// Takes a node away, changes the constraints meanwhile and brings it back.
     async fn round(&mut self) -> Result<()> {
         let (fault, node) = (self.random.below(5), self.choose(&NODES));
@@ -122,13 +137,17 @@ impl Simulation {
             3 => self.set_node(node, None, Some(true)).await?,
             _ => self.move_streams().await?,
         }
+        let is_down = fault <= 2;
+        if is_down {
+            // The views of a killed process can no longer read its disk.
+            self.observers[&node].abort();
+        }
         for _ in 0..self.random.below(3) {
             self.change_constraints().await?;
             sleep(Duration::from_millis(self.random.below(500))).await;
         }
         sleep(Duration::from_millis(self.random.below(2_500))).await;
-        if fault <= 2 {
-            self.observers[&node].abort();
+        if is_down {
             self.cluster.start(node).await;
             self.observe(node);
         }
