@@ -4,10 +4,10 @@
 use super::helpers::{NODES, next, sleep_ms};
 use super::scenario;
 use crate::harness::{Cluster, machine, until};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use headwater_metadata::NodeId;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 fn set_round_trip(cluster: &Cluster, millis: u64) {
     for from in 1..=4 {
@@ -93,8 +93,9 @@ fn planted_heartbeat_timeout_of_one_interval_loses_the_quorum() {
         let error = stay_idle(cluster, Duration::from_secs(30)).await.unwrap_err().to_string();
         println!("{error}");
         // A lease can end just before the quorum does.
-        until(|| NODES.into_iter().any(|node| !cluster.parts(node).metadata.status().quorum)).await;
-        Ok(())
+        ensure!(error.contains("lost the quorum") || error.contains("lost its lease"), "{error}");
+        let quorum_is_lost = || NODES.into_iter().any(|node| !cluster.parts(node).metadata.status().quorum);
+        timeout(Duration::from_secs(2), until(quorum_is_lost)).await.context("every node has the quorum")
     });
 }
 
