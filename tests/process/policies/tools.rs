@@ -23,7 +23,7 @@ fn endless_compilation_is_rejected() {
     let component = costly().expect("build the component");
     assert!(component.len() < 50_000, "the component is not small: {}", component.len());
     std::fs::write(&file, component).expect("write the component");
-    // The shell allows one second of CPU time, where the default limit is ten.
+    // The shell allows one second of CPU time, far less than the default limit.
     let limited = "ulimit -t 1 && exec \"$0\" policy check \"$1\"";
     let done = Command::new("sh").args(["-c", limited, BINARY]).arg(&file).output().expect("run the command");
     let _ = std::fs::remove_file(&file);

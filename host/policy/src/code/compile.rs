@@ -38,12 +38,12 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// For a component that is tested or pushed. One of 1.6 MB takes four seconds and 100 MiB. An unoptimised
-    /// compiler is three times slower.
+    /// For a component that is tested or pushed. The TypeScript template takes 100 MiB, and up to nine seconds
+    /// on a slow virtual machine. An unoptimised compiler is three times slower.
     pub(crate) const PUSHED: Budget =
-        Budget { seconds: if cfg!(debug_assertions) { 30 } else { 10 }, memory: 512, nice: 5 };
+        Budget { seconds: if cfg!(debug_assertions) { 60 } else { 20 }, memory: 512, nice: 5 };
     /// For a component that another, possibly faster node accepted within [`Budget::PUSHED`].
-    pub(crate) const REPLICATED: Budget = Budget { seconds: 40, memory: 1024, nice: 5 };
+    pub(crate) const REPLICATED: Budget = Budget { seconds: 80, memory: 1024, nice: 5 };
     /// For a component that the node is blocked on.
     pub(crate) const URGENT: Budget = Budget { nice: 0, ..Budget::REPLICATED };
 
