@@ -25,8 +25,8 @@ async fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) ->
     let cluster = cluster.slow_eviction().start().await?;
     let admin = cluster.node(node).admin();
     // Release f6034de6 does not know this header of the owner, so it passes it on to the client.
-    let is_release = admin.node(node).await?["version"] != env!("CARGO_PKG_VERSION");
-    let undescribed = is_release.then_some("headwater-setback");
+    let is_f6034de6 = admin.node(node).await?["version"] == "0.1.1";
+    let undescribed = is_f6034de6.then_some("headwater-setback");
     suite::passes(&cluster.node(node).base(), cluster.dir(), &[], undescribed).await?;
     let redirects = admin.metric("headwater_http_redirects_total").await?;
     let forwards = admin.metric("headwater_http_forwards_total").await?;

@@ -1,7 +1,7 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::version::{V14, V15, V16, V17};
+use headwater_metadata::version::{V14, V15, V16, V17, V18};
 use headwater_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
@@ -53,15 +53,28 @@ pub const RELEASE_F6034DE6: Release = Release {
     checksums: "ddb58e6600c6c4e2a69d91186dbec341230387e5f9ac379f63fa617b48b00d6e",
 };
 
-/// Turns functions of a [`Release`] into one test per release. With `since_COMMIT:`, omits older releases.
+pub const RELEASE_DA8F3764: Release = Release {
+    commit: "da8f3764",
+    version: "0.1.2",
+    cluster_version: V18,
+    database_started: None,
+    checksums: "635849d404315d7695a594ae34d349704a32f4b6ebcd791e590e36aa1db3dc08",
+};
+
+/// Turns functions of a [`Release`] into one test for each of the listed releases.
+///
+/// `since_COMMIT` ends at `f6034de6`, the last release that recorded every scenario.
 macro_rules! test_releases {
-    ($since:ident: $($test:ident),+ $(,)?) => {
+    ($releases:tt: $($test:ident),+ $(,)?) => {
         $(mod $test {
-            $crate::fixtures::test_releases!(@$since $test);
+            $crate::fixtures::test_releases!(@$releases $test);
         })+
     };
-    ($($test:ident),+ $(,)?) => {
-        $crate::fixtures::test_releases!(since_089f542: $($test),+);
+    (@[$($releases:ident),+] $test:ident) => {
+        $($crate::fixtures::test_releases!(@$releases $test);)+
+    };
+    (@all $test:ident) => {
+        $crate::fixtures::test_releases!(@[since_089f542, da8f3764] $test);
     };
     (@since_089f542 $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_089f542, RELEASE_089F542);
@@ -78,6 +91,9 @@ macro_rules! test_releases {
     (@since_f6034de6 $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_f6034de6, RELEASE_F6034DE6);
     };
+    (@da8f3764 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_da8f3764, RELEASE_DA8F3764);
+    };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]
         async fn $name() -> anyhow::Result<()> {
@@ -92,6 +108,12 @@ impl Release {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release").join(self.commit).join(name)
     }
 
+    /// The directory of its components. A release that changed none has no copy of them.
+    pub fn policies(self) -> PathBuf {
+        let own = self.path("policy");
+        if own.exists() { own } else { RELEASE_F6034DE6.path("policy") }
+    }
+
     pub fn text(self, name: &str) -> Result<String> {
         fs::read_to_string(self.path(name))
             .with_context(|| format!("cannot read fixture {}/{name}", self.commit))
@@ -102,7 +124,7 @@ impl Release {
     }
 }
 
-test_releases!(fixtures_are_unchanged);
+test_releases!(all: fixtures_are_unchanged);
 
 async fn fixtures_are_unchanged(release: Release) -> Result<()> {
     let sums = release.text("SHA256SUMS")?;

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-test_releases!(released_arguments_are_still_offered);
+test_releases!(all: released_arguments_are_still_offered);
 
 #[derive(Deserialize)]
 struct Subcommand {

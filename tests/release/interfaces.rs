@@ -12,13 +12,14 @@ use std::path::Path;
 use std::process::Stdio;
 
 test_releases!(
-    admin_api_and_metrics,
+    since_089f542: admin_api_and_metrics,
     cli_against_a_cluster,
     configuration_from_flags_and_variables,
     released_component_makes_the_same_decisions,
     log_filter_and_json_keys,
-    the_binary_and_the_chart_have_a_new_version,
 );
+test_releases!(all: the_binary_and_the_chart_have_a_new_version);
+test_releases!(da8f3764: added_commands_routes_and_metrics);
 test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
 test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
 
@@ -63,6 +64,17 @@ async fn admin_api_and_metrics(release: Release) -> Result<()> {
     replay.run("admin-rebalance").await?;
     drop(second);
     replay.run("admin-node-down").await?;
+    check_documented_routes(release, &first).await
+}
+
+async fn added_commands_routes_and_metrics(release: Release) -> Result<()> {
+    let sandbox = Sandbox::new(release)?;
+    let first = start_node(&sandbox, 1, "a").await?;
+    let _second = start_node(&sandbox, 2, "b").await?;
+    // The committed bytes of a stream, and the size of a rehearsal's sample.
+    let volatile = &[VOLATILE, &["body.bytes", "body.streams", "body.requests", "body.summary"]].concat();
+    Replay { sandbox: &sandbox, server: Some(&first), volatile }.run("additions").await?;
+    check_metrics(release, &first).await?;
     check_documented_routes(release, &first).await
 }
 

@@ -17,7 +17,7 @@ mod upgrade;
 
 /// Code that was written against a release and must still compile.
 macro_rules! released_code {
-    ($module:ident, $directory:literal) => {
+    ($module:ident, $directory:literal $(, $policy:ident)?) => {
         #[path = $directory]
         mod $module {
             #[allow(
@@ -30,14 +30,24 @@ macro_rules! released_code {
             )]
             mod api;
 
-            #[allow(dead_code, reason = "the policy is exported on wasm32 only")]
-            #[path = "policy/lib.rs"]
-            mod policy;
+            $(
+                #[allow(dead_code, reason = "the policy is exported on wasm32 only")]
+                #[path = "policy/lib.rs"]
+                mod $policy;
+            )?
         }
     };
 }
 
-released_code!(release_089f542, "089f542");
-released_code!(release_3b67e78, "3b67e78");
-released_code!(release_d5eec1cb, "d5eec1cb");
-released_code!(release_f6034de6, "f6034de6");
+released_code!(release_089f542, "089f542", policy);
+released_code!(release_3b67e78, "3b67e78", policy);
+released_code!(release_d5eec1cb, "d5eec1cb", policy);
+released_code!(release_f6034de6, "f6034de6", policy);
+released_code!(release_da8f3764, "da8f3764");
+
+/// Release `f6034de6` had these traits, but its `api.rs` does not list them.
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<headwater_metadata::Runs>();
+    is_unwind_safe::<headwater_metadata::Stream>();
+};

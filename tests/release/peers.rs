@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-test_releases!(leads_a_release_node, rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state,);
+test_releases!(all: leads_a_release_node, rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]
@@ -91,6 +91,8 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             let (protocol, Proposal::Applied(_index, outcomes, _digest)) = decode(body)?;
             format!("{protocol} {outcomes}")
         }
+        // The sandbox refuses the connection back to the recorded address.
+        "/reach" => decode::<(Option<String>, Vec<u64>)>(body)?.0.to_string(),
         "/archive" => decode::<u64>(body)?.0.to_string(),
         "/upgrade/versions" => {
             let (protocol, (min, max)) = decode::<(u32, u32)>(body)?;

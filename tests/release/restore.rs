@@ -8,12 +8,10 @@ use anyhow::Result;
 use headwater_node::config::WalForm;
 use std::fs;
 
-test_releases!(
-    since_3b67e78: restores_an_archive_with_a_file_wal,
-    restores_an_archive_with_an_object_wal,
-    verifies_and_restores_a_backup,
-);
+test_releases!([since_3b67e78, da8f3764]: restores_an_archive_with_a_file_wal, verifies_and_restores_a_backup);
+test_releases!(since_3b67e78: restores_an_archive_with_an_object_wal);
 test_releases!(since_d5eec1cb: restores_an_archive_with_a_wal_store, restores_an_archive_on_postgres);
+test_releases!(da8f3764: restores_a_snapshot_in_parts);
 
 /// Erases the data directory of node 1, verifies the store and rebuilds the directory from it.
 pub async fn restore_from_archive(sandbox: &Sandbox) -> Result<()> {
@@ -46,6 +44,10 @@ async fn restores_an_archive_with_a_wal_store(release: Release) -> Result<()> {
 
 async fn restores_an_archive_on_postgres(release: Release) -> Result<()> {
     restore_and_replay(release, "wal-postgres", WalForm::Objects).await
+}
+
+async fn restores_a_snapshot_in_parts(release: Release) -> Result<()> {
+    restore_and_replay(release, "wal-aged", WalForm::Objects).await
 }
 
 async fn verifies_and_restores_a_backup(release: Release) -> Result<()> {

@@ -36,7 +36,7 @@ impl Sandbox {
     pub fn new(release: Release) -> Result<Sandbox> {
         headwater_node::cli::logging::init(LogFormat::Text);
         let root = tempfile::tempdir()?;
-        for file in fs::read_dir(release.path("policy"))? {
+        for file in fs::read_dir(release.policies())? {
             let file = file?;
             fs::copy(file.path(), root.path().join(file.file_name()))?;
         }

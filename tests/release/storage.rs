@@ -6,9 +6,11 @@ use crate::transcript::Replay;
 use anyhow::Result;
 use headwater_node::config::WalForm;
 
-test_releases!(recovers_a_node_with_a_file_wal, recovers_a_node_with_an_object_wal);
+test_releases!(all: recovers_a_node_with_a_file_wal);
+test_releases!(since_089f542: recovers_a_node_with_an_object_wal);
 test_releases!(since_d5eec1cb: recovers_a_node_with_a_wal_store, recovers_a_node_on_postgres);
 test_releases!(since_f6034de6: keeps_a_node_set_aside_and_a_policy_on_probation);
+test_releases!(da8f3764: recovers_idle_streams_old_runs_and_layered_checkpoints);
 
 /// Messages, and values that belong to the new process. Data, offsets and signing keys must match exactly.
 pub const VOLATILE: &[&str] = &[
@@ -49,6 +51,10 @@ async fn recovers_a_node_with_a_wal_store(release: Release) -> Result<()> {
 
 async fn recovers_a_node_on_postgres(release: Release) -> Result<()> {
     recover(release, "wal-postgres", WalForm::Objects).await
+}
+
+async fn recovers_idle_streams_old_runs_and_layered_checkpoints(release: Release) -> Result<()> {
+    recover(release, "wal-aged", WalForm::Objects).await
 }
 
 async fn keeps_a_node_set_aside_and_a_policy_on_probation(release: Release) -> Result<()> {

@@ -15,6 +15,8 @@ use std::fs;
 const RELEASED_BUILTIN: &str = "4b13cf6071141102200b6109c15a31e96419138fe56da502baa7c22a959b31de";
 /// Stands for the sandbox's directory.
 const ROOT: &str = "{root}";
+/// Stands for the client URL of the node.
+const URL: &str = "{url}";
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -157,8 +159,10 @@ impl Replay<'_> {
 
     async fn command(&self, step: &Step) -> Result<Value> {
         let (args, file) = step.cli.split_once(" > ").unwrap_or((&step.cli, ""));
+        let mut args = args.to_owned();
         let mut command = self.sandbox.command();
         if let Some([client, admin, _]) = self.server.map(Server::urls) {
+            args = args.replace(URL, &client);
             command.env("HEADWATER_URL", client).env("HEADWATER_ADMIN_URL", admin);
         }
         let args = args.split(' ').map(|arg| arg.replace(ROOT, &self.root()));

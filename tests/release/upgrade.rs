@@ -12,10 +12,8 @@ use headwater_node::config::WalForm;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-test_releases!(
-    finalizes_and_restores_a_node_with_a_file_wal,
-    finalizes_and_restores_a_node_with_an_object_wal,
-);
+test_releases!(all: finalizes_and_restores_a_node_with_a_file_wal);
+test_releases!(since_089f542: finalizes_and_restores_a_node_with_an_object_wal);
 test_releases!(since_d5eec1cb: finalizes_and_restores_a_node_with_a_wal_store);
 
 const REMINDER: &str = "`headwater upgrade finalize`";

@@ -11,6 +11,7 @@ use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::ops::{Bound, Range};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, OnceLock};
 
 /// When there are more recent runs, all but half as many become old.
@@ -23,6 +24,10 @@ pub struct Runs {
     old: Option<Arc<Old>>,
     recent: Arc<[Run]>,
 }
+
+// `dyn Base` hides these traits. A base is immutable, so a panic cannot leave it half changed.
+impl UnwindSafe for Runs {}
+impl RefUnwindSafe for Runs {}
 
 #[derive(Clone, Default)]
 struct Old {

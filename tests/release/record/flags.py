@@ -1,8 +1,10 @@
 """Lists the arguments of every subcommand, with their variables, defaults and accepted values."""
 
+import json
 import re
 from collections.abc import Iterator
 
+import earlier
 from node import Json, Workspace
 
 
@@ -15,11 +17,18 @@ def describe(workspace: Workspace, command: list[str]) -> Iterator[Json]:
             re.findall(r"\[(env|default|possible values): (.*?)=?\]", " ".join(entry.split()))
         )
     yield {"command": command, "arguments": arguments}
-    section = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
-    for name in re.findall(r"^ {2}(\S+)", section, re.MULTILINE):
+    # The commands are under one or more headings, and no argument starts with a letter.
+    sections = text.partition("\nUsage: ")[2].partition("\nOptions:\n")[0]
+    for name in re.findall(r"^ {2}([a-z][a-z-]*) {2}", sections, re.MULTILINE):
         if name != "help":
             yield from describe(workspace, [*command, name])
 
 
 def record(workspace: Workspace) -> None:
-    workspace.write_jsonl("flags", describe(workspace, []))
+    released = [json.loads(line) for line in earlier.lines(workspace.out, "flags.jsonl")]
+    known = [(old["command"], argument) for old in released for argument in old["arguments"].items()]
+    added = []
+    for new in describe(workspace, []):
+        if arguments := dict(item for item in new["arguments"].items() if (new["command"], item) not in known):
+            added.append(new | {"arguments": arguments})
+    workspace.write_jsonl("flags", added)

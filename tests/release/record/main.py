@@ -6,9 +6,11 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
+import additions
+import aged
+import earlier
 import flags
 import health
 import interfaces
@@ -17,6 +19,24 @@ import peers
 import rust_api
 import storage
 from node import Workspace
+
+SCENARIOS: dict[str, Callable[[Workspace], None]] = {
+    "additions": additions.record,
+    "flags": flags.record,
+    "offline": interfaces.record_offline,
+    "admin": interfaces.record_admin,
+    "cli": interfaces.record_cli,
+    "operations": operations.record,
+    "wal-files": storage.record_files,
+    "wal-objects": storage.record_objects,
+    "wal-store": storage.record_wal_store,
+    "wal-postgres": storage.record_postgres,
+    "wal-aged": aged.record,
+    "backup": storage.record_backup,
+    "set-aside": health.record,
+    "peer-leader": peers.record_leader,
+    "peer-follower": peers.record_follower,
+}
 
 
 def record_policy(binary: Path, source: Path, out: Path) -> None:
@@ -47,8 +67,8 @@ def main() -> None:
     parser.add_argument("binary", type=Path, help="the released headwater binary")
     parser.add_argument("source", type=Path, help="a checkout of the release")
     parser.add_argument("rustdoc", type=Path, help="a directory with the rustdoc JSON of the release")
-    parser.add_argument("postgres", type=Path, help="the directory of PostgreSQL's programs")
-    parser.add_argument("out", type=Path, help="the fixture directory to create")
+    parser.add_argument("out", type=Path, help="the fixture directory to create, beside those of earlier releases")
+    parser.add_argument("scenarios", nargs="+", choices=SCENARIOS, help="those that show what the release changed")
     args = parser.parse_args()
     binary, out = args.binary.resolve(), args.out.resolve()
     if out.exists():
@@ -58,24 +78,10 @@ def main() -> None:
     record_policy(binary, args.source.resolve(), out)
     shutil.copytree(args.source / "wit", out / "wit", ignore=shutil.ignore_patterns("*.md"))
     rust_api.record(args.rustdoc, out)
-    scenarios: tuple[Callable[[Workspace], None], ...] = (
-        flags.record,
-        interfaces.record_offline,
-        interfaces.record_admin,
-        interfaces.record_cli,
-        operations.record,
-        storage.record_files,
-        storage.record_objects,
-        storage.record_wal_store,
-        partial(storage.record_postgres, programs=args.postgres.resolve()),
-        storage.record_backup,
-        health.record,
-        peers.record_leader,
-        peers.record_follower,
-    )
-    for scenario in scenarios:
+    for name in args.scenarios:
         with Workspace(binary, out) as workspace:
-            scenario(workspace)
+            SCENARIOS[name](workspace)
+    earlier.remove_repeated(out)
     print(f"digest of SHA256SUMS: {write_checksums(out)}")
 
 

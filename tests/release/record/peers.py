@@ -3,14 +3,15 @@
 import time
 from collections.abc import Iterable
 
+import aged
 from health import start_and_set_aside
 from node import Json, Node, Workspace, wait_until
 from storage import Workload
 from tap import Exchange, Tap
 from transcript import JSON, TEXT
 
-# Protocol 4, then `Ok(Digests(..))` in MessagePack.
-DIGESTS = b"\x04\x81\xa2Ok\x81\xa7Digests"
+# Protocol 5, then `Ok(Digests(..))` in MessagePack.
+DIGESTS = b"\x05\x81\xa2Ok\x81\xa7Digests"
 
 
 def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None:
@@ -53,6 +54,8 @@ def record_leader(workspace: Workspace) -> None:
     learner.ok("GET /admin/policies/shadow")
     learner.ok("POST /admin/tail", {"stream": "/s/a"})
     learner.ok("POST /admin/tail", {"stream": "/s/a", "limit": 1})
+    learner.ok("POST /admin/tail", {"stream": "/s/a", "limit": 1, "whole": True})
+    learner.ok("GET /admin/subscriptions")
     learner.ok("POST /admin/rebalance/auto", {"enabled": True})
     for path in ("problems", "balance", "policy-failures", "upgrade", "top", "traffic/history", "nodes"):
         learner.ok(f"GET /admin/{path}")
@@ -91,6 +94,8 @@ def record_follower(workspace: Workspace) -> None:
     workload = Workload(first)
     workload.write_committed()
     workload.write_uncommitted()
+    aged.write_layers(workload)
+    first.ok("POST /admin/erasure", {"deadline": "30d"})
     pin = first.ok("POST /admin/pins").json()
     first.ok(f"DELETE /admin/pins/{pin['id']}")
     first.ok("POST /admin/policies/shadow", {"digest": "configured", "config": "highest /s/"})
@@ -114,7 +119,7 @@ def record_follower(workspace: Workspace) -> None:
             return exchange is last[exchange.path]  # Earlier ones were rejected because of a timer.
         if exchange.path == "/state":
             return exchange.response.body.startswith(DIGESTS)
-        return exchange.path.startswith(("/raft/", "/forward/seen/"))
+        return exchange.path.startswith(("/raft/", "/forward/seen/", "/stopping"))
 
     # A digest request can overtake the append that commits its index, so these go last.
     exchanges.sort(key=lambda exchange: exchange.path == "/state")

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import earlier
 from node import Json
 
 CRATES = ("client", "env", "metadata", "node", "policy", "policy_sdk", "raft", "store")
@@ -38,6 +39,8 @@ TRAITS = {
     "Display": "std::fmt::Display",
     "Error": "std::error::Error",
     "Hash": "std::hash::Hash",
+    "RefUnwindSafe": "std::panic::RefUnwindSafe",
+    "UnwindSafe": "std::panic::UnwindSafe",
     "Serialize": "serde::Serialize",
     "Deserialize": "serde::de::DeserializeOwned",
 }
@@ -272,6 +275,13 @@ class Crate:
                 yield from self.trait(path, inner)
 
 
+def additions(body: list[str], known: set[str]) -> list[str]:
+    """The checks of one item that no earlier release has."""
+    new = [line for line in body if line.strip() not in known]
+    # The checks of a trait need its implementation.
+    return body if new and "struct User;" in body[0] else new
+
+
 def record(rustdoc: Path, out: Path) -> None:
     names: dict[str, str] = {}
     crates = {file.stem: Crate(file, names) for file in rustdoc.glob("headwater_*.json")}
@@ -284,10 +294,12 @@ def record(rustdoc: Path, out: Path) -> None:
         if definition := crate.definition(item["id"]):
             names.setdefault(definition, path)
 
+    known = earlier.lines(out, "api.rs")
     lines = [f"use headwater_{name} as {name};" for name in CRATES]
     for path, crate, item in sorted(exports, key=lambda export: export[0]):
-        lines.append(f"use {path} as _;")
-        if names.get(crate.definition(item["id"])) == path and (body := list(crate.check(path, item))):
+        lines += additions([f"use {path} as _;"], known)
+        is_shortest_path = names.get(crate.definition(item["id"])) == path
+        if is_shortest_path and (body := additions(list(crate.check(path, item)), known)):
             generics = (
                 variant(item["inner"])[1]["generics"] if item["inner"].keys() & {"struct", "enum"} else None
             )

@@ -342,8 +342,10 @@ def record_wal_store(workspace: Workspace) -> None:
     record(workspace, "wal-store", f"--wal-store file://{workspace.root}/wal")
 
 
-def record_postgres(workspace: Workspace, programs: Path) -> None:
+def record_postgres(workspace: Workspace) -> None:
     """Both the store and the WAL store are tables."""
-    with Database(programs) as database:
+    initdb = shutil.which("initdb")
+    assert initdb, "put PostgreSQL's programs on PATH"
+    with Database(Path(initdb).resolve().parent) as database:
         workspace.store = database.url("store")
         record(workspace, "wal-postgres", f"--wal-store {database.url('wal')}", database)

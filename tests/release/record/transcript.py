@@ -8,6 +8,8 @@ from node import Json, Node, Response, Workspace
 
 TEXT = {"content-type": "text/plain"}
 JSON = {"content-type": "application/json"}
+# Stands for the client URL of the node, in commands.
+URL = "{url}"
 PINNED_HEADERS = ("stream-", "producer-", "headwater-", "content-type", "cache-control", "allow", "etag")
 
 
@@ -48,7 +50,7 @@ class Transcript:
             variables["HEADWATER_URL"] = f"http://{self.node.address('listen')}"
             variables["HEADWATER_ADMIN_URL"] = f"http://{self.node.address('admin')}"
         args, _, file = command.partition(" > ")
-        result = self.workspace.run(args.split(), variables)
+        result = self.workspace.run(args.replace(URL, variables.get("HEADWATER_URL", URL)).split(), variables)
         assert result.returncode == code, result
         if file:
             (self.workspace.root / file).write_text(result.stdout)
