@@ -211,6 +211,32 @@ fn join_completes_when_the_quorum_returns() {
 
 /// Cases: RFT-07.
 #[test]
+fn interrupted_swap_of_voters_is_completed() {
+    run(async {
+        let world = World::new(535);
+        let (nodes, joining) = three(&world, |_| {}).await;
+        let learner = start(&world, "n4", &joining).await;
+        for follower in ["n2", "n3", "n4"] {
+            world.delay(follower, "n1", Duration::from_millis(50));
+        }
+        // Kill the leader after the first of the swap's two entries, which has the old and the new voters.
+        let voters = || nodes[1].metadata.status().voters.len();
+        let dying = async {
+            until(|| voters() == 4).await;
+            assert!(nodes[0].is_leader());
+            world.kill("n1");
+        };
+        tokio::join!(nodes[2].metadata.announce_stop(), dying);
+        until(|| voters() == 3).await;
+        let survivors = [&nodes[1], &nodes[2], &learner];
+        until(|| survivors.iter().any(|node| node.metadata.status().counters.membership_changes > 0)).await;
+        world.kill("n3");
+        learner.create_stream("/goes-on").await;
+    });
+}
+
+/// Cases: RFT-07.
+#[test]
 fn interrupted_promotion_is_completed() {
     run(async {
         let world = World::new(534);
@@ -224,7 +250,7 @@ fn interrupted_promotion_is_completed() {
             world.delay(a, b, Duration::from_millis(20));
             world.delay(b, a, Duration::from_millis(20));
         }
-        // Kill the leader while the first of the promotion's two entries is in flight.
+        // Kill the leader while the promotion is in flight.
         let dying = async {
             until(|| second.metadata.status().voters.len() == 3).await;
             world.kill("n1");
@@ -234,7 +260,7 @@ fn interrupted_promotion_is_completed() {
         let join = vec!["n2:4637".to_owned()];
         let first = start(&world, "n1", &Setup { join, ..joining }).await;
         let members = [&first.metadata, &second.metadata, &third];
-        until(|| members.iter().any(|member| member.status().counters.membership_changes > 0)).await;
+        until(|| members.iter().all(|member| member.status().voters.len() == 3)).await;
         // Any two of the three form a quorum.
         world.kill("n2");
         first.create_stream("/goes-on").await;

@@ -95,8 +95,11 @@ fn finalize_queries_the_running_processes() {
         // The registration now claims the newest version, but the process is rolled back.
         restart("n3").await;
         world.kill("n3");
+        // Until the other nodes have seen their connections close.
+        sleep(Duration::from_millis(1)).await;
         with_fault(OLD_BUILD, start_bare(world, "n3", &setup)).await.unwrap();
-        assert!(blockers(&two).await.starts_with("node 3 supports only"));
+        let reasons = blockers(&two).await;
+        assert!(reasons.starts_with("node 3 supports only"), "{reasons}");
         let status = two.metadata.upgrade_status().await;
         let newest: Vec<_> = status.nodes.into_iter().map(|node| node.supported.unwrap().max).collect();
         assert_eq!((status.version, newest), (14, vec![LATEST, LATEST, 14]));

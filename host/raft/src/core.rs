@@ -22,7 +22,7 @@ use crate::quorum::{NoQuorum, Quorum};
 use crate::settings::Settings;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshots::Snapshots;
-use crate::types::{Config, Raft, point};
+use crate::types::{Config, Raft, Vote, point};
 use headwater_env::{Env, Histogram};
 use headwater_node_transport::{Peer, Transport};
 use openraft::async_runtime::WatchReceiver;
@@ -119,6 +119,11 @@ impl Core {
 
     pub(crate) fn metrics(&self) -> RaftMetrics<Config> {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// The last vote that this member has stored.
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.metrics().borrow_watched().vote
     }
 
     /// The last known leader.

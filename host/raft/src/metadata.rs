@@ -543,7 +543,7 @@ fn config(settings: &Settings, elect: bool) -> Result<Arc<openraft::Config>, Sta
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: settings.snapshot_every + settings.keep_entries + 1,
         max_payload_entries: 256,
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
         enable_elect: elect,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),

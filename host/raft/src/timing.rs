@@ -31,8 +31,7 @@ pub(crate) fn config(settings: &Settings) -> openraft::Config {
         // After a message from the leader, a voter refuses votes for the maximum, then waits a random time
         // between the two and starts an election. The minimum is also the timeout of a vote request.
         election_timeout_min: interval * 6,
-        // Just under nine intervals, because openraft checks this timer only five times per heartbeat timeout.
-        election_timeout_max: interval * 35 / 4,
+        election_timeout_max: interval * 9,
         ..openraft::Config::default()
     }
 }

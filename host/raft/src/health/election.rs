@@ -4,7 +4,6 @@
 
 use crate::core::Core;
 use crate::types::point;
-use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,7 +29,7 @@ impl Election {
         if !core.health.has_failures.load(Relaxed) {
             return;
         }
-        let vote = core.raft.metrics().borrow_watched().vote;
+        let vote = core.vote();
         let (term, leader) = (vote.leader_id.term, vote.leader_id.node_id);
         if !vote.committed || term <= self.challenged || !is_successor(core, leader) {
             return;

@@ -98,7 +98,7 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
     }
 }
 
-/// Whether the membership is in joint consensus, the first of the two entries of a voter change.
+/// Whether the membership is in joint consensus, the first of the two entries that swap voters.
 fn is_joint(core: &Core) -> bool {
     core.metrics().membership_config.membership().get_joint_config().len() > 1
 }
@@ -190,10 +190,10 @@ async fn apply_change(core: &Core, change: Change) {
     };
     match core.raft.change_membership(changes, retain).await {
         Ok(_) => count(&core.counters.membership_changes),
-        // A concurrent join is also a change. The next round retries this one.
+        // A concurrent join is also a change, and a new leader must first commit an entry. The next round retries.
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::InProgress(_),
-        ))) => tracing::debug!(?change, "another membership change is in progress"),
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        ))) => tracing::debug!(?change, "the membership cannot change yet"),
         Err(error) => tracing::warn!(%error, "membership change failed"),
     }
 }

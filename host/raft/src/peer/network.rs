@@ -1,6 +1,7 @@
 //! openraft's network traits, implemented on the transport.
 
 use super::client::Client;
+use super::messages::{self, AppendResponse};
 use super::receive::{InstallChunkRequest, InstallChunkResponse};
 use crate::counters::Counters;
 use crate::state_machine::snapshot::Snapshot;
@@ -14,8 +15,8 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -141,9 +142,11 @@ impl RaftNetworkV2<Config> for Link {
         &mut self,
         rpc: AppendEntriesRequest<Config>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Config>, RPCError<Config>> {
+    ) -> Result<AppendResult<Config>, RPCError<Config>> {
         let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
-        self.call(Lane::Control, "/raft/append", &rpc, timeout).await
+        let response: AppendResponse = self.call(Lane::Control, "/raft/append", &rpc, timeout).await?;
+        let why = "the peer reported a conflict before the first log entry";
+        response.load(&rpc).ok_or_else(|| RPCError::Unreachable(Unreachable::from_string(why)))
     }
 
     async fn vote(
@@ -151,7 +154,7 @@ impl RaftNetworkV2<Config> for Link {
         rpc: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RPCError<Config>> {
-        self.call(Lane::Control, "/raft/vote", &rpc, option.hard_ttl()).await
+        self.call(Lane::Control, "/raft/vote", &messages::VoteRequest::from(rpc), option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -159,7 +162,7 @@ impl RaftNetworkV2<Config> for Link {
         rpc: VoteRequest<Config>,
         option: RPCOption,
     ) -> Result<VoteResponse<Config>, RPCError<Config>> {
-        self.call(Lane::Control, "/raft/prevote", &rpc, option.hard_ttl()).await
+        self.call(Lane::Control, "/raft/prevote", &messages::VoteRequest::from(rpc), option.hard_ttl()).await
     }
 
     async fn full_snapshot(

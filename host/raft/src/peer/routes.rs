@@ -1,5 +1,6 @@
 //! The handlers of Raft's routes. Each takes one message and responds with one.
 
+use super::messages::{AppendResponse, VoteRequest};
 use super::receive::{self, InstallChunkRequest};
 use super::{hello, reach};
 use crate::archive::{ARCHIVE_PATH, handle_archive};
@@ -48,15 +49,22 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         "/raft/append" => {
             core.record_leader_contact();
             let unreadable = |why: String| core.fatal.report(Fatal::Version(why));
-            let append = async |rpc| core.raft.append_entries(rpc).await.map_err(|e| e.to_string());
+            let append = async |rpc| {
+                core.raft.append_entries(rpc).await.map(AppendResponse::from).map_err(|e| e.to_string())
+            };
             respond_or(&core, request, append, unreadable).await
         }
         "/raft/vote" => {
-            respond(&core, request, async |rpc| core.raft.vote(rpc).await.map_err(|e| e.to_string())).await
+            respond(&core, request, async |rpc: VoteRequest| {
+                core.raft.vote(rpc.load(core.vote())).await.map_err(|e| e.to_string())
+            })
+            .await
         }
         "/raft/prevote" => {
-            respond(&core, request, async |rpc| core.raft.pre_vote(rpc).await.map_err(|e| e.to_string()))
-                .await
+            respond(&core, request, async |rpc: VoteRequest| {
+                core.raft.pre_vote(rpc.load(core.vote())).await.map_err(|e| e.to_string())
+            })
+            .await
         }
         "/raft/snapshot" => {
             core.record_leader_contact();

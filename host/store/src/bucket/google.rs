@@ -47,7 +47,9 @@ fn builder(settings: Settings) -> Result<GoogleCloudStorageBuilder, String> {
     let variables: Vec<Variable<Key>> = variables("google_", settings).collect();
     let allow_http = variables.iter().rfind(|it| it.key == Key::Client(ClientConfigKey::AllowHttp));
     let allow_http = allow_http.map(|it| it.value.clone());
-    let mut builder = GoogleCloudStorageBuilder::new().with_client_options(client_options());
+    // Bulk deletes use the JSON API, which an endpoint that serves all other requests may lack.
+    let mut builder =
+        GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_disable_bulk_delete(true);
     for variable in &variables {
         let Variable { name, key, value } = variable;
         let value = match key {
