@@ -301,11 +301,11 @@ fn set_unknown_version(bytes: &mut Vec<u8>) {
     // Layout: magic, header length, header checksum, header, state. The header ends with the state's
     // checksum. The state's version follows its own magic.
     let state = 16 + u32::from_le_bytes(bytes[8..12].try_into().unwrap()) as usize;
-    let old = varint(crc32c::crc32c(&bytes[state..]));
+    let old = varint(crc_fast::crc32_iscsi(&bytes[state..]));
     assert!(bytes[..state].ends_with(&old));
     let fits = (100..=255).any(|version| {
         bytes[state + 8] = version;
-        let new = varint(crc32c::crc32c(&bytes[state..]));
+        let new = varint(crc_fast::crc32_iscsi(&bytes[state..]));
         let fits = new.len() == old.len();
         if fits {
             bytes[state - new.len()..state].copy_from_slice(&new);
@@ -313,7 +313,7 @@ fn set_unknown_version(bytes: &mut Vec<u8>) {
         fits
     });
     assert!(fits);
-    let head = crc32c::crc32c(&bytes[16..state]);
+    let head = crc_fast::crc32_iscsi(&bytes[16..state]);
     bytes[12..16].copy_from_slice(&head.to_le_bytes());
 }
 

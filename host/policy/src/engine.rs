@@ -182,26 +182,25 @@ pub(crate) fn fingerprint(engine: &Engine, limits: Limits) -> Digest {
 /// Identifies this executable. Host frames share the guest's stack, so the guest's maximum call depth
 /// depends on how the host was compiled. `None` if the executable cannot be read.
 #[allow(clippy::disallowed_methods, reason = "the program itself is no data of a node")]
-fn build() -> Option<u32> {
-    static BUILD: OnceLock<Option<u32>> = OnceLock::new();
+fn build() -> Option<[u8; 32]> {
+    static BUILD: OnceLock<Option<[u8; 32]>> = OnceLock::new();
     *BUILD.get_or_init(|| checksum(File::open(code::program().ok()?).ok()?).ok())
 }
 
 /// The checksum of an executable's build id, which the linker has derived from the rest, or else of all of it.
-fn checksum(mut program: impl Read) -> io::Result<u32> {
+fn checksum(mut program: impl Read) -> io::Result<[u8; 32]> {
     let mut part = Vec::new();
     program.by_ref().take(ELF_HEADERS).read_to_end(&mut part)?;
     let mut notes = part.windows(BUILD_ID_NOTE.len() + BUILD_ID_BYTES);
     if let Some(id) = notes.find_map(|note| note.strip_prefix(BUILD_ID_NOTE)) {
-        return Ok(crc32c::crc32c(id));
+        return Ok(Sha256::digest(id).into());
     }
-    let mut sum = crc32c::crc32c(&part);
+    let mut sum = Sha256::new_with_prefix(&part);
     part.resize(1 << 20, 0);
     loop {
         match program.read(&mut part)? {
-            0 => return Ok(sum),
-            // `crc_fast` is inlined into its caller, which makes it slow in a debug build.
-            read => sum = crc32c::crc32c_append(sum, &part[..read]),
+            0 => return Ok(sum.finalize().into()),
+            read => sum.update(&part[..read]),
         }
     }
 }

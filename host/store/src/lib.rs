@@ -77,6 +77,7 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::budget::Budget;
+    pub use crate::checksum::crc32c_append;
     pub use crate::health::time_write;
     pub use crate::listing::Listing;
     pub use crate::postgres::fuzz::{

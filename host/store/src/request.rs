@@ -6,7 +6,7 @@ use crate::local::SyncError;
 use crate::stats::Method;
 use crate::store::Store;
 use futures_util::StreamExt;
-use headwater_env::add;
+use headwater_env::{Backoff, add};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt};
 use std::fmt::Display;
@@ -145,13 +145,15 @@ impl Store {
     }
 
     pub(crate) fn backoff(&self) -> JitteredBackoff<'_> {
-        JitteredBackoff { store: self, attempt: 0 }
+        let delays = Backoff::new(Duration::from_millis(40), Duration::from_secs(2));
+        JitteredBackoff { store: self, delays, attempt: 0 }
     }
 }
 
 /// Exponential backoff with jitter that also counts and logs retries.
 pub(crate) struct JitteredBackoff<'a> {
     store: &'a Store,
+    delays: Backoff,
     attempt: u32,
 }
 
@@ -169,8 +171,8 @@ impl JitteredBackoff<'_> {
     pub(crate) async fn wait_quietly(&mut self) {
         self.attempt = self.attempt.saturating_add(1);
         let env = self.store.env();
-        let top = (20u64 << self.attempt.min(7)).min(2_000);
-        let jittered = Duration::from_millis(top / 2 + env.entropy.u64() % (top / 2));
+        let half = self.delays.next_delay().as_millis() as u64 / 2;
+        let jittered = Duration::from_millis(half + env.entropy.u64() % half);
         env.clock.sleep(jittered).await;
     }
 

@@ -21,7 +21,7 @@ impl<'a> Retry<'a> {
         if now - *self.first_failure.get_or_insert(now) > timeout {
             return false;
         }
-        self.env.clock.sleep(self.backoff.next_delay()).await;
+        self.backoff.wait(self.env).await;
         true
     }
 }

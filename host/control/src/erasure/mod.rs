@@ -6,6 +6,7 @@
 mod attempt;
 
 use crate::{Controller, Movement};
+use headwater_env::Backoff;
 use headwater_metadata::View;
 use headwater_metadata::erasure::Erased;
 use headwater_metadata::version::{V17, V18};
@@ -112,7 +113,8 @@ impl Erasures {
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams) {
     let (env, erasures) = (&controller.env, &controller.movement.erasures);
-    let (mut sizes, mut retry_delay) = (ObjectSizes::default(), MIN_RETRY_DELAY);
+    let mut sizes = ObjectSizes::default();
+    let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let earliest = env.clock.monotonic() + FIRST_DELAY;
     loop {
         let is_due = env.clock.monotonic() >= earliest && controller.is_erasure_due();
@@ -121,7 +123,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
             match attempt::run(&controller, &streams, &mut sizes).await {
                 Ok(erased) => {
                     erasures.finish(erased);
-                    retry_delay = MIN_RETRY_DELAY;
+                    backoff.reset();
                     continue;
                 }
                 Err(blockers) => {
@@ -134,9 +136,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
             }
             // Requests shorten the rest of the delay, but not this part, in which they see the blockers.
             env.clock.sleep(MIN_RETRY_DELAY).await;
-            let rest = retry_delay - MIN_RETRY_DELAY;
-            retry_delay = (2 * retry_delay).min(MAX_RETRY_DELAY);
-            rest
+            backoff.next_delay() - MIN_RETRY_DELAY
         } else {
             earliest.saturating_sub(env.clock.monotonic()).max(CHECK_INTERVAL)
         };
