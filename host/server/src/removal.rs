@@ -11,6 +11,8 @@ use std::time::Duration;
 const LINGER: Duration = Duration::from_secs(1);
 /// How long a node with `--no-rejoin` keeps voting after its removal has ended its session.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
+/// A node that was evicted may be unable to reach the leader.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `serving` until it ends or the leader confirms that this node was removed.
 pub(crate) async fn exit_when_removed(
@@ -26,13 +28,19 @@ pub(crate) async fn exit_when_removed(
         biased;
         () = &mut removed => {}
         ended = serving => {
-            if !matches!(ended, Ok(Exit::Fenced)) || !parts.metadata.view().is_removed(node) {
+            if !matches!(ended, Ok(Exit::Fenced)) || !is_removed(parts).await {
                 return ended;
             }
             parts.env.timeout(HANDOVER_TIMEOUT, removed).await;
         }
     }
     Ok(exit(node))
+}
+
+/// The response to a heartbeat can end the session before this node has applied its removal.
+async fn is_removed(parts: &Components) -> bool {
+    parts.env.timeout(BARRIER_TIMEOUT, parts.metadata.barrier()).await;
+    parts.metadata.view().is_removed(parts.node)
 }
 
 /// Turns the startup error of a removed node into the exit of a node that is removed while it runs.
