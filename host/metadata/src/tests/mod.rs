@@ -94,6 +94,8 @@ pub(crate) struct Cluster {
     pub(crate) index: u64,
     pub(crate) numbers: BTreeMap<Session, u64>,
     pub(crate) placement: Fake,
+    /// Skips the checks of the whole state, which take most of the time.
+    pub(crate) is_unchecked: bool,
 }
 
 pub(crate) fn session(node: u64, epoch: u64) -> Session {
@@ -206,7 +208,9 @@ impl Cluster {
         self.index += 1;
         let before = self.state.clone();
         let outcomes = self.state.apply(self.index, entry, &self.placement);
-        invariants::check(&self.state);
+        if !self.is_unchecked {
+            invariants::check(&self.state);
+        }
         invariants::check_step(&before, &self.state);
         outcomes
     }

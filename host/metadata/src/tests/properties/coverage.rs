@@ -43,7 +43,12 @@ fn random_sequences_cover_every_command() {
     let mut rare = Vec::from_iter(KINDS.iter().filter(|kind| **kind != NEVER_APPLIED));
     for is_latest in [false, true].into_iter().cycle().take(600) {
         let steps = steps().new_tree(&mut runner).expect("a plain strategy").current();
-        let (_, writer) = run_steps(&steps, is_latest);
+        let (_, writer) =
+            run_steps_on(Cluster { is_unchecked: true, ..Cluster::default() }, &steps, is_latest);
+        // Each command is applied three times under all checks. The properties check further sequences.
+        if rare.iter().any(|kind| writer.applied.contains_key(**kind)) {
+            run_steps(&steps, is_latest);
+        }
         writer.applied.into_iter().for_each(|(kind, n)| *applied.entry(kind).or_default() += n);
         assert!(!applied.contains_key(NEVER_APPLIED));
         rare.retain(|kind| applied.get(**kind).is_none_or(|n| *n < 3));

@@ -269,7 +269,7 @@ impl Writer {
         for command in &commands {
             let mut copy = cluster.state.clone();
             let outcome = copy.apply_command(cluster.index + 1, by, 0, command, &cluster.placement);
-            if !matches!(outcome, Outcome::Applied(_)) {
+            if !cluster.is_unchecked && !matches!(outcome, Outcome::Applied(_)) {
                 assert_eq!(
                     snapshot::encode(&copy),
                     snapshot::encode(&cluster.state),
@@ -305,7 +305,10 @@ fn enforce(policy: Digest, variant: u8) -> Command {
 /// Runs the steps on four nodes, and returns the cluster and its writer. With `enforced`, the cluster starts
 /// at the latest version with a policy that can refuse.
 fn run_steps(steps: &[Step], enforced: bool) -> (Cluster, Writer) {
-    let mut cluster = Cluster::default();
+    run_steps_on(Cluster::default(), steps, enforced)
+}
+
+fn run_steps_on(mut cluster: Cluster, steps: &[Step], enforced: bool) -> (Cluster, Writer) {
     let mut writer = Writer::default();
     for node in 1..=NODES {
         let register = Register {
