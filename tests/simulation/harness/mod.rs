@@ -70,7 +70,7 @@ pub struct Cluster {
     pub base_store_latency: Duration,
     /// `serve` flags that [`ServeConfig`] lacks, for the nodes started from now on.
     pub flags: Vec<&'static str>,
-    /// Starts nodes as if `--evict-after` were not given, which [`ServeConfig`] cannot express.
+    /// Whether the nodes started from now on have the default failover, instead of `--failover timeout`.
     pub fast_failover: bool,
     pub store_links: BTreeMap<u64, watch::Sender<StoreLink>>,
     /// `--wal-store` of the nodes started from now on.
@@ -140,7 +140,7 @@ impl Cluster {
             max_store_latency_ms: 0,
             base_store_latency: Duration::ZERO,
             flags: Vec::new(),
-            fast_failover: false,
+            fast_failover: true,
             store_links: BTreeMap::new(),
             wal_store: None,
             wal_store_latency: Duration::ZERO,

@@ -58,9 +58,8 @@ impl Drop for ActiveFault {
 }
 
 impl Cluster {
-    /// Starts three nodes without `--evict-after`.
+    /// Starts three nodes, and waits until they can fail over quickly.
     pub async fn start_with_defaults(&mut self) {
-        self.fast_failover = true;
         self.bootstrap(3).await;
         self.wait_until_healthy().await;
     }

@@ -28,7 +28,8 @@ async fn stay_idle(cluster: &Cluster, time: Duration) -> Result<()> {
             ensure!(status.quorum, "node {node} lost the quorum after {elapsed:?}");
             ensure!(status.term == term, "election after {elapsed:?}");
             let has_lease = session.is_some_and(|session| metadata.lease().holds(session));
-            ensure!(has_lease, "node {node} lost its lease after {elapsed:?}");
+            // The default failover has short leases, and accepts a gap between two of them.
+            ensure!(has_lease || cluster.fast_failover, "node {node} lost its lease after {elapsed:?}");
         }
     }
     Ok(())
@@ -81,8 +82,20 @@ fn peer_rtt_allows_a_round_trip_of_400_ms() {
 }
 
 #[test]
+fn failover_by_timeout_keeps_the_leases_at_both_round_trips() {
+    for (round_trip, evict_after, flag) in [(150, 5, None), (400, 7, Some("--peer-rtt=400ms"))] {
+        scenario(async |cluster| {
+            cluster.fast_failover = false;
+            cluster.flags.extend(flag);
+            exercise(cluster, round_trip, evict_after).await
+        });
+    }
+}
+
+#[test]
 fn planted_heartbeat_timeout_of_one_interval_loses_the_quorum() {
     scenario(async |cluster| {
+        cluster.fast_failover = false;
         for node in NODES {
             cluster.fail_point(node, "bug.heartbeat_timeout", "error");
         }

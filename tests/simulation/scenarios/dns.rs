@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use http::Method;
 
 fn use_names(cluster: &mut Cluster) {
-    cluster.fast_failover = true;
     cluster.configure(|config| {
         config.advertise = Some(client_url(config.node.0));
         config.advertise_peer = Some(format!("{}:{PEER_PORT}", machine(config.node.0)));

@@ -24,8 +24,9 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], node: u64, time: Durat
 }
 
 #[test]
-fn failover_on_an_object_store_takes_under_three_seconds() {
+fn failover_by_timeout_on_an_object_store_takes_under_three_seconds() {
     scenario_on(Wal::Objects, async |cluster| {
+        cluster.fast_failover = false;
         (cluster.base_store_latency, cluster.max_store_latency_ms) = (Duration::from_millis(30), 10);
         cluster.start_three(1).await?;
         let kills = [(true, 2_600), (false, 1_800)].repeat(if is_long() { 5 } else { 1 });

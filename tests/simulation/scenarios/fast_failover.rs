@@ -68,6 +68,7 @@ fn requests_to_a_vanished_node_end_at_its_eviction() {
 #[test]
 fn an_explicit_timeout_is_not_shortened() {
     scenario(async |cluster| {
+        cluster.fast_failover = false;
         cluster.start_three(5).await?;
         let (leader, before) = (cluster.wait_for_leader().await, cluster.candidates(1));
         cluster.kill(next(leader));

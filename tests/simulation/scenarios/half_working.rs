@@ -320,6 +320,7 @@ fn a_flag_turns_the_response_off() {
 #[test]
 fn a_firewall_is_handled_with_an_explicit_timeout() {
     scenario_on(Wal::Objects, async |cluster| {
+        cluster.fast_failover = false;
         cluster.start_three(2).await?;
         for is_leader in [true, false] {
             let leader = cluster.wait_for_leader().await;

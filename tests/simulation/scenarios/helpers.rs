@@ -53,7 +53,7 @@ pub fn is_retryable(response: &Response) -> bool {
 }
 
 impl Cluster {
-    /// Starts three nodes with an eviction timeout of this many seconds.
+    /// Starts three nodes that are evicted after this many seconds at the latest.
     pub(super) async fn start_three(&mut self, evict_after: u64) -> Result<()> {
         self.start_three_with(evict_after, |_| {}).await
     }

@@ -195,7 +195,7 @@ fn one_way_cuts_lose_nothing() {
 #[test]
 fn flapping_follower_link_rarely_moves_streams() {
     run(async {
-        let cluster = Cluster::three(44).await;
+        let cluster = three_with_timeouts(44).await;
         let follower = others(leader(&cluster))[0];
         flaps(&cluster, follower, |_| follower).await;
     });
@@ -205,7 +205,7 @@ fn flapping_follower_link_rarely_moves_streams() {
 #[test]
 fn flapping_leader_link_rarely_moves_streams() {
     run(async {
-        let cluster = Cluster::three(45).await;
+        let cluster = three_with_timeouts(45).await;
         let first = leader(&cluster);
         flaps(&cluster, first, leader).await;
         assert!(term(&cluster) > 5, "the leader was never cut off: term {}", term(&cluster));
@@ -231,4 +231,12 @@ async fn flaps(cluster: &Cluster, node: u64, choose_node: impl Fn(&Cluster) -> u
     let moves = epoch(cluster) - before;
     assert!(moves <= flaps / 5, "{moves} moves in {flaps} flaps");
     writer.verify(cluster, 1).await;
+}
+
+/// Three voters with `--failover timeout`, which tolerate a partition of a few seconds.
+async fn three_with_timeouts(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed);
+    cluster.fast_failover = false;
+    cluster.bootstrap(3).await;
+    cluster
 }

@@ -281,6 +281,8 @@ fn relayed_readers_keep_a_stream_from_expiring() {
 #[test]
 fn a_node_without_authentication_cannot_relay_from_one_with_it() {
     scenario(async |cluster| {
+        // The owner must keep its stream while it is restarted.
+        cluster.fast_failover = false;
         start(cluster).await?;
         let mut readers = connect(cluster).await?;
         cluster.kill(1);

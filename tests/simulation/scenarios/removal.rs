@@ -99,6 +99,8 @@ fn a_removed_node_stays_out_with_any_directory() {
 #[test]
 fn force_removes_a_partitioned_node_and_keeps_its_appends() {
     scenario(async |cluster| {
+        // An evicted node could be removed without `--force`.
+        cluster.fast_failover = false;
         cluster.start_three(20).await?;
         cluster.open_stream_on(3, "/s").await?;
         cluster.isolate(3);

@@ -17,6 +17,7 @@ const ACTIVATE: &str = "/admin/policies/activate";
 
 /// Returns the leader of a cluster that would evict a dead node only after a minute.
 async fn start(cluster: &mut Cluster) -> Result<u64> {
+    cluster.fast_failover = false;
     cluster.start_three(60).await?;
     activate_probe(cluster, "highest /").await?;
     Ok(cluster.wait_for_leader().await)

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 async fn start_ready(cluster: &mut Cluster, count: u64) {
-    cluster.fast_failover = true;
     for node in 1..=count {
         cluster.start_ready(node).await;
     }

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 impl Cluster {
     /// Starts three nodes with default settings, each with a stream that is named after it.
     async fn start_with_own_streams(&mut self) -> Result<()> {
-        self.fast_failover = true;
         self.bootstrap(3).await;
         for node in NODES {
             self.open_stream_on(node, &format!("/{node}")).await?;

@@ -9,7 +9,7 @@ use http::Method;
 #[test]
 fn the_streams_of_a_failed_zone_are_served_by_the_others() {
     scenario_on(Wal::Objects, async |cluster| {
-        (cluster.fast_failover, cluster.max_store_latency_ms) = (true, 30);
+        cluster.max_store_latency_ms = 30;
         cluster.start_in_zones("aabbcc").await;
         ensure!(cluster.voter_zones() == "abc", "{}", cluster.voter_zones());
         let streams = Vec::from_iter((0..6).map(|number| format!("/{number}")));
@@ -34,7 +34,6 @@ fn the_streams_of_a_failed_zone_are_served_by_the_others() {
 #[test]
 fn a_rolling_restart_of_five_nodes_keeps_the_spread() {
     scenario(async |cluster| {
-        cluster.fast_failover = true;
         cluster.start_in_zones("aabbc").await;
         for node in 1..=5 {
             cluster.stop(node).await;

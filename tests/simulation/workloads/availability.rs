@@ -44,6 +44,8 @@ async fn run(seed: u64, mut cluster: Cluster, bug: Option<&str>) -> Result<()> {
             cluster.world.delay(&machine(node), &machine(peer), Duration::from_millis(random.below(5)));
         }
     }
+    // The time limits are those of the default failover, so every seed has it.
+    cluster.fast_failover = true;
     cluster.start_with_defaults().await;
     let shape = Shape { streams: 3, writers: 0, producers: 1, readers: 0, pause: Duration::from_millis(500) };
     let load = Load::start_at(&cluster.client(), NODES.map(client_url).into(), shape).await?;

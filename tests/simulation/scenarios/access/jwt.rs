@@ -60,6 +60,8 @@ impl Cluster {
 #[test]
 fn a_jwt_needs_the_issuers_signature_and_valid_claims() {
     scenario(async |cluster| {
+        // The owner must keep its stream while it is partitioned.
+        cluster.fast_failover = false;
         cluster.start_with_issuer(&[]).await?;
         let (claims, now) = (cluster.claims(600), cluster.now_secs());
         let changed = |name: &str, value: Value| jwt(&with(claims.clone(), name, value), 1);
@@ -144,6 +146,8 @@ fn keys_rotate_and_expiry_ends_live_reads() {
 #[test]
 fn a_long_poll_ends_with_its_offset_when_the_jwt_expires() {
     scenario(async |cluster| {
+        // The owner must keep its stream while it is paused.
+        cluster.fast_failover = false;
         cluster.start_with_issuer(&[]).await?;
         let valid = jwt(&cluster.claims(600), 1);
         let head = cluster.call(OWNER, &valid, "HEAD", "/s", "").await?.expect(200)?;

@@ -157,6 +157,8 @@ fn an_upload_does_not_outlive_its_token() {
 #[test]
 fn a_partitioned_node_stops_accepting_stored_tokens() {
     scenario(async |cluster| {
+        // The owner must keep its stream while it is partitioned.
+        cluster.fast_failover = false;
         cluster.start_secured(&["--public-prefix", "/public"]).await?;
         let root = cluster.open_secured(&["/s", "/public"]).await?;
         let token = cluster.token("/", &ALL).await?;
