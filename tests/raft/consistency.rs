@@ -297,7 +297,6 @@ fn cluster_restarted_with_a_new_engine_converges() {
 }
 
 /// Fail points are global to the process, so each test has its own node ids.
-#[cfg(feature = "faults")]
 mod fencing {
     use super::*;
     use headwater_raft::{Fatal, KeepStateAction, Metadata, ProposeError};

@@ -147,7 +147,6 @@ fn rejoining_leader_evicts_no_session() {
 /// Fail points are global to the process, so the session has its own node id.
 ///
 /// Cases: ATT-09a.
-#[cfg(feature = "faults")]
 #[test]
 fn eviction_is_void_in_a_later_term() {
     run(async {
@@ -416,7 +415,6 @@ fn eviction_uses_the_timeout_of_the_session() {
 
 /// The shortest timeout sets the tick rate, but the leader's own timeout defines lateness. One node's short
 /// timeout must not cause a leadership transfer.
-#[cfg(feature = "faults")]
 #[test]
 fn leader_lateness_uses_its_own_timeout() {
     run(async {

@@ -14,5 +14,4 @@ mod liveness;
 mod proposals;
 mod real;
 mod storage;
-#[cfg(feature = "faults")]
 mod upgrades;

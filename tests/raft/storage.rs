@@ -124,7 +124,6 @@ fn idle_cluster_sends_a_lagging_member_a_snapshot() {
 /// Fail points are global to the process, so the node has its own id.
 ///
 /// Cases: RFT-11.
-#[cfg(feature = "faults")]
 #[test]
 fn reset_during_install_leaves_the_snapshot_intact() {
     run(async {
@@ -161,7 +160,6 @@ fn reset_during_install_leaves_the_snapshot_intact() {
 /// Fail points are global to the process, so the node has its own id.
 ///
 /// Cases: RFT-11.
-#[cfg(feature = "faults")]
 #[test]
 fn snapshot_catch_up_completes_under_load() {
     run(async {

@@ -27,7 +27,7 @@ impl Nginx {
             .arg(dir)
             .stderr(File::create(dir.join("nginx.log"))?)
             .spawn()
-            .context("cannot start nginx: use `tests/run`, which installs it")?;
+            .context("cannot start nginx: run `tests/run install`")?;
         let nginx = Nginx { _watchdog: Watchdog::start(&process)?, process };
         eventually("nginx listens", || async { Ok(TcpStream::connect(("127.0.0.1", port)).await?) }).await?;
         Ok(nginx)

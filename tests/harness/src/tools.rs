@@ -33,9 +33,9 @@ pub fn helm() -> Result<PathBuf> {
     installed("helm/bin/helm")
 }
 
-/// Schemathesis, which only `tests/run long api` installs.
+/// Schemathesis, which only `tests/run long api` needs.
 pub fn schemathesis() -> Result<PathBuf> {
-    installed("schemathesis/bin/schemathesis").context("run this test with `tests/run long api`")
+    installed("schemathesis/bin/schemathesis").context("run `tests/run install schemathesis`")
 }
 
 fn installed(path: &str) -> Result<PathBuf> {

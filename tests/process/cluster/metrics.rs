@@ -46,7 +46,7 @@ fn promtool(args: &[&str]) -> Command {
 }
 
 async fn output(command: &mut Command) -> Result<Output> {
-    command.output().await.context("cannot run promtool: use `tests/run`")
+    command.output().await.context("cannot run promtool: run `tests/run install`")
 }
 
 async fn expect_success(command: &mut Command) -> Result<()> {

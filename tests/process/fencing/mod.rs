@@ -1,9 +1,7 @@
 //! Stream ownership: sessions, failover, transfers and drains.
 
-mod common;
 mod divergence;
 mod drains;
-mod failover;
 mod faults;
 mod moves;
 mod no_quorum;

@@ -1,7 +1,7 @@
 //! All nodes crash right after a new owner or a new producer epoch was acknowledged. The fence must survive.
 
-use super::common::owned_by;
 use anyhow::{Context, Result, ensure};
+use headwater_harness::ownership::owned_by;
 use headwater_harness::{Cluster, Response, eventually, reads_everywhere, run, scale};
 
 async fn produce(cluster: &Cluster, node: u64, stream: &str, epoch: u64, body: &str) -> Result<Response> {

@@ -57,7 +57,6 @@ fn a_blocked_stderr_does_not_stall_a_node() {
 }
 
 #[test]
-#[cfg(feature = "faults")]
 fn a_panic_in_a_critical_task_exits_the_node() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(1).prepare().await?;

@@ -1,10 +1,10 @@
 //! Two processes with the same node identity, as after copying a data directory or a machine. One serves. The
 //! other refuses to start, or exits as soon as it learns of the first.
 
-use super::common::{Lines, append_with_retries, epoch, owned_by};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
+use headwater_harness::ownership::{Lines, append_with_retries, epoch, owned_by};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, Cluster, Node, eventually, run};
 use std::time::Duration;

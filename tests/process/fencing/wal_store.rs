@@ -1,9 +1,9 @@
 //! Real processes under load, with their WALs in PostgreSQL.
 
-use super::common::{Lines, epoch, owned_by};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
+use headwater_harness::ownership::{Lines, epoch, owned_by};
 use headwater_harness::postgres::{self, Postgres};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, Store, cluster, eventually, run, scale};

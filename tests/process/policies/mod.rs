@@ -4,7 +4,6 @@ mod balance;
 mod configured;
 mod constraints;
 mod hostile_policy;
-mod hot_swap;
 mod load;
 mod locality;
 mod mistakes;

@@ -81,7 +81,6 @@ fn subscriptions_accept_every_spelling() {
     });
 }
 
-#[cfg(feature = "faults")]
 #[test]
 fn streams_from_version_14_each_stay_reachable() {
     run(async {

@@ -49,7 +49,7 @@ fn seeds(first: u64, count: u64) -> Range<u64> {
 
 fn replay_command(workload: Workload, seeds: &Range<u64>) -> String {
     format!(
-        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} cargo test --features faults --test simulation {}",
+        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} tests/run --test simulation {}",
         seeds.start,
         seeds.end - seeds.start,
         workload.test

@@ -37,9 +37,7 @@ server_side_encryption = "none"
 async def cluster(bucket: Bucket, namespace: str) -> list[Server]:
     """Starts three nodes that flush each append, and creates the namespace for their streams."""
     if not PROGRAM.is_file():
-        # This takes about 25 minutes of CPU time, so only the benchmark that needs it does so.
-        root = PROGRAM.parents[1]
-        await load.output("cargo", "install", "--locked", "--root", root, "ursula@0.11.5")
+        raise RuntimeError(f"{PROGRAM} does not exist: run `tests/run install ursula`")
     ports = {number: free_port() for number in (1, 2, 3)}
     peers = [f'{{ node_id = {n}, url = "http://127.0.0.1:{port}" }}' for n, port in ports.items()]
     bucket.env["AWS_EC2_METADATA_DISABLED"] = "true"

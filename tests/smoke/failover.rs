@@ -1,8 +1,8 @@
 //! Failover after SIGSTOP, SIGKILL and a manual eviction.
 
-use super::common::{Lines, append_with_retries, epoch, owned_by};
 use anyhow::{Result, ensure};
 use headwater_harness::node::Ended;
+use headwater_harness::ownership::{Lines, append_with_retries, epoch, owned_by};
 use headwater_harness::sse::Events;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, eventually, run};

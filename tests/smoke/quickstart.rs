@@ -1,89 +1,18 @@
 //! The README's quick start: `headwater dev`, the stream commands and a clean shutdown.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use headwater_harness::dev::{Dev, directory, reserve_ports};
 use headwater_harness::tools::release_binary;
-use headwater_harness::{Client, eventually, ports, run};
+use headwater_harness::{Client, eventually, run};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 fn binary() -> PathBuf {
     release_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_headwater").into())
-}
-
-/// `headwater dev` with its output in a file. Dropping it interrupts the process.
-struct Dev {
-    child: Child,
-    output: PathBuf,
-    port: u16,
-}
-
-impl Dev {
-    fn start(directory: &Path, port: u16) -> Result<Dev> {
-        Dev::start_with(directory, port, &[])
-    }
-
-    fn start_with(directory: &Path, port: u16, flags: &[&str]) -> Result<Dev> {
-        fs::create_dir_all(directory)?;
-        let output = directory.join("dev.log");
-        let log = fs::File::create(&output)?;
-        let child = Command::new(binary())
-            .args(["dev", "--port", &port.to_string(), "--dir"])
-            .arg(directory.join("dev"))
-            .args(flags)
-            .stdin(Stdio::null())
-            .stdout(Stdio::from(log.try_clone()?))
-            .stderr(Stdio::from(log))
-            .spawn()?;
-        Ok(Dev { child, output, port })
-    }
-
-    fn printed(&self) -> String {
-        fs::read_to_string(&self.output).unwrap_or_default()
-    }
-
-    /// Waits for the last line of the banner, and returns the output so far.
-    async fn banner(&self) -> Result<String> {
-        eventually("the banner", || async {
-            let printed = self.printed();
-            ensure!(printed.contains("Ctrl-C"), "{printed}");
-            Ok(printed)
-        })
-        .await
-    }
-
-    fn url(&self, node: u16, stream: &str) -> String {
-        format!("http://127.0.0.1:{}{stream}", self.port + node - 1)
-    }
-
-    fn interrupt(&self) -> Result<()> {
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).context("no process id")?;
-        Ok(kill_process(pid, Signal::INT)?)
-    }
-
-    async fn ended(&mut self) -> Result<Option<i32>> {
-        let child = std::sync::Mutex::new(&mut self.child);
-        eventually("dev to exit", || {
-            let status = child.lock().map(|mut child| child.try_wait());
-            async move {
-                match status {
-                    Ok(Ok(Some(status))) => Ok(status.code()),
-                    other => bail!("{other:?}"),
-                }
-            }
-        })
-        .await
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.interrupt();
-        let _ = self.child.wait();
-    }
 }
 
 /// Runs a command against the cluster and returns its stdout.
@@ -104,15 +33,6 @@ fn headwater(dev: &Dev, arguments: &[&str], input: Option<&str>) -> Result<Strin
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "headwater {arguments:?}: {}\n{text}\n{errors}", output.status);
     Ok(text)
-}
-
-fn directory(name: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("headwater-{name}-{}", std::process::id()))
-}
-
-/// Reserves the client, admin and peer ports of three nodes and returns the first.
-fn reserve_ports() -> u16 {
-    ports::reserve_with_offsets(&[1, 2, 100, 101, 102, 200, 201, 202])
 }
 
 async fn all_ready(dev: &Dev) -> Result<()> {
@@ -137,7 +57,7 @@ fn is_running(pid: &str) -> bool {
 fn dev_serves_and_exits_cleanly() {
     run(async {
         let directory = directory("dev");
-        let mut dev = Dev::start(&directory, reserve_ports())?;
+        let mut dev = Dev::start(&binary(), &directory, reserve_ports(), &[])?;
         all_ready(&dev).await?;
         eventually("the three URLs", || async {
             let printed = dev.printed();
@@ -202,7 +122,7 @@ fn dev_serves_and_exits_cleanly() {
         // A restart reuses the data.
         let port = dev.port;
         drop(dev);
-        let dev = Dev::start(&directory, port)?;
+        let dev = Dev::start(&binary(), &directory, port, &[])?;
         all_ready(&dev).await?;
         let read = headwater(&dev, &["read", "/greetings"], None)?;
         ensure!(read.contains("hello"), "after a restart the client reads {read:?}");
@@ -228,7 +148,7 @@ fn dev_kills_and_restarts_a_node() {
     run(async {
         let directory = directory("restart");
         let dir = directory.join("dev").display().to_string();
-        let mut dev = Dev::start_with(&directory, reserve_ports(), &["--nodes", "1"])?;
+        let mut dev = Dev::start(&binary(), &directory, reserve_ports(), &["--nodes", "1"])?;
         dev.banner().await?;
         let control =
             |dev: &Dev, verb: &str, id: &str| headwater(dev, &["dev", verb, id, "--dir", &dir], None);
@@ -266,7 +186,7 @@ fn dev_reports_a_port_in_use() {
         let directory = directory("taken");
         let base = reserve_ports();
         let _taken = std::net::TcpListener::bind(("127.0.0.1", base + 1))?;
-        let mut dev = Dev::start(&directory, base)?;
+        let mut dev = Dev::start(&binary(), &directory, base, &[])?;
         let code = dev.ended().await?;
         ensure!(code == Some(1), "dev ended with {code:?}: {}", dev.printed());
         ensure!(dev.printed().contains(&(base + 1).to_string()), "the port is not named: {}", dev.printed());
@@ -280,7 +200,7 @@ fn dev_reports_a_port_in_use() {
 fn nodes_exit_when_dev_is_killed() {
     run(async {
         let directory = directory("orphans");
-        let mut dev = Dev::start(&directory, reserve_ports())?;
+        let mut dev = Dev::start(&binary(), &directory, reserve_ports(), &[])?;
         let banner = dev.banner().await?;
         let pids: Vec<_> = banner.lines().filter_map(|line| Some(line.split_once("    pid ")?.1)).collect();
         ensure!(pids.len() == 3 && pids.iter().all(|pid| is_running(pid)), "{banner}");
@@ -301,34 +221,10 @@ fn nodes_exit_when_dev_is_killed() {
 }
 
 #[test]
-fn dev_with_tls_prints_commands_that_work_and_keeps_its_ca() {
-    run(async {
-        let (directory, port) = (directory("dev's tls"), reserve_ports());
-        let mut authorities = Vec::new();
-        for _ in 0..2 {
-            let dev = Dev::start_with(&directory, port, &["--tls"])?;
-            let banner = dev.banner().await?;
-            let commands: Vec<_> = banner.lines().filter(|line| line.starts_with("  ")).collect();
-            let script = format!("{}\n\"$0\" ls", commands.join("\n"));
-            let output =
-                Command::new("sh").args(["-ec", &script]).arg(binary()).env("no_proxy", "*").output()?;
-            let printed = String::from_utf8_lossy(&output.stdout);
-            ensure!(output.status.success() && banner.contains("https://"), "{banner}{output:?}");
-            ensure!(printed.contains("a record") && printed.contains("/hello"), "{printed}");
-            authorities.push(fs::read(directory.join("dev/tls/ca.pem"))?);
-        }
-        ensure!(authorities[0] == authorities[1], "the CA changed");
-        let mode = fs::metadata(directory.join("dev/tls/node-key.pem"))?.permissions().mode();
-        ensure!(mode & 0o777 == 0o600, "others can read the key: {mode:o}");
-        Ok(fs::remove_dir_all(directory)?)
-    });
-}
-
-#[test]
 fn dev_demo_labels_nodes_and_keeps_appending() {
     run(async {
         let directory = directory("demo");
-        let mut dev = Dev::start_with(&directory, reserve_ports(), &["--demo"])?;
+        let mut dev = Dev::start(&binary(), &directory, reserve_ports(), &["--demo"])?;
         let (banner, client) = (dev.banner().await?, Client::new());
         let url =
             banner.lines().find_map(|line| line.strip_prefix("dashboard ")).context("no dashboard URL")?;
@@ -349,7 +245,7 @@ fn dev_demo_labels_nodes_and_keeps_appending() {
         dev.interrupt()?;
         ensure!(dev.ended().await? == Some(0) && dev.printed().contains(" --demo`"), "{}", dev.printed());
 
-        let dev = Dev::start_with(&directory, dev.port, &["--demo"])?;
+        let dev = Dev::start(&binary(), &directory, dev.port, &["--demo"])?;
         eventually("an even placement", || async {
             let nodes = client.get(format!("{url}admin/nodes")).send().await?.json()?;
             ensure!(

@@ -1,8 +1,8 @@
 //! Helpers shared by the ownership tests.
 
+use crate::wait::WAIT_TIMEOUT;
+use crate::{Client, Cluster, Node, eventually, placed_stream, reads_everywhere, transfer};
 use anyhow::{Context, Result, bail, ensure};
-use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Client, Cluster, Node, eventually, placed_stream, reads_everywhere, transfer};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -17,14 +17,14 @@ pub struct Lines {
 
 impl Lines {
     /// The next line and its number.
-    pub fn next(&mut self) -> (u64, String) {
+    pub fn next_line(&mut self) -> (u64, String) {
         self.sent += 1;
         (self.sent, format!("line {:06}\n", self.sent))
     }
 
     /// Sends a line once. Without a response, it may or may not be stored.
     pub async fn append(&mut self, client: &Client, url: String) -> Result<()> {
-        let (number, line) = self.next();
+        let (number, line) = self.next_line();
         let request = client.post(url).content_type("application/octet-stream").body(line);
         let response = request.follow().await?;
         ensure!(response.status.is_success(), "{}", response.describe());

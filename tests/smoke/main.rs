@@ -1,0 +1,17 @@
+//! The tests of whole clusters that `cargo test` runs. They need no program but `headwater` and a shell.
+
+#![allow(clippy::disallowed_methods, reason = "the tests use real files, processes and sockets")]
+
+mod failover;
+mod hot_swap;
+mod quickstart;
+mod seeds;
+
+#[allow(unused, clippy::unwrap_used, reason = "shared with the other simulations")]
+#[path = "../simulation"]
+mod simulation {
+    #[path = "workloads/chaos.rs"]
+    pub mod chaos;
+    pub mod harness;
+}
+use simulation::harness;

@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# Finds the tools that tests need, and changes nothing. Source it from the repository root.
+
+TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+TOOLS=$TARGET/tools
+# Debian leaves /usr/sbin out for other users than root.
+PATH=$TOOLS/bin:$PATH:/usr/sbin
+
+declare -A TOOL_GROUPS=(
+    [build]="cc clippy cargo-nextest"
+    [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
+        node-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm"
+    [linters]="python-linters bench-packages npm dashboard-packages"
+    [network]="ip nft bench-packages"
+    [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
+    [long]="build tests network kubernetes dh c++ schemathesis cargo-deny aarch64-apple-darwin"
+    [bench]="network wrk npm curl openssl minio postgresql electric"
+)
+# The directory below $TOOLS, and the requirements file.
+declare -A VENVS=(
+    [python-packages]="python tests/requirements.txt"
+    [python-linters]="linters .ci/requirements.txt"
+    [bench-packages]="bench tests/tools/bench/requirements.txt"
+    [schemathesis]="schemathesis tests/conformance/requirements.txt"
+)
+declare -A NPM_PROJECTS=(
+    [node-packages]=tests
+    [chat-packages]=docs/examples/chat
+    [typescript-packages]=host/cli/typescript
+    [dashboard-packages]=host/admin/dashboard
+)
+# Programs that Debian lacks.
+declare -A CONDA_PACKAGES=(
+    [minio]=minio-server=2025.01.20.14.49.07
+    [helm]=kubernetes-helm=4.2.0
+    [etcd]=etcd=3.4.16
+    [kubectl]=kubernetes-client=1.34.3
+    [kube-apiserver]=kubernetes-server=1.34.3
+)
+
+has() {
+    command -v "$1" >/dev/null
+}
+
+is_installed() {
+    local directory requirements
+    if [[ -v VENVS[$1] ]]; then
+        read -r directory requirements <<<"${VENVS[$1]}"
+        cmp -s "$requirements" "$TOOLS/$directory/installed"
+    elif [[ -v NPM_PROJECTS[$1] ]]; then
+        cmp -s "${NPM_PROJECTS[$1]}"/{package-lock.json,node_modules/installed}
+    elif [[ -v CONDA_PACKAGES[$1] ]]; then
+        [[ -x $TOOLS/$1/bin/$1 ]]
+    else
+        case $1 in
+        azurite) cmp -s tests/tools/azurite/package-lock.json "$TOOLS/azurite/installed" ;;
+        chromium) has "${HEADWATER_CHROMIUM:-chromium}" ;;
+        clippy) clippy-driver --version &>/dev/null ;;
+        electric) [[ -x $TOOLS/peer/bin/durable-streams-server ]] ;;
+        ursula) [[ -x $TOOLS/ursula/bin/ursula ]] ;;
+        postgresql) [[ -x $TOOLS/postgresql/bin/initdb && -x $TOOLS/postgresql/pgbouncer ]] ;;
+        wasm32-unknown-unknown | aarch64-apple-darwin) [[ -d $(rustc --print target-libdir --target "$1") ]] ;;
+        *) has "$1" ;;
+        esac
+    fi
+}
+
+# Prints each tool that is not installed, once. Arguments: tools and groups.
+missing_tools() {
+    local name
+    for name in "$@"; do
+        if [[ -v TOOL_GROUPS[$name] ]]; then
+            # shellcheck disable=SC2086 # A list of words.
+            missing_tools ${TOOL_GROUPS[$name]}
+        else
+            is_installed "$name" || echo "$name"
+        fi
+    done | awk '!seen[$0]++'
+}
+
+# Exits unless all are installed. Arguments: tools and groups.
+require() {
+    local missing
+    mapfile -t missing < <(missing_tools "$@")
+    ((${#missing[@]} > 0)) || return 0
+    cat >&2 <<END
+cannot start, because tools are missing. To install them, run:
+
+    tests/run install ${missing[*]}
+
+System packages need root. 'cargo test' needs only Rust and a C compiler.
+END
+    exit 1
+}
