@@ -163,6 +163,9 @@ impl Archive {
     /// Stores a snapshot and returns its size.
     pub(crate) async fn write_snapshot(&self, state: &State) -> Result<u64, ArchiveError> {
         let key = self.key(SNAPSHOTS, state.index());
+        // A reader takes the newest snapshot, so a damaged one would hide the others.
+        let checked = state.clone();
+        self.store.env().blocking(move || checked.verify_rows()).await;
         let written = parts::write(&self.store, &key, state).await?;
         if written.is_taken {
             // Another node's snapshot of this index may differ in placement. It only has to be intact.

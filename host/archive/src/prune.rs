@@ -45,6 +45,9 @@ async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
     metadata.propose(Command::PruneArchive(view.archive_floor())).await?;
     metadata.archive(view.index()).await?;
     let size = archive.write_snapshot(&view).await?;
+    // A lost write shows only once its page has left the caches, which may have happened during the upload.
+    let written = view.clone();
+    archive.store.env().blocking(move || written.verify_rows()).await;
 
     // Waiting for as much log as the snapshot is large keeps the cost proportional to the changes.
     let floor = ArchiveFloor { segment: head.number + 1, rebase_at: head.weight + size.max(MIN_WEIGHT) };

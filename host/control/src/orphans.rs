@@ -106,6 +106,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     match listed {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
+            controller.env.blocking(move || view.verify_references()).await;
             let deleted = store::delete(&controller.stores.main, &orphans).await.len();
             tracing::info!(%session, deleted, found = orphans.len(), "deleted orphan objects of a retired session");
             false

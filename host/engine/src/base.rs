@@ -4,7 +4,7 @@ use crate::{Engine, Failure};
 use headwater_metadata::storage::{Base, Order, Row};
 use redb::ReadOnlyTable;
 use std::fmt;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::panic::{panic_any, resume_unwind};
 
 /// While it exists, redb reuses no page that it can reach.
@@ -22,21 +22,33 @@ impl Snapshot {
         if self.engine.is_scratch() { panic_any(message) } else { resume_unwind(Box::new(message)) }
     }
 
-    fn expect<T>(&self, read: Result<T, redb::StorageError>) -> T {
-        read.unwrap_or_else(|error| self.stop(self.engine.failure(&error.into())))
+    fn read<T>(&self, read: impl FnOnce() -> Result<T, redb::Error>) -> T {
+        self.engine.attempt(read).unwrap_or_else(|failure| self.stop(failure))
     }
 }
 
 impl Base for Snapshot {
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.expect(self.table.get(key)).map(|value| value.value().to_vec())
+        self.read(|| Ok(self.table.get(key)?.map(|value| value.value().to_vec())))
     }
 
     fn scan(&self, range: (Bound<&[u8]>, Bound<&[u8]>), order: Order, visit: &mut dyn FnMut(Row) -> bool) {
-        let mut rows = self.expect(self.table.range::<&[u8]>(range));
-        while let Some(row) = if order == Order::Ascending { rows.next() } else { rows.next_back() } {
-            let (key, value) = self.expect(row);
-            if !visit((key.value().to_vec(), value.value().to_vec())) {
+        let mut rows = self.read(|| Ok(self.table.range::<&[u8]>(range)?));
+        let mut next_row = || {
+            let row = if order == Order::Ascending { rows.next() } else { rows.next_back() };
+            Ok(row.transpose()?.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
+        };
+        let mut unread = (range.0.map(<[u8]>::to_vec), range.1.map(<[u8]>::to_vec));
+        while let Some((key, value)) = self.read(&mut next_row) {
+            // After a lost write, a page can have the rows of any other.
+            if !unread.contains(&key) {
+                self.fail("rows are out of order");
+            }
+            match order {
+                Order::Ascending => unread.0 = Bound::Excluded(key.clone()),
+                Order::Descending => unread.1 = Bound::Excluded(key.clone()),
+            }
+            if !visit((key, value)) {
                 return;
             }
         }

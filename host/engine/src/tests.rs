@@ -130,6 +130,35 @@ fn a_flipped_bit_is_reported_or_harmless() {
 }
 
 #[test]
+fn a_page_with_other_contents_and_a_valid_checksum_is_reported() {
+    use redb::StorageBackend;
+    for is_zeroed in [false, true] {
+        let world = World::new(1);
+        drop(create(&world, numbered(200, 100)));
+        let file = world.env("n1").disk.open(Path::new(PATH), false).unwrap();
+        let pages = Pages::open(file.into(), Arc::default(), Arc::default()).unwrap();
+        let leaf_of = |row: u8| {
+            (4_096..pages.len().unwrap()).step_by(4_096).find_map(|offset| {
+                let mut page = [0; 4_096];
+                pages.read(offset, &mut page).ok()?;
+                page.windows(100).any(|value| value == [row; 100]).then_some((offset, page))
+            })
+        };
+        let other = if is_zeroed { [0; 4_096] } else { leaf_of(10).unwrap().1 };
+        pages.write(leaf_of(120).unwrap().0, &other).unwrap();
+
+        let (engine, base, _) = reopen(&world).unwrap();
+        let reports = Arc::new(Mutex::new(Vec::new()));
+        let seen = reports.clone();
+        engine.on_failure(move |failure| seen.lock().push(failure.is_damage));
+        for order in [Order::Ascending, Order::Descending] {
+            assert!(catch_unwind(AssertUnwindSafe(|| rows(&base, order))).is_err());
+        }
+        assert_eq!(*reports.lock(), [true, true]);
+    }
+}
+
+#[test]
 fn rows_that_span_groups_of_pages_are_read_back_without_reading_the_file_at_startup() {
     let world = World::new(1);
     let (engine, base) = create(&world, Changes::default());

@@ -112,7 +112,11 @@ impl State {
                     self.set_dead_bytes(object, self.dead_bytes(object).saturating_add(removed.bytes));
                     self.mark_unchecked(ObjectRange::of(object));
                 }
-                _ => {
+                last => {
+                    // Other streams may still need an object whose row is lost.
+                    if last.is_none_or(|it| it.0.count < removed.count) {
+                        self.report_damage("references to an object are missing");
+                    }
                     self.derived.references.remove(&object);
                     self.dead.remove(&object);
                     self.unchecked.remove(&ObjectRange::of(object));

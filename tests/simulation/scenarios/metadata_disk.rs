@@ -1,14 +1,22 @@
 //! The metadata is on each node's disk. A bad disk stops the node and deletes nothing.
 
+use super::diagnosis::activate_probe;
 use super::helpers::{BINARY, NODES, sleep_ms, url};
 use super::scenario_on;
 use crate::harness::{Cluster, Wal, machine, until};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::future::try_join_all;
+use headwater_metadata::storage::{Changes, Order};
+use headwater_node_engine::{Engine, Options};
 use http::Method;
+use serde_json::json;
+use std::ops::Bound;
 use std::path::PathBuf;
 
 const STREAMS: u64 = 300;
+/// The first bytes of the keys of two tables.
+const NAMES: u8 = 6;
+const REFERENCES: u8 = 8;
 
 fn name(number: u64) -> String {
     format!("/idle/{number:0100}")
@@ -44,6 +52,19 @@ fn flip_bits(cluster: &Cluster, node: u64) -> Result<()> {
             }
         }
     });
+    Ok(())
+}
+
+/// Removes rows from the engine of a stopped node. As after a lost write, every checksum is valid.
+fn lose_rows(cluster: &Cluster, node: u64, table: u8) -> Result<()> {
+    let opened = Engine::open(&cluster.world.env(&machine(node)), engine(cluster, node)?, Options::default());
+    let (engine, base, note) = opened.map_err(|failure| anyhow!(failure.cause))?;
+    let mut changes = Changes { base: Some(base.clone()), ..Changes::default() };
+    base.scan((Bound::Included(&[table]), Bound::Unbounded), Order::Ascending, &mut |(key, _)| {
+        changes.rows.insert(key, None);
+        changes.rows.len() < 20
+    });
+    engine.commit(changes, &note)?;
     Ok(())
 }
 
@@ -94,6 +115,77 @@ fn a_single_node_with_read_errors_stops_and_repairs_itself_from_the_archive() {
         expect_stop(cluster, 1).await?;
         cluster.start(1).await;
         expect_everything(cluster, 1).await
+    });
+}
+
+#[test]
+fn a_leader_that_has_lost_references_deletes_no_object_and_repairs_itself() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start_three(3).await?;
+        fill(cluster, &NODES).await?;
+        // The objects are those of its first session, whose orphans each new leader collects.
+        cluster.stop(1).await;
+        lose_rows(cluster, 1, REFERENCES)?;
+        cluster.restart(1).await?;
+        for _ in 0..10 {
+            let leader = cluster.wait_for_leader().await;
+            if leader == 1 || cluster.has_crashed(1) {
+                break;
+            }
+            cluster.stop(leader).await;
+            cluster.restart(leader).await?;
+        }
+        cluster.wait_for_crash(1).await;
+        cluster.restart(1).await?;
+        ensure!(cluster.parts(1).metadata.status().counters.states_taken == 1);
+        expect_everything(cluster, 1).await
+    });
+}
+
+#[test]
+fn a_node_that_has_lost_names_archives_no_snapshot_and_repairs_itself() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start(1).await;
+        fill(cluster, &[1]).await?;
+        cluster.stop(1).await;
+        lose_rows(cluster, 1, NAMES)?;
+        cluster.start(1).await;
+        cluster.client().get(url(1, &name(0))).send().await?.expect(404)?;
+        // Enough segments to make a snapshot due. The node may stop before the last.
+        for number in 0..600 {
+            if cluster.api(1).set_node(1, &json!({ "slots": 1 + number % 2 })).await.is_err() {
+                break;
+            }
+        }
+        cluster.wait_for_crash(1).await;
+        cluster.start(1).await;
+        expect_everything(cluster, 1).await
+    });
+}
+
+#[test]
+fn a_refused_stream_stays_refused_after_a_repair_from_the_archive() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start(1).await;
+        activate_probe(cluster, "refuse /refused").await?;
+        cluster.client().create(url(1, "/refused")).await?;
+        let expect_refusal = async |cluster: &Cluster| {
+            let client = cluster.client();
+            let response = client.post(url(1, "/refused")).content_type(BINARY).body("x").send().await?;
+            ensure!(
+                response.status == 503 && response.text().contains("refused by"),
+                "{}",
+                response.describe()
+            );
+            Ok(())
+        };
+        expect_refusal(cluster).await?;
+        fill(cluster, &[1]).await?;
+        cluster.kill(1);
+        cluster.world.disk(&machine(1)).delete(&engine(cluster, 1)?);
+        cluster.restart(1).await?;
+        cluster.append_with_retry(1, &name(0), "x").await?;
+        expect_refusal(cluster).await
     });
 }
 

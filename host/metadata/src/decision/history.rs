@@ -107,7 +107,8 @@ impl State {
     }
 
     /// Discards approvals, groups and history that may not be the policy's own.
-    pub(crate) fn clear_decisions(&mut self) {
+    #[doc(hidden)]
+    pub fn clear_decisions(&mut self) {
         self.approvals = Table::new();
         self.groups = Groups::new();
         self.history = History::new();

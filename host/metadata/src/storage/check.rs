@@ -1,4 +1,6 @@
-//! Checks a state against the totals in its head, by reading every row once.
+//! Checks the rows of a state against the totals in its head.
+//!
+//! A disk that loses a write leaves a page with old contents and a valid checksum. The running digests do not show that.
 
 use super::head::catch_failure;
 use super::layer::Tally;
@@ -11,6 +13,9 @@ use crate::runs::Runs;
 use crate::snapshot::DecodeError;
 use crate::state::State;
 use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Up to this many streams and runs, a check of all rows is cheap enough for each batch of deletions.
+const MAX_SMALL_STATE: u64 = if cfg!(test) { 10 } else { 100_000 };
 
 /// Sums that do not depend on the order of their terms, so that an index can be compared with what it indexes.
 #[derive(Default, PartialEq)]
@@ -41,6 +46,37 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 impl State {
+    /// Stops as a failed read does, unless all rows are intact. Call it before this state replaces another copy. Blocks.
+    #[doc(hidden)]
+    pub fn verify_rows(&self) {
+        if self.storage.base.is_some()
+            && let Err(error) = self.check_rows()
+        {
+            self.report_damage(&format!("rows are missing or outdated ({error})"));
+        }
+    }
+
+    /// Stops as a failed read does if references to objects are missing. Call it before deleting an object that this
+    /// state does not [account for](State::accounts_for). Blocks.
+    #[doc(hidden)]
+    pub fn verify_references(&self) {
+        let references = &self.derived.references;
+        if self.streams.tally().len + self.derived.runs.count <= MAX_SMALL_STATE {
+            self.verify_rows();
+        } else if references.recount() != references.tally()
+            || self.unlinked.recount() != self.unlinked.tally()
+        {
+            self.report_damage("references to objects are missing or outdated");
+        }
+    }
+
+    /// Does not return, unless the whole state is in memory.
+    pub(crate) fn report_damage(&self, cause: &str) {
+        if let Some(base) = &self.storage.base {
+            base.fail(cause);
+        }
+    }
+
     /// Recomputes the digests, and the indexes of names and of references. Garbage collection relies on the latter.
     pub(crate) fn check_rows(&self) -> Result<(), DecodeError> {
         catch_failure(|| {

@@ -107,6 +107,7 @@ pub(crate) fn check(state: &State) {
         assert!(state.stream(id).is_some_and(|it| !it.deleted), "only existing streams have remnants");
     }
     check_followers(state);
+    assert_eq!(state.check_rows(), Ok(()), "an intact state is never taken for a damaged one");
 }
 
 /// Compares everything but where the states are stored.

@@ -14,6 +14,7 @@ mod groups;
 mod health;
 mod invariants;
 mod long_streams;
+mod lost_rows;
 mod merges;
 mod names;
 mod nodes_sessions;

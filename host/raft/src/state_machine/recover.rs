@@ -55,7 +55,9 @@ impl StateMachine {
                 (Err(why), Some(archive)) => {
                     let home = self.snapshots.new_engine();
                     let state = archive(Arc::new(home.engine.clone())).await;
-                    Loaded { state: state.map_err(|error| format!("{why}; {error}"))?, home }
+                    let mut state = state.map_err(|error| format!("{why}; {error}"))?;
+                    state.clear_decisions();
+                    Loaded { state, home }
                 }
             };
         self.adopt(loaded).await.map(drop).map_err(|error| error.to_string())

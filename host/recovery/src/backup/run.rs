@@ -118,6 +118,10 @@ impl<P: Pin> Run<'_, P> {
         let path = layout::backup_state(started.number);
         let written = archive::parts::write(destination, &path, &detached).await.context(CANNOT_WRITE)?;
         ensure!(!written.is_taken, taken(&path));
+        // Both states may be in a temporary file, and this run is about to replace the previous backup.
+        for checked in [state.clone(), detached] {
+            source.env().blocking(move || checked.verify_rows()).await;
+        }
         inventory.delete_unfinished(destination).await;
         let manifest = Manifest { run: started.number, index: state.index(), started_ms };
         let committed = Entry { manifest: Some(manifest), ..started.next(Event::Committed) };

@@ -69,6 +69,7 @@ impl Inner {
         let forget_known = |candidates: &mut BTreeSet<ObjectKey>| {
             let view = self.log.view();
             candidates.retain(|object| !view.accounts_for(*object));
+            view
         };
         forget_known(&mut candidates);
         if candidates.is_empty() {
@@ -80,7 +81,11 @@ impl Inner {
             self.orphans.objects.lock().extend(candidates);
             return false;
         }
-        forget_known(&mut candidates);
+        let view = forget_known(&mut candidates);
+        if candidates.is_empty() {
+            return true;
+        }
+        self.env.blocking(move || view.verify_references()).await;
         if note_reached(&*self.log, &self.stores.main).await {
             let gone = collect::delete(&self.stores.main, &Vec::from_iter(candidates.iter().copied())).await;
             add(&self.counters.leftovers_deleted, gone.len() as u64);
