@@ -48,6 +48,8 @@ fn cargo_metadata(arguments: &[&str]) -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--locked"])
         .args(arguments)
+        // In the directory of a member, that is the only default member.
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()
         .expect("cannot run cargo metadata");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -112,6 +114,20 @@ fn host_crates_follow_the_layering() {
     }
     assert_eq!(crates.len(), FOUNDATION.len() + LAYERS.len(), "LAYERS must list every crate: {crates:?}");
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+/// The README's commands name no package.
+#[test]
+fn cargo_run_starts_the_server_and_cargo_test_has_every_crate() {
+    let metadata = cargo_metadata(&["--no-deps"]);
+    let packages = metadata["packages"].as_array().unwrap();
+    let default_binaries = packages.iter().filter_map(|package| package["default_run"].as_str());
+    assert_eq!(Vec::from_iter(default_binaries), ["headwater"]);
+    for package in packages {
+        let has_tests = package["targets"].as_array().unwrap().iter().any(|target| target["test"] == true);
+        let is_default = metadata["workspace_default_members"].as_array().unwrap().contains(&package["id"]);
+        assert!(is_default || !has_tests, "add {} to default-members", package["name"]);
+    }
 }
 
 #[test]
