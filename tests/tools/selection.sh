@@ -18,7 +18,7 @@ declare -A USES=(
     [nginx]='[Nn]ginx::'
     [promtool]='"promtool"'
     [postgresql]='Postgres::|"wal-postgres"'
-    ["minio curl"]='Minio::|Store::S3'
+    ["minio curl"]='Minio::|Store::S3|StoreProxy::'
     [helm]='tools::helm'
 )
 

@@ -39,6 +39,8 @@ pub fn schemathesis() -> Result<PathBuf> {
 }
 
 fn installed(path: &str) -> Result<PathBuf> {
+    let is_allowed = std::env::var_os("HEADWATER_TEST_NO_TOOLS").is_none();
+    ensure!(is_allowed, "`cargo test` must not need {path}: move this test to a target with `test = false`");
     // A test binary is in <target>/<profile>/deps.
     let binary = std::env::current_exe()?;
     let target = binary.ancestors().nth(3).context("the test binary is not in a target directory")?;

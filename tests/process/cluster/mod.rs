@@ -36,6 +36,7 @@ mod self_signed;
 mod signals;
 mod snapshots;
 mod store;
+mod store_proxy;
 mod temporary;
 mod tls;
 mod tls_listeners;
