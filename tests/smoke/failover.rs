@@ -1,11 +1,12 @@
 //! Failover after SIGSTOP, SIGKILL and a manual eviction.
 
+use crate::cores::run;
 use anyhow::{Result, ensure};
 use headwater_harness::node::Ended;
 use headwater_harness::ownership::{Lines, append_with_retries, epoch, owned_by};
 use headwater_harness::sse::Events;
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Cluster, eventually, run};
+use headwater_harness::{Cluster, eventually};
 
 async fn wait_for_new_session(cluster: &Cluster, node: u64, old_epoch: u64) -> Result<()> {
     eventually("a new session", || async {

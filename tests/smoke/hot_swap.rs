@@ -1,10 +1,11 @@
 //! A different policy is pushed and activated in a running cluster. New placements follow it on every node, no
 //! stream moves, no process restarts, and the policy survives restarts.
 
+use crate::cores::run;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use headwater_guest_build::hostile::{Deed, Entry, When, component, module, world};
-use headwater_harness::{Cluster, eventually, prebuilt, run};
+use headwater_harness::{Cluster, eventually, prebuilt};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

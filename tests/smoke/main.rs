@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests use real files, processes and sockets")]
 
+mod cores;
 mod failover;
 mod hot_swap;
 mod quickstart;

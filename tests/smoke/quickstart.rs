@@ -1,9 +1,10 @@
 //! The README's quick start: `headwater dev`, the stream commands and a clean shutdown.
 
+use crate::cores::run;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::dev::{Dev, directory, reserve_ports};
 use headwater_harness::tools::release_binary;
-use headwater_harness::{Client, eventually, run};
+use headwater_harness::{Client, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
