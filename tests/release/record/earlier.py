@@ -20,6 +20,6 @@ def remove_repeated(out: Path) -> None:
             known = lines(out, name)
             path.write_text("".join(f"{line}\n" for line in path.read_text().splitlines() if line not in known))
     for name in ("policy", "wit"):
-        files = [path.relative_to(out / name) for path in (out / name).rglob("*") if path.is_file()]
+        files = [str(path.relative_to(out / name)) for path in (out / name).rglob("*") if path.is_file()]
         if any(filecmp.cmpfiles(out / name, old, files, shallow=False)[0] == files for old in fixtures(out, name)):
             shutil.rmtree(out / name)
