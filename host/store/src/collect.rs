@@ -70,7 +70,7 @@ pub async fn orphans_after(
 pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, StoreError> {
     let prefix = layout::data_of_node(node);
     let list = || async {
-        store.wait_for_throttle().await;
+        store.wait_for_throttle(Method::List).await;
         let (started, list) = (store.now(), store.objects().list_with_delimiter(Some(&prefix)));
         let listed = store.env().timeout(LIST_TIMEOUT, list).await;
         store.record_response(Method::List, started, 0, listed.as_ref());

@@ -62,7 +62,7 @@ impl Store {
         parts: &[Bytes],
         is_hedged: bool,
     ) -> Result<Created, Failure> {
-        self.wait_for_throttle().await;
+        self.wait_for_throttle(Method::Put).await;
         let upload = Arc::new(Upload {
             store: self.clone(),
             path: path.clone(),
@@ -93,7 +93,7 @@ impl Store {
         };
         result.unwrap_or_else(|| {
             self.record_timeout(Method::Put, started);
-            Err(self.timed_out(|| format!("timed out creating an object of {len} bytes")))
+            Err(self.timed_out(Method::Put, || format!("timed out creating an object of {len} bytes")))
         })
     }
 
@@ -129,7 +129,6 @@ impl Store {
 impl Upload {
     async fn send(self: Arc<Self>) -> Result<Created, Failure> {
         let Upload { store, path, payload, .. } = &*self;
-        store.wait_for_throttle().await;
         if self.is_settled.load(Relaxed) {
             return Err(superseded());
         }
@@ -154,7 +153,7 @@ impl Upload {
             }
             Err(error) => {
                 let message = store.diagnose(&error);
-                Err(match store.classify_foreground(error) {
+                Err(match store.classify_foreground(Method::Put, error) {
                     // The bucket or directory is missing, and may come back.
                     Failure::NotFound => Failure::Transient(
                         format!("cannot create {path}: bucket or directory not found: {message}").into(),

@@ -47,11 +47,13 @@ pub struct StoreCondition {
     pub full: Option<String>,
     /// The latest latency, while small requests are slow.
     pub slow: Option<Duration>,
+    /// How long a bucket has been refusing many requests.
+    pub throttled: Option<Duration>,
     /// What a database has recently warned of or refused.
     pub warnings: Vec<String>,
     /// The latest error, while the credentials of a bucket cannot be refreshed.
     pub credentials: Option<String>,
-    /// The bucket keeps deleted objects as versions.
+    /// The bucket may keep deleted objects as versions.
     pub keeps_versions: bool,
 }
 
@@ -139,6 +141,7 @@ impl Store {
         let warnings = self.backend().database().map(|database| database.warnings()).unwrap_or_default();
         StoreCondition {
             warnings,
+            throttled: self.throttle().lasting(),
             credentials: self.refresh_outage().current(self.now()).map(|(_, error)| error),
             keeps_versions: self.stats().keeps_versions.load(Relaxed),
             ..self.stats().health.lock().condition(self.now())
@@ -184,7 +187,7 @@ impl TestWrite {
     /// Bypasses the usual retries, which would start more tests and pause garbage collection. A straggler says
     /// nothing about this node, so it is hedged like a real write, but under another key.
     async fn send(store: &Store) -> TestWrite {
-        store.wait_for_throttle().await;
+        store.wait_for_throttle(Method::Put).await;
         let started = store.now();
         let put = || {
             let object = TestObject::new(store);

@@ -207,7 +207,7 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         count(&store.counters().retries);
         if self.method == Method::Put {
             store.record_timeout(Method::Put, since);
-            store.record_failure(None);
+            store.record_failure(Method::Put, None);
             // A statement holds its connection and its row's lock until it is cancelled.
             if store.is_database() {
                 self.copies.clear();

@@ -91,7 +91,7 @@ impl Listing<'_> {
 
     async fn request_page(&self) -> Result<Option<Vec<Path>>, Failure> {
         let store = self.store;
-        store.wait_for_throttle().await;
+        store.wait_for_throttle(Method::List).await;
         let open = self.pages.lock().take();
         let is_continued = open.is_some();
         let mut pages = open.unwrap_or_else(|| self.open());

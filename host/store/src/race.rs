@@ -3,6 +3,7 @@
 //! A store that checks `If-None-Match` and writes in separate steps passes a sequential test, but would let
 //! an owner and its successor both create the same WAL object. A race can reveal that, but not rule it out.
 
+use crate::backend::Backend;
 use crate::failure::{Failure, Reason};
 use crate::hedge::stall_timeout;
 use crate::request::request_timeout;
@@ -50,15 +51,17 @@ impl Store {
                 ));
             }
             deletion.map_err(failed("delete"))?;
-            deleted = winner.version.clone().map(|version| (path, version));
+            deleted = Some((path, winner.version.clone()));
         }
-        self.record_versioning(deleted).await;
+        if let Some((path, version)) = deleted.filter(|_| matches!(self.backend(), Backend::Bucket { .. })) {
+            self.record_versioning(path, version).await;
+        }
         Ok(())
     }
 
     /// Races for a new key. Any error counts as losing, because some stores throttle writes to one key.
     async fn race_once(&self, failures: &AtomicU32) -> Result<(Path, Vec<Winner>), Failure> {
-        self.wait_for_throttle().await;
+        self.wait_for_throttle(Method::Put).await;
         let path = layout::probe(self.env().entropy.u128());
         let measured = self.slow_after(Method::Put, OBJECT_BYTES).unwrap_or_default();
         let timeout = stall_timeout(OBJECT_BYTES, failures.load(Relaxed)).max(measured);

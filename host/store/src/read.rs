@@ -49,7 +49,7 @@ impl Store {
     }
 
     async fn send_get(&self, path: &Path, range: Option<GetRange>, bytes: usize) -> Result<Bytes, Failure> {
-        self.wait_for_throttle().await;
+        self.wait_for_throttle(Method::Get).await;
         // A database returns an object in one piece, so a large one would look stalled.
         let is_hedged = self.backend().is_remote() && (!self.is_database() || bytes <= TYPICAL_READ_BYTES);
         let get = async {
@@ -64,12 +64,12 @@ impl Store {
         let len = response.iter().flatten().map(Bytes::len).sum();
         self.record_response(Method::Get, started, len, response.as_ref());
         match response {
-            None => Err(self.timed_out(|| format!("timed out reading {path}"))),
+            None => Err(self.timed_out(Method::Get, || format!("timed out reading {path}"))),
             Some(Ok(bytes)) => {
                 add(&self.counters().get_bytes, bytes.len() as u64);
                 Ok(bytes)
             }
-            Some(Err(error)) => Err(self.classify_foreground(error)),
+            Some(Err(error)) => Err(self.classify_foreground(Method::Get, error)),
         }
     }
 
@@ -115,7 +115,6 @@ impl Store {
 impl Download {
     async fn send(self: Arc<Self>) -> Result<Bytes, Error> {
         let Download { store, path, range, received } = &*self;
-        store.wait_for_throttle().await;
         count(&store.counters().gets);
         let range = match (range, store.backend()) {
             (&Some(GetRange::Suffix(len)), Backend::Bucket { provider: Provider::Azure, .. }) => {

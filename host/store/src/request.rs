@@ -28,19 +28,19 @@ pub(crate) fn request_timeout(bytes: usize) -> Duration {
 }
 
 impl Store {
-    /// Waits out any `Retry-After` period.
-    pub(crate) async fn wait_for_throttle(&self) {
-        let waited = self.throttle().wait().await;
+    /// Delays a request while the store refuses all of its kind. Call it once for each attempt.
+    pub(crate) async fn wait_for_throttle(&self, method: Method) {
+        let waited = self.throttle().wait(method).await;
         add(&self.counters().held_ms, u64::try_from(waited.as_millis()).unwrap_or(u64::MAX));
     }
 
     /// Records a read or a write that failed or was denied.
-    pub(crate) fn record_failure(&self, error: Option<&Error>) {
+    pub(crate) fn record_failure(&self, method: Method, error: Option<&Error>) {
         let denied = error.is_some_and(|error| self.count_denial(error));
         // Neither is overload: a full store needs GC to continue, and denied requests add no load.
         let is_full = error.is_some_and(|error| self.diagnose(error).cause == Cause::Full);
         if !matches!(self.backend(), Backend::Directory(_)) && !denied && !is_full {
-            self.throttle().record_failure();
+            self.throttle().record_failure(method);
         }
     }
 
@@ -70,22 +70,22 @@ impl Store {
     }
 
     /// Records and classifies the error of a foreground request.
-    pub(crate) fn classify_foreground(&self, error: Error) -> Failure {
+    pub(crate) fn classify_foreground(&self, method: Method, error: Error) -> Failure {
         if !matches!(error, Error::NotFound { .. }) {
-            self.record_failure(Some(&error));
+            self.record_failure(method, Some(&error));
         }
         self.classify(error)
     }
 
     /// Records the timeout of a foreground request.
-    pub(crate) fn timed_out(&self, what: impl FnOnce() -> String) -> Failure {
-        self.record_failure(None);
+    pub(crate) fn timed_out(&self, method: Method, what: impl FnOnce() -> String) -> Failure {
+        self.record_failure(method, None);
         Failure::Transient(Reason { remedy: self.backend().network_remedy(), ..what().into() })
     }
 
     /// One attempt to delete an object. A missing object is not an error.
     pub(crate) async fn delete_once(&self, path: &Path) -> Result<(), Failure> {
-        self.wait_for_throttle().await;
+        self.wait_for_throttle(Method::Delete).await;
         let started = self.now();
         let response = self.env().timeout(request_timeout(0), self.objects().delete(path)).await;
         self.record_response(Method::Delete, started, 0, response.as_ref());
@@ -121,7 +121,7 @@ impl Store {
     }
 
     async fn send_deletes(&self, paths: Vec<Path>) -> Result<(), Failure> {
-        self.wait_for_throttle().await;
+        self.wait_for_throttle(Method::Delete).await;
         let count = paths.len() as u64;
         let paths = futures_util::stream::iter(paths.into_iter().map(Ok)).boxed();
         let mut responses = self.objects().delete_stream(paths);

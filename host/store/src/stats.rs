@@ -5,6 +5,7 @@ use crate::health::{Activity, Health};
 use crate::request::is_missing_object;
 use headwater_env::{Histogram, HistogramSnapshot, count};
 use object_store::Error;
+use object_store::path::Path;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub(crate) struct Stats {
     pub wal_flushes: Histogram,
     pub health: Mutex<Health>,
     pub keeps_versions: AtomicBool,
+    /// The last deleted object that the bucket has kept, and its version.
+    pub kept_version: Mutex<Option<(Path, String)>>,
 }
 
 impl Stats {
@@ -102,7 +105,7 @@ impl Store {
             Method::List | Method::Delete => return,
         };
         if outcome.is_ok() {
-            self.throttle().record_success();
+            self.throttle().record_success(method);
         }
         stats.health.lock().record(activity, started..now, outcome);
     }

@@ -430,7 +430,7 @@ impl Store {
         let put = || async {
             let payload = PutPayload::from(address.to_owned());
             let options = PutOptions { mode: PutMode::Overwrite, ..PutOptions::default() };
-            self.wait_for_throttle().await;
+            self.wait_for_throttle(Method::Put).await;
             add(&self.counters().puts, 1);
             let (started, put) = (self.now(), self.objects().put_opts(&path, payload, options));
             let response = self.env().timeout(Duration::from_secs(10), put).await;
@@ -515,8 +515,9 @@ impl Store {
             let started = self.now();
             let response = self.env().timeout(request_timeout(0), Box::pin(database.flush(path))).await;
             self.record_response(Method::Put, started, 0, response.as_ref());
-            let response = response.ok_or_else(|| self.timed_out(|| format!("timed out flushing {path}")))?;
-            return response.map_err(|error| self.classify_foreground(error));
+            let response = response
+                .ok_or_else(|| self.timed_out(Method::Put, || format!("timed out flushing {path}")))?;
+            return response.map_err(|error| self.classify_foreground(Method::Put, error));
         }
         let Some(files) = self.backend().files() else { return Ok(()) };
         files.flush(path).await.map_err(|error| Failure::Permanent(self.diagnose(&error)))

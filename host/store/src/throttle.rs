@@ -1,12 +1,14 @@
 //! Throttles store requests.
 //!
-//! All requests honour `Retry-After`. While many reads and writes fail, there are no hedges and deletion slows
-//! down. A few failures change nothing.
+//! While many reads and writes fail, there are no hedges and deletion slows down. While all of them fail and the store
+//! asks for a pause with `Retry-After`, only probes are sent. A few failures change nothing.
 
+use crate::stats::Method;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +23,43 @@ pub(crate) struct Throttle {
 #[derive(Debug, Default)]
 struct State {
     /// End of the current `Retry-After` period.
-    blocked_until: Duration,
+    retry_at: Duration,
+    /// From the first to the last of the refusals that have followed each other closely.
+    refusals: Option<Range<Duration>>,
     /// For each of the latest reads and writes, when it failed.
     outcomes: VecDeque<Option<Duration>>,
+    reads: Direction,
+    writes: Direction,
+}
+
+/// Stores limit reads and writes separately.
+#[derive(Debug, Default)]
+struct Direction {
+    consecutive_failures: usize,
+    next_probe: Duration,
 }
 
 impl State {
+    fn direction(&mut self, method: Method) -> &mut Direction {
+        match method {
+            Method::Get | Method::List => &mut self.reads,
+            Method::Put | Method::Delete => &mut self.writes,
+        }
+    }
+
+    /// Whether a request may be sent now.
+    fn admit(&mut self, method: Method, now: Duration) -> bool {
+        if now >= self.retry_at || self.direction(method).consecutive_failures < FAILURES {
+            return true;
+        }
+        let next_probe = &mut self.direction(method).next_probe;
+        let is_probe = now >= *next_probe;
+        if is_probe {
+            *next_probe = now + PROBE_INTERVAL;
+        }
+        is_probe
+    }
+
     /// Whether several of the latest `requests` have failed recently.
     fn has_failures(&self, requests: usize, now: Duration) -> bool {
         let failures = self.outcomes.iter().rev().take(requests).flatten();
@@ -36,6 +69,10 @@ impl State {
 
 /// Upper bound on `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+/// A store is often back long before its `Retry-After` ends.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Throttling is reported after this long.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// The store throttles if this many of the last [`REQUESTS`] have failed, and is down if they are the latest.
 const FAILURES: usize = 3;
 const REQUESTS: usize = 32;
@@ -51,29 +88,22 @@ impl Throttle {
         Throttle { env, state: Arc::default() }
     }
 
-    fn remaining(&self) -> Duration {
-        self.state.lock().blocked_until.saturating_sub(self.env.clock.monotonic())
+    /// Records a response with status 429 or 503, and its `Retry-After`.
+    pub(crate) fn record_refusal(&self, retry_after: Option<Duration>) {
+        let (now, mut state) = (self.env.clock.monotonic(), self.state.lock());
+        state.retry_at = state.retry_at.max(now + retry_after.unwrap_or_default().min(MAX_RETRY_AFTER));
+        let earlier = state.refusals.take().filter(|period| now < period.end + FAILURE_MEMORY);
+        state.refusals = Some(earlier.map_or(now, |period| period.start)..now);
     }
 
-    /// Records a `Retry-After` delay.
-    pub(crate) fn set_retry_after(&self, time: Duration) {
-        let until = self.env.clock.monotonic() + time.min(MAX_RETRY_AFTER);
-        let mut state = self.state.lock();
-        state.blocked_until = until.max(state.blocked_until);
-    }
-
-    /// Waits out `Retry-After`, with jitter to avoid a thundering herd. Returns the time waited.
-    pub(crate) async fn wait(&self) -> Duration {
+    /// Waits until a request may be sent, with jitter to avoid a thundering herd. Returns the time waited.
+    pub(crate) async fn wait(&self, method: Method) -> Duration {
         let started = self.env.clock.monotonic();
-        loop {
-            let remaining = self.remaining();
-            if remaining.is_zero() {
-                return self.env.clock.monotonic() - started;
-            }
-            let spread = u64::try_from(remaining.as_millis() / 4).unwrap_or(0).clamp(100, 2_000);
-            let jitter = Duration::from_millis(self.env.entropy.u64() % spread);
-            self.env.clock.sleep(remaining + jitter).await;
+        while !self.state.lock().admit(method, self.env.clock.monotonic()) {
+            let delay_ms = 1 + self.env.entropy.u64() % PROBE_INTERVAL.as_millis() as u64;
+            self.env.clock.sleep(Duration::from_millis(delay_ms)).await;
         }
+        self.env.clock.monotonic() - started
     }
 
     /// Waits until a key whose write was throttled can be written again. Other requests continue.
@@ -82,27 +112,36 @@ impl Throttle {
     }
 
     /// Records a failed read or write.
-    pub(crate) fn record_failure(&self) {
-        self.record(Some(self.env.clock.monotonic()));
+    pub(crate) fn record_failure(&self, method: Method) {
+        self.record(method, Some(self.env.clock.monotonic()));
     }
 
     /// Records a successful read or write.
-    pub(crate) fn record_success(&self) {
-        self.record(None);
+    pub(crate) fn record_success(&self, method: Method) {
+        self.record(method, None);
     }
 
-    fn record(&self, failed_at: Option<Duration>) {
-        let outcomes = &mut self.state.lock().outcomes;
+    fn record(&self, method: Method, failed_at: Option<Duration>) {
+        let mut state = self.state.lock();
+        let failures = &mut state.direction(method).consecutive_failures;
+        *failures = if failed_at.is_some() { *failures + 1 } else { 0 };
+        let outcomes = &mut state.outcomes;
         if outcomes.len() == REQUESTS {
             outcomes.pop_front();
         }
         outcomes.push_back(failed_at);
     }
 
-    /// Whether the store has asked for less load, or rejects many requests.
+    /// Whether the store rejects many requests.
     pub(crate) fn is_throttling(&self) -> bool {
-        let (now, state) = (self.env.clock.monotonic(), self.state.lock());
-        now < state.blocked_until || state.has_failures(REQUESTS, now)
+        self.state.lock().has_failures(REQUESTS, self.env.clock.monotonic())
+    }
+
+    /// How long the store has been refusing requests, if that is worth reporting.
+    pub(crate) fn lasting(&self) -> Option<Duration> {
+        let period = self.state.lock().refusals.clone()?;
+        let is_current = self.env.clock.monotonic() < period.end + FAILURE_MEMORY && self.is_throttling();
+        Some(period.end.saturating_sub(period.start)).filter(|lasted| is_current && *lasted >= REPORT_AFTER)
     }
 
     /// Delays a delete while the store throttles. Returns false while it is down.
@@ -135,21 +174,45 @@ mod tests {
 
     /// Cases: OBJ-01.
     #[tokio::test(start_paused = true)]
-    async fn waiters_resume_with_jitter_after_the_longest_delay() {
+    async fn only_repeated_refusals_delay_other_requests() {
+        let (throttle, _) = throttle();
+        for failures in 1..=FAILURES {
+            throttle.record_refusal(Some(MAX_RETRY_AFTER));
+            throttle.record_failure(Method::Get);
+            let waited = async |method| throttle.wait(method).await + throttle.wait(method).await;
+            assert_eq!(waited(Method::Get).await.is_zero(), failures < FAILURES);
+            assert_eq!(waited(Method::Put).await, Duration::ZERO);
+        }
+    }
+
+    /// Cases: OBJ-01.
+    #[tokio::test(start_paused = true)]
+    async fn a_refusing_store_gets_only_probes_until_one_succeeds() {
+        const OUTAGE: Duration = Duration::from_secs(20);
         let (throttle, env) = throttle();
-        assert_eq!(throttle.wait().await, Duration::ZERO);
-        throttle.set_retry_after(Duration::from_secs(20));
-        throttle.set_retry_after(Duration::from_secs(1));
-        let waiting = (0..50).map(|_| throttle.wait());
-        let mut waited = futures_util::future::join_all(waiting).await;
-        waited.sort();
-        assert!(waited[0] >= Duration::from_secs(20), "{waited:?}");
-        assert!(waited[49] <= Duration::from_secs(22), "{waited:?}");
-        assert!(waited[49] - waited[0] >= Duration::from_secs(1), "all at once: {waited:?}");
-        throttle.set_retry_after(Duration::from_secs(86_400));
-        let started = env.clock.monotonic();
-        throttle.wait().await;
-        assert!(env.clock.monotonic() - started <= MAX_RETRY_AFTER + Duration::from_secs(2), "bounded");
+        let back_at = env.clock.monotonic() + OUTAGE;
+        let request = async |_| {
+            let mut refusals = 0;
+            loop {
+                throttle.wait(Method::Put).await;
+                let now = env.clock.monotonic();
+                if now >= back_at {
+                    throttle.record_success(Method::Put);
+                    return (refusals, now - back_at);
+                }
+                throttle.record_refusal(Some(MAX_RETRY_AFTER));
+                throttle.record_failure(Method::Put);
+                assert_eq!(throttle.lasting().is_some(), now + OUTAGE >= back_at + REPORT_AFTER);
+                refusals += 1;
+            }
+        };
+        let results = futures_util::future::join_all((0..50).map(request)).await;
+        let (refusals, mut delays): (Vec<u32>, Vec<_>) = results.into_iter().unzip();
+        assert!((30..=45).contains(&refusals.iter().sum::<u32>()), "{refusals:?}");
+        delays.sort();
+        assert!(delays[49] <= 2 * PROBE_INTERVAL, "{delays:?}");
+        assert!(delays[49] - delays[0] >= PROBE_INTERVAL / 2, "all at once: {delays:?}");
+        assert_eq!(throttle.lasting(), None);
     }
 
     /// Cases: OBJ-01.
@@ -161,15 +224,15 @@ mod tests {
             throttle.admit_deletion().await.then(|| env.clock.monotonic() - started)
         };
         for _ in 0..10 {
-            throttle.record_failure();
+            throttle.record_failure(Method::Put);
             assert_eq!(admit().await, Some(Duration::ZERO));
             env.clock.sleep(Duration::from_secs(4)).await;
         }
-        (0..FAILURES).for_each(|_| throttle.record_failure());
+        (0..FAILURES).for_each(|_| throttle.record_failure(Method::Put));
         assert_eq!(admit().await, None);
-        throttle.record_success();
+        throttle.record_success(Method::Put);
         assert_eq!(admit().await, Some(DELETE_DELAY));
-        (0..REQUESTS).for_each(|_| throttle.record_success());
+        (0..REQUESTS).for_each(|_| throttle.record_success(Method::Put));
         assert_eq!(admit().await, Some(Duration::ZERO));
     }
 }

@@ -5,9 +5,11 @@ use crate::backend::Backend;
 use crate::diagnosis::causes;
 use crate::health::TestObject;
 use headwater_env::count;
+use http::HeaderMap;
 use object_store::path::Path;
 use object_store::{Error, GetOptions};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The time for one request.
@@ -15,6 +17,16 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for all attempts of a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_ATTEMPTS: u32 = 4;
+
+/// A request extension that learns whether the response was for a delete marker.
+#[derive(Clone, Default)]
+pub(crate) struct DeleteMarker(Arc<AtomicBool>);
+
+impl DeleteMarker {
+    pub(crate) fn observe(&self, response: &HeaderMap) {
+        self.0.store(response.get("x-amz-delete-marker").is_some_and(|value| value == "true"), Relaxed);
+    }
+}
 
 impl Store {
     /// Brings [`StoreCondition::keeps_versions`](crate::StoreCondition) up to date, by creating and deleting a small
@@ -38,24 +50,42 @@ impl Store {
         let created = self.env().timeout(TIMEOUT, object.create()).await?.ok()?;
         self.env().timeout(TIMEOUT, self.delete_once(object.path())).await?.ok()?;
         let path = object.into_deleted();
-        self.record_versioning(created.version.map(|version| (path, version))).await
+        self.record_versioning(path, created.version).await
     }
 
-    /// Takes an object that has just been deleted, if the store gave it a version. Returns `None` if the store
-    /// fails to say whether the version remains.
-    pub(crate) async fn record_versioning(&self, deleted: Option<(Path, String)>) -> Option<()> {
-        // The version is "null" while versioning is suspended.
-        let keeps_versions = match deleted.filter(|(_, version)| !version.is_empty() && version != "null") {
-            Some((path, version)) => self.has_version(&path, version).await?,
-            None => false,
+    /// Takes an object that has just been deleted. Returns `None` if the store fails to say what remains of it.
+    pub(crate) async fn record_versioning(&self, path: Path, version: Option<String>) -> Option<()> {
+        // Suspended versioning gives new objects no version, but still keeps the older ones when they are deleted.
+        let keeps_versions = match version.filter(|version| !version.is_empty() && version != "null") {
+            Some(version) if self.has_version(&path, version.clone()).await? => {
+                *self.stats().kept_version.lock() = Some((path, version));
+                true
+            }
+            _ => self.has_earlier_version().await? || self.has_delete_marker(&path).await?,
         };
         if !self.stats().keeps_versions.swap(keeps_versions, Relaxed) && keeps_versions {
             tracing::warn!(
-                "the bucket appears to have versioning enabled, so deletes free no space; add a lifecycle \
-                 rule that expires noncurrent versions and delete markers (see docs/stores.md)"
+                "the bucket appears to have versioning enabled or suspended, so it keeps deleted objects; add a \
+                 lifecycle rule that expires noncurrent versions and delete markers (see docs/stores.md)"
             );
         }
         Some(())
+    }
+
+    async fn has_earlier_version(&self) -> Option<bool> {
+        let Some((path, version)) = self.stats().kept_version.lock().clone() else { return Some(false) };
+        self.has_version(&path, version).await
+    }
+
+    /// On S3, a delete leaves a marker unless the bucket has never had versioning.
+    async fn has_delete_marker(&self, path: &Path) -> Option<bool> {
+        count(&self.counters().gets);
+        let (marker, mut options) = (DeleteMarker::default(), GetOptions::new().with_head(true));
+        options.extensions.insert(marker.clone());
+        match self.env().timeout(TIMEOUT, self.objects().get_opts(path, options)).await? {
+            Ok(_) | Err(Error::NotFound { .. }) => Some(marker.0.load(Relaxed)),
+            Err(_) => None,
+        }
     }
 
     /// Whether a deleted object may still exist. Google and R2 report versions even without versioning.

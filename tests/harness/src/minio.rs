@@ -111,10 +111,10 @@ impl Minio {
         self.call("PUT", "?policy=", &policy.to_string()).await
     }
 
-    /// Enables versioning on the bucket.
-    pub async fn enable_versioning(&self) -> Result<()> {
-        let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-        self.call("PUT", "?versioning=", body).await
+    /// Sets the bucket's versioning to `Enabled` or `Suspended`.
+    pub async fn set_versioning(&self, status: &str) -> Result<()> {
+        let body = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+        self.call("PUT", "?versioning=", &body).await
     }
 
     /// Sends a request for the bucket.

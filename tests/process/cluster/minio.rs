@@ -34,13 +34,19 @@ fn a_cluster_fails_over_and_warns_about_versioning_and_profiles() {
         cluster.client().append(&url, "second\n").await?;
         ensure!(!owner.log().contains("lifecycle rule"), "{}", owner.log());
 
-        minio.enable_versioning().await?;
+        minio.set_versioning("Enabled").await?;
         owner.start().await?;
         reads_everywhere(&cluster, "/s", b"first of /s\nsecond\n").await?;
         let log = owner.log_since_start();
         for warning in ["lifecycle rule", "ignoring AWS_PROFILE"] {
             ensure!(log.matches(warning).count() == 1, "expected `{warning}` once: {log}");
         }
+
+        // The versions remain, and a new process has not seen them being made.
+        minio.set_versioning("Suspended").await?;
+        owner.kill().await?;
+        owner.start().await?;
+        ensure!(owner.log_since_start().contains("lifecycle rule"), "{}", owner.log_since_start());
         Ok(())
     });
 }

@@ -116,6 +116,12 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         let remedy = "check the load and rate limits of the store, and the network path to it";
         warning("store_slow", format!("the store takes {} for a small request", roughly(latency)), remedy)
     });
+    let throttled = store.throttled.map(|lasted| {
+        let message = format!("the store has been throttling requests (429 or 503) for {}", roughly(lasted));
+        let remedy =
+            "check the load and rate limits of the store; a higher --wal-interval sends fewer writes";
+        warning("store_throttled", message, remedy)
+    });
     let warned = (!store.warnings.is_empty()).then(|| {
         let remedy = "correct the cause in the database; this clears 10 minutes after it last occurred";
         warning("store_warning", format!("PostgreSQL: {}", store.warnings.join("; ")), remedy)
@@ -130,14 +136,14 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
     });
     let versions = store.keeps_versions.then(|| {
         let remedy =
-            "turn versioning off and delete the noncurrent versions, or expire them with a lifecycle rule";
+            "add a lifecycle rule that expires noncurrent versions; suspending versioning does not remove them";
         warning(
             "store_keeps_versions",
-            "the bucket keeps deleted and erased data as versions".to_owned(),
+            "the bucket has or had versioning, so it can keep deleted and erased data as versions".to_owned(),
             remedy,
         )
     });
-    [failing, full, slow, warned, credentials, versions].into_iter().flatten().collect()
+    [failing, full, slow, throttled, warned, credentials, versions].into_iter().flatten().collect()
 }
 
 fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {

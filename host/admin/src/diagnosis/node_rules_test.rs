@@ -62,6 +62,8 @@ fn store_conditions_are_reported_with_their_cause() {
         finding("500", |it| it.store.credentials = Some("500".into())),
         "warning store_credentials_stale"
     );
+    let lasted = Some(Duration::from_secs(20));
+    assert_eq!(finding("throttling", |it| it.store.throttled = lasted), "warning store_throttled");
     assert_eq!(finding("as versions", |it| it.store.keeps_versions = true), "warning store_keeps_versions");
 }
 

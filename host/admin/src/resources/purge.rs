@@ -7,7 +7,7 @@ use crate::openapi::Conflict;
 use headwater_metadata::version::V17;
 use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
 
-const VERSIONS_REMAIN: &str = "the bucket has versioning enabled, so the erased data remains readable as noncurrent \
+const VERSIONS_REMAIN: &str = "the bucket has or had versioning, so the erased data may remain readable as noncurrent \
     versions; delete those, or wait until a lifecycle rule expires them";
 
 /// Erase deleted, expired and trimmed data from the stores now

@@ -1,6 +1,7 @@
-//! The HTTP client of every bucket. It observes `Retry-After`.
+//! The HTTP client of every bucket. It observes the response headers that the library does not expose.
 
 use crate::throttle::Throttle;
+use crate::versioning::DeleteMarker;
 use async_trait::async_trait;
 use http::header::RETRY_AFTER;
 use http::{Method, StatusCode};
@@ -47,12 +48,15 @@ impl Client {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let marker = request.extensions().get::<DeleteMarker>().cloned();
         let response = self.send(request).await?;
         if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             let after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-            if let Some(seconds) = after.and_then(|text| text.trim().parse().ok()) {
-                self.throttle.set_retry_after(Duration::from_secs(seconds));
-            }
+            let seconds = after.and_then(|text| text.trim().parse().ok());
+            self.throttle.record_refusal(seconds.map(Duration::from_secs));
+        }
+        if let Some(marker) = marker {
+            marker.observe(response.headers());
         }
         Ok(response)
     }

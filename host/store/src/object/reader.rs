@@ -6,6 +6,7 @@ use crate::checksum::crc32c;
 use crate::failure::{Cause, Failure};
 use crate::header;
 use crate::layout;
+use crate::stats::Method;
 use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -266,7 +267,7 @@ where
 /// Returns the size of an object that is shorter than `min_size`. An intact object is not downloaded.
 async fn truncated_size(store: &Store, key: ObjectKey, min_size: u64) -> Option<u64> {
     let path = layout::data(key);
-    store.wait_for_throttle().await;
+    store.wait_for_throttle(Method::Get).await;
     count(&store.counters().gets);
     if store.env().timeout(HEAD_TIMEOUT, store.objects().head(&path)).await?.ok()?.size >= min_size {
         return None;

@@ -145,8 +145,8 @@ async fn a_copy_that_exceeds_the_write_limit_of_its_key_finds_the_original() {
     let (store, server) = setup().await;
     store.create_object(&Path::from("first"), "x".into()).await.unwrap();
     headwater_store::testing::allow_hedges(&store, true);
-    server.lock().unwrap().written = Some(Default::default());
-    script(&server, [Scripted::DoThenStall("PUT")]);
+    let refusal = Scripted::Refuse("PUT", "429 Too Many Requests", "Retry-After: 60\r\n");
+    script(&server, [Scripted::DoThenStall("PUT"), refusal]);
     assert_eq!(store.create_object(&Path::from("second"), "x".into()).await.unwrap(), None);
     assert!(store.request_stats().iter().all(|it| it.errors == 0));
 }

@@ -125,28 +125,21 @@ async fn saw(server: &Mutex<Server>, what: &str, count: usize) {
 
 /// Cases: OBJ-01.
 #[tokio::test]
-async fn every_request_obeys_retry_after() {
-    let (store, server) = setup().await;
-    let wal = start(&store);
-    append(&wal, 0).await;
-    let clock = store.env().clock.clone();
-    for (n, status) in ["503 Slow Down", "429 Too Many Requests"].into_iter().enumerate() {
-        script(&server, [Scripted::Refuse("PUT", status, "Retry-After: 2\r\n")]);
-        let seen = || server.lock().expect("not poisoned").seen.len();
-        let (begun, before) = (clock.monotonic(), seen());
-        let refused = submit(&wal, 1).await;
-        while seen() == before {
-            tokio::task::yield_now().await;
-        }
-        // A request that starts in the meantime also waits, although it was not throttled.
-        clock.sleep(Duration::from_millis(50)).await;
-        let (_, another, read) = tokio::join!(refused, append(&wal, 2), store.cluster_id());
-        assert_eq!((another, read.expect("read")), (WalSeq(2 * n as u64 + 2), None));
-        let waited = clock.monotonic() - begun;
-        assert!(waited >= Duration::from_secs(2), "{waited:?}");
-        assert_eq!(seen() - before, 4, "the throttled request, and three after the delay");
+async fn retry_after_does_not_outlast_the_refusals() {
+    for status in ["503 Slow Down", "429 Too Many Requests"] {
+        let (store, server) = setup().await;
+        let wal = start(&store);
+        let refuse = |_| Scripted::Refuse("PUT", status, "Retry-After: 60\r\n");
+        script(&server, (0..1).map(refuse));
+        append(&wal, 0).await;
+        assert!(store.counters().snapshot().held_ms < 1_000);
+
+        script(&server, (0..4).map(refuse));
+        let paths = ["a", "b", "c", "d"].map(object_store::path::Path::from);
+        let creates = paths.iter().map(|path| store.create_object(path, "x".into()));
+        futures_util::future::try_join_all(creates).await.expect("created");
+        assert!(store.counters().snapshot().held_ms < 30_000, "it waited for the whole period");
     }
-    assert!(store.counters().snapshot().held_ms > 3_000);
 }
 
 /// Cases: OBJ-07.

@@ -112,6 +112,7 @@ impl Server {
             }
             "GET" if target.ends_with("?session") => ("200 OK", SESSION.to_vec()),
             "LIST" => self.list(target),
+            "HEAD" if !self.objects.contains_key(target) => ("404 Not Found", Vec::new()),
             "GET" => match self.objects.get(target) {
                 Some(object) => ("200 OK", object.clone()),
                 None => ("404 Not Found", Vec::new()),
