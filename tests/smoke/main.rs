@@ -11,7 +11,7 @@ mod seeds;
 #[allow(unused, clippy::unwrap_used, reason = "shared with the other simulations")]
 #[path = "../simulation"]
 mod simulation {
-    #[path = "workloads/chaos.rs"]
+    #[path = "workloads/chaos/mod.rs"]
     pub mod chaos;
     pub mod harness;
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use file::{File, SimFile};
 use folder::SimFolder;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,6 +41,11 @@ struct Volume {
     /// A path substring, and the number of matching syncs that succeed before one fails.
     failing_sync: Option<(String, u64)>,
     unreadable: Option<String>,
+    /// A path substring, and whether each of the next matching writes is lost.
+    lost_writes: (String, VecDeque<bool>),
+    capacity: Option<usize>,
+    /// Files that have no name, and take space while they are open.
+    removed: Vec<Weak<Mutex<File>>>,
     syncs_left: Option<u64>,
     full: bool,
     syncs: u64,
@@ -80,6 +85,8 @@ impl SimDisk {
         volume.locks.clear();
         volume.failing_sync = None;
         volume.unreadable = None;
+        volume.lost_writes.1.clear();
+        volume.removed.clear();
         volume.syncs_left = None;
         volume.full = false;
         let mut seed = volume.seed;
@@ -103,6 +110,18 @@ impl SimDisk {
     /// Fails the reads of files whose path contains `name`, until the machine is restarted.
     pub fn fail_reads(&self, name: &str) {
         self.volume.lock().unreadable = Some(name.to_owned());
+    }
+
+    /// Takes one flag for each of the next writes to files whose path contains `name`. If it is set, the write
+    /// succeeds without any effect. A restart ends this.
+    pub fn lose_writes(&self, name: &str, is_lost: impl IntoIterator<Item = bool>) {
+        self.volume.lock().lost_writes = (name.to_owned(), is_lost.into_iter().collect());
+    }
+
+    /// Makes writes fail once the files have grown by `bytes`, also after a restart. `None` lifts the limit.
+    pub fn set_free_space(&self, bytes: Option<usize>) {
+        let mut volume = self.volume.lock();
+        volume.capacity = bytes.map(|bytes| volume.used() + bytes);
     }
 
     /// Sets whether writes fail with `StorageFull`.
@@ -265,7 +284,8 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.access(path, |volume| {
             self.record("remove", path, &[]);
-            volume.files.remove(path);
+            volume.removed.retain(|file| file.strong_count() > 0);
+            volume.removed.extend(volume.files.remove(path).as_ref().map(Arc::downgrade));
             Ok(())
         })
     }
@@ -352,8 +372,22 @@ impl Volume {
         }
     }
 
+    fn used(&self) -> usize {
+        let files = self.files.values().cloned().chain(self.removed.iter().filter_map(Weak::upgrade));
+        files.map(|file| file.lock().used()).sum()
+    }
+
+    fn loses_write(&mut self, file: &Arc<Mutex<File>>) -> bool {
+        let (name, flags) = &mut self.lost_writes;
+        // It may have been renamed since it was opened.
+        let mut paths = self.files.iter().filter(|(_, it)| Arc::ptr_eq(it, file)).map(|(path, _)| path);
+        !flags.is_empty()
+            && paths.any(|path| path.to_string_lossy().contains(&**name))
+            && flags.pop_front() == Some(true)
+    }
+
     fn check_space(&self) -> io::Result<()> {
-        if self.full {
+        if self.full || self.capacity.is_some_and(|capacity| self.used() > capacity) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left"));
         }
         Ok(())

@@ -64,6 +64,10 @@ impl File {
         File { durable: contents.clone(), current: contents, pending: Vec::new() }
     }
 
+    pub(super) fn used(&self) -> usize {
+        self.current.data.len()
+    }
+
     pub(super) fn to_vec(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.current.len];
         self.current.read(0, &mut bytes);
@@ -107,6 +111,9 @@ impl SimFile {
             match &op {
                 Op::Write(offset, data) => self.disk.record(format_args!("write@{offset}"), &self.path, data),
                 Op::SetLen(len) => self.disk.record(format_args!("set_len={len}"), &self.path, &[]),
+            }
+            if matches!(op, Op::Write(..)) && volume.loses_write(&self.file) {
+                return Ok(());
             }
             let mut file = self.file.lock();
             file.current.apply(&op);

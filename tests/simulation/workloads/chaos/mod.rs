@@ -3,6 +3,8 @@
 //! A seed determines the whole run. Odd seeds use the object WAL and even seeds the file WAL. Multiples of five set
 //! `--evict-after`, and the others fail over as by default.
 
+mod bad_disk;
+
 use crate::harness::{Cluster, Wal, admin_url, client_url, machine, run_isolated};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use headwater_env::sim::Offsets;
@@ -14,7 +16,6 @@ use headwater_metadata::NodeId;
 use headwater_node::config::ServeConfig;
 use headwater_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 const NODES: [u64; 3] = [1, 2, 3];
@@ -153,7 +154,7 @@ impl Simulation {
             }
             load.progress(10).await?;
         }
-        self.damage_metadata().await?;
+        let ballast = self.damage_metadata().await?;
         load.progress(10).await?;
         // First, so that the load's last reads cover what the purges have rewritten.
         let purges = tenant.finish().await;
@@ -163,6 +164,7 @@ impl Simulation {
             self.cluster.world.record(format_args!("history {entry:?}"), &[]);
         }
         verdict?;
+        self.expect_intact(&ballast).await?;
         println!("seed {}: {:?}", self.seed, purges?);
         self.cluster.assert_converged().await;
         Ok(())
@@ -194,40 +196,6 @@ impl Simulation {
         self.inject(fault, node, load).await?;
         tokio::time::sleep(duration).await;
         self.repair(fault, node).await
-    }
-
-    /// Gives a running node read errors or flipped bits, which may stop it, and then restarts it.
-    async fn damage_metadata(&mut self) -> Result<()> {
-        let (node, has_read_errors) = (self.choose(&NODES), self.random.below(2) == 0);
-        println!("seed {}: damaged metadata node={node} read_errors={has_read_errors}", self.seed);
-        match has_read_errors {
-            true => self.cluster.world.disk(&machine(node)).fail_reads("snapshots"),
-            false => self.flip_bits(node),
-        }
-        tokio::time::sleep(Duration::from_millis(500 + self.random.below(2_000))).await;
-        self.cluster.power_cut(node);
-        if !has_read_errors {
-            // The start must find the damage, or the node could stop during the final checks.
-            self.flip_bits(node);
-        }
-        self.restart(&[node]).await?;
-        self.cluster.wait_until_serving(node).await;
-        Ok(())
-    }
-
-    /// Flips a bit in each page of the node's engine.
-    fn flip_bits(&mut self, node: u64) {
-        let disk = self.cluster.world.disk(&machine(node));
-        let is_engine = |path: &PathBuf| {
-            path.starts_with("/data/snapshots") && path.extension().is_some_and(|it| it == "redb")
-        };
-        for path in disk.files().into_iter().filter(is_engine) {
-            disk.damage(&path, |bytes| {
-                for page in bytes.chunks_exact_mut(4_096) {
-                    page[self.random.below(4_096) as usize] ^= 1 << self.random.below(8);
-                }
-            });
-        }
     }
 
     async fn inject(&mut self, fault: Fault, node: u64, load: &Load) -> Result<()> {
