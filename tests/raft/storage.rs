@@ -121,6 +121,32 @@ fn idle_cluster_sends_a_lagging_member_a_snapshot() {
     });
 }
 
+#[test]
+fn a_member_without_room_for_a_snapshot_names_the_space_that_it_needs() {
+    run(async {
+        let world = World::new(113);
+        let (mut nodes, setup) = three(&world, small).await;
+        world.kill("n3");
+        nodes.pop();
+        fill(&nodes[0], &"x".repeat(1_000), 400).await;
+        until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(300))).await;
+        // The snapshot has about 1 MB, so the first limit stops its transfer and the second its installation.
+        let mut needed_mib = 0;
+        for free in [200_000, 1_200_000] {
+            world.disk("n3").set_free_space(Some(free));
+            let bare = start_bare(&world, "n3", &setup).await.unwrap().0;
+            let fatal = bare.fatal().wait_for(Option::is_some).await.unwrap().clone().unwrap().to_string();
+            let (_, rest) = fatal.split_once("needs at least ").expect(&fatal);
+            needed_mib = rest.split(' ').next().unwrap().parse().unwrap();
+            world.kill("n3");
+            world.disk("n3").delete("/data/snapshots/receiving.tmp".as_ref());
+        }
+        world.disk("n3").set_free_space(Some(needed_mib << 20));
+        let back = start(&world, "n3", &setup).await;
+        assert_converged(&[&nodes[0], &nodes[1], &back]).await;
+    });
+}
+
 /// Fail points are global to the process, so the node has its own id.
 ///
 /// Cases: RFT-11.

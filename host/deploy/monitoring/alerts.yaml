@@ -148,12 +148,12 @@ groups:
           summary: "The leader {{ $labels.instance }} cannot archive metadata in the store"
           description: Requests that change metadata fail until it can. Run `headwater doctor`.
       - alert: HeadwaterDataDiskLow
-        expr: (headwater_data_disk_free_bytes > 0) < headwater_metadata_bytes + 256 * 1024 * 1024
+        expr: (headwater_data_disk_free_bytes > 0) < 2.5 * headwater_metadata_bytes + 256 * 1024 * 1024
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The data directory of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free"
-          description: A full disk stops the node, and adding a node takes a second copy of the metadata. Enlarge the volume.
+          description: A full disk stops the node, and catching up can take two more copies of the metadata. Enlarge the volume.
       - alert: HeadwaterArchiveSnapshotFailing
         expr: max by (job) (headwater_archive_snapshot_failing) == 1
         for: 15m

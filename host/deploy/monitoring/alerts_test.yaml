@@ -307,12 +307,12 @@ tests:
         exp_samples:
           - { labels: '{alertname="HeadwaterMemoryNearLimit",job="headwater",instance="a"}', value: 1 }
 
-  - name: a data disk needs room for a second copy
+  - name: a data disk needs room for two more copies
     interval: 1m
     input_series:
-      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="a"}', values: '4e9x10' }
+      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="a"}', values: '6e9x10' }
       - { series: 'headwater_metadata_bytes{job="headwater",instance="a"}', values: '4e9x10' }
-      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="b"}', values: '5e9x10' }
+      - { series: 'headwater_data_disk_free_bytes{job="headwater",instance="b"}', values: '11e9x10' }
       - { series: 'headwater_metadata_bytes{job="headwater",instance="b"}', values: '4e9x10' }
     promql_expr_test:
       - expr: *firing

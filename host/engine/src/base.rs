@@ -1,11 +1,10 @@
 //! A read snapshot of an engine.
 
 use crate::{Engine, Failure};
-use headwater_metadata::storage::{Base, Order, Row};
+use headwater_metadata::storage::{Base, Damage, Order, Row};
 use redb::ReadOnlyTable;
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
-use std::panic::{panic_any, resume_unwind};
 
 /// While it exists, redb reuses no page that it can reach.
 pub(crate) struct Snapshot {
@@ -18,8 +17,11 @@ impl Snapshot {
     fn stop(&self, failure: Failure) -> ! {
         self.engine.report(&failure);
         let message = format!("cannot read the metadata from {}", failure.cause);
-        // A node reports or repairs the failure. A command has only the message of the panic.
-        if self.engine.is_scratch() { panic_any(message) } else { resume_unwind(Box::new(message)) }
+        // A node reports or repairs the failure. A command may have nothing that catches it.
+        if self.engine.is_scratch() {
+            headwater_env::stderr::write(format!("headwater: {message}\n").as_bytes());
+        }
+        Damage(message).raise()
     }
 
     fn read<T>(&self, read: impl FnOnce() -> Result<T, redb::Error>) -> T {

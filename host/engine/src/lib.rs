@@ -12,7 +12,7 @@ mod tests;
 
 use base::Snapshot;
 use headwater_env::{DiskFile, Env};
-use headwater_metadata::storage::{Base, Changes, Sink};
+use headwater_metadata::storage::{Base, Changes, Damage, Sink};
 use pages::{Condition, Pages};
 use parking_lot::Mutex;
 use redb::{CursorError, Database, ReadableDatabase, Table, TableDefinition};
@@ -221,8 +221,8 @@ impl Engine {
     fn attempt<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, Failure> {
         match catch_unwind(AssertUnwindSafe(work)) {
             Ok(result) => result.map_err(|error| self.failure(&error)),
-            Err(payload) => match payload.downcast::<String>() {
-                Ok(cause) => Err(self.damage(cause)),
+            Err(payload) => match payload.downcast::<Damage>() {
+                Ok(damage) => Err(self.damage(damage.0)),
                 Err(_) => Err(self.damage("its contents are inconsistent")),
             },
         }

@@ -93,4 +93,5 @@ pub mod internal {
     };
     pub use crate::membership::MAX_RESTART_GRACE;
     pub use crate::peer::reach::{Obstacle, obstacle, wait_for_peers};
+    pub use crate::state_machine::space::space_to_replace;
 }

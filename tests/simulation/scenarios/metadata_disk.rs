@@ -206,6 +206,23 @@ fn all_nodes_repair_their_lost_or_truncated_engines_together() {
 }
 
 #[test]
+fn a_repair_uses_the_room_of_the_damaged_file() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start_three(3).await?;
+        fill(cluster, &NODES).await?;
+        cluster.stop(2).await;
+        let disk = cluster.world.disk(&machine(2));
+        let mut image = disk.image();
+        image.insert(engine(cluster, 2)?, vec![0; 4 << 20]);
+        disk.restore(image);
+        disk.set_free_space(Some(64 << 10));
+        cluster.restart(2).await?;
+        cluster.assert_converged().await;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_power_cut_at_any_flush_of_the_engine_needs_no_repair() {
     scenario_on(Wal::Files, async |cluster| {
         cluster.start(1).await;

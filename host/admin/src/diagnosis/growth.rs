@@ -2,6 +2,7 @@
 
 use super::text::{error, roughly, warning};
 use headwater_node_peer::Finding;
+use headwater_raft::internal::space_to_replace;
 use std::time::Duration;
 
 /// How long garbage collection or the archive's snapshots may fail before that is a problem.
@@ -67,10 +68,10 @@ fn memory(growth: &Growth) -> Option<Finding> {
     })
 }
 
-/// Sending the metadata to another node, or repairing it, takes a second copy.
+/// A node that has fallen behind receives all of the metadata again, and keeps its own until then.
 fn disk(growth: &Growth) -> Option<Finding> {
     let (free, total) = growth.disk?;
-    let needed = growth.metadata_bytes + DISK_RESERVE.min(total / 10);
+    let needed = space_to_replace(growth.metadata_bytes) + DISK_RESERVE.min(total / 10);
     (free < needed).then(|| {
         let [free, needed] = [free, needed].map(|bytes| bytes >> 20);
         let message =
@@ -114,11 +115,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_without_room_for_a_second_copy_is_reported() {
+    fn a_disk_without_room_to_replace_the_metadata_is_reported() {
         let with =
             |free| Growth { metadata_bytes: 4 << 30, disk: Some((free, 20 << 30)), ..Growth::default() };
-        assert_eq!(codes(&with(5 << 30)), []);
-        assert_eq!(codes(&with(4 << 30)), [("data_disk_low".into(), false)]);
+        assert_eq!(codes(&with(11 << 30)), []);
+        assert_eq!(codes(&with(6 << 30)), [("data_disk_low".into(), false)]);
     }
 
     #[test]

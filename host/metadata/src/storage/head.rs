@@ -3,7 +3,7 @@
 use super::key::Tag;
 use super::layer::{Layer, Tally};
 use super::streams::StreamTable;
-use super::{Base, Changes};
+use super::{Base, Changes, Damage};
 use crate::codec;
 use crate::contents::RunTotals;
 use crate::digest::{Digests, Table};
@@ -175,9 +175,10 @@ fn missing(what: &str) -> DecodeError {
 
 /// Turns a [`Base::fail`] that unwinds into an error.
 pub(crate) fn catch_failure<T, E: From<DecodeError>>(read: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-    catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|payload| {
-        let cause =
-            payload.downcast::<String>().map_or_else(|_| "it is inconsistent".to_owned(), |cause| *cause);
-        Err(DecodeError::Malformed(cause).into())
+    catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|payload| match payload.downcast::<Damage>() {
+        Ok(damage) => Err(DecodeError::Malformed(damage.0).into()),
+        Err(_) => {
+            panic!("reading the metadata panicked; this is a bug: keep the data directory and report it")
+        }
     })
 }

@@ -1,6 +1,6 @@
 //! A base and a sink that keep their rows in memory.
 
-use super::{Base, Changes, Order, Row, Sink};
+use super::{Base, Changes, Damage, Order, Row, Sink};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -33,6 +33,6 @@ impl Base for MemoryBase {
     }
 
     fn fail(&self, cause: &str) -> ! {
-        std::panic::resume_unwind(Box::new(cause.to_owned()))
+        Damage(cause.to_owned()).raise()
     }
 }

@@ -56,9 +56,23 @@ pub trait Base: Debug + Send + Sync {
     /// Passes the rows of a range to `visit` until it returns false. The range is not inverted.
     fn scan(&self, range: (Bound<&[u8]>, Bound<&[u8]>), order: Order, visit: &mut dyn FnMut(Row) -> bool);
 
-    /// Reports that the contents are damaged. It unwinds with the cause as a `String`, or ends the process.
+    /// Reports that the contents are damaged. It unwinds with a [`Damage`], or ends the process.
     fn fail(&self, cause: &str) -> !;
 }
+
+/// What a failed read unwinds with. Any other panic is a bug.
+#[derive(Debug)]
+pub struct Damage(pub String);
+
+impl Damage {
+    /// Unwinds without the message of a panic.
+    pub fn raise(self) -> ! {
+        std::panic::resume_unwind(Box::new(self))
+    }
+}
+
+#[cfg(panic = "abort")]
+compile_error!("the repair of damaged metadata needs `panic = \"unwind\"`");
 
 /// Makes new bases.
 pub trait Sink: Debug + Send + Sync {

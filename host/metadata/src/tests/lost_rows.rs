@@ -33,6 +33,12 @@ fn expect_stop<T>(work: impl FnOnce() -> T) {
 }
 
 #[test]
+#[should_panic(expected = "this is a bug")]
+fn a_panic_is_not_taken_for_damage() {
+    let _ = catch_failure::<(), snapshot::DecodeError>(|| panic!("index {} is out of bounds", 1));
+}
+
+#[test]
 fn a_lost_reference_is_found_in_small_and_large_states() {
     for objects in [2, 6] {
         stored(objects, |_| ()).verify_references();

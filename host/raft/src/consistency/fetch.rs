@@ -8,6 +8,7 @@ use crate::membership::Members;
 use crate::state_machine::file::SnapshotFile;
 use crate::state_machine::snapshot::Snapshot;
 use crate::state_machine::snapshots::{Loaded, Snapshots};
+use crate::state_machine::space;
 use crate::types::SnapshotMeta;
 use crate::wire;
 use bytes::Bytes;
@@ -110,7 +111,10 @@ impl StateClient {
         min_index: u64,
     ) -> Result<Loaded, String> {
         let (file, snapshots) = (self.download(snapshots, member, min_index).await?, snapshots.clone());
-        let load = move || snapshots.load(&SnapshotFile::open(file)?).map_err(|why| why.to_string());
+        let load = move || {
+            let file = SnapshotFile::open(file)?;
+            snapshots.load(&file).map_err(|why| space::explain(why, file.len))
+        };
         let loaded = self.env.blocking(load).await?;
         let (index, digests) = (loaded.state.index(), loaded.state.digests());
         if index < min_index {
@@ -151,7 +155,7 @@ impl StateClient {
             self.env
                 .blocking(move || target.write_at(offset, &data))
                 .await
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| space::explain(error, chunk.len))?;
             request.offset += chunk.data.len() as u64;
             request.of = Some(chunk.meta);
             if request.offset >= chunk.len {

@@ -10,6 +10,7 @@ use crate::fatal::FatalCell;
 use crate::membership::Members;
 use crate::state_machine::file::SnapshotFile;
 use crate::state_machine::snapshot::Snapshot;
+use crate::state_machine::space;
 use crate::types::{Raft, SnapshotMeta, Vote};
 use bytes::Bytes;
 use headwater_env::{DiskFile, count};
@@ -99,7 +100,10 @@ impl Receiver {
             count(&self.peers.counters.snapshot_chunks_received);
             let (file, offset, data) = (receiving.file.clone(), chunk.offset, chunk.data.clone());
             let write = move || check_disk_full().and_then(|()| file.write_at(offset, &data));
-            self.peers.env.blocking(write).await.map_err(|e| e.to_string())?;
+            if let Err(error) = self.peers.env.blocking(write).await {
+                space::stop_if_full(&self.fatal, &error, chunk.len);
+                return Err(error.to_string());
+            }
             receiving.have += chunk.data.len() as u64;
             if receiving.have < receiving.len {
                 return Ok(InstallChunkResponse::Received(receiving.have));

@@ -13,11 +13,13 @@ mod recent;
 pub(crate) mod recover;
 pub(crate) mod snapshot;
 pub(crate) mod snapshots;
+pub(crate) mod space;
 
 use crate::consistency::rpc::StateClient;
 use crate::counters::Counters;
 use crate::dir::DataDir;
 use crate::error::{DirError, Fatal};
+use crate::fatal::FatalCell;
 use crate::log_store::LogStore;
 use crate::membership::Members;
 use crate::types::{Applied, Config, Entry, LogId, SnapshotMeta, StoredMembership};
@@ -219,8 +221,14 @@ impl StateMachine {
             }
             None => work(),
         };
-        let (state, outcomes) =
-            result.map_err(|_| io::Error::other(format!("applying entry {index} panicked")))?;
+        let Ok((state, outcomes)) = result else {
+            // Rows that a lost write has left can break any invariant. Without a repair, each restart would panic too.
+            let state = self.state.clone();
+            self.env.blocking(move || state.verify_rows()).await;
+            return Err(io::Error::other(format!(
+                "applying entry {index} panicked; this is a bug: report it"
+            )));
+        };
         if state.version() > self.state.version() {
             headwater_env::fail_point!("raft.upgrade.committed");
             self.log.stamp(state.version()).await?;
@@ -360,6 +368,7 @@ impl RaftStateMachine<Config> for StateMachine {
         self.rebase();
         Builder {
             env: self.env.clone(),
+            fatal: self.log.fatal().clone(),
             counters: self.counters.clone(),
             snapshots: self.snapshots.clone(),
             flushed: self.flushed.clone(),
@@ -376,8 +385,12 @@ impl RaftStateMachine<Config> for StateMachine {
         };
         let (snapshots, generation) = (self.snapshots.clone(), self.generation + 1);
         let installed = self.env.blocking(move || snapshots.install(file, generation)).await;
-        if let Err(LoadError::Decode(error @ DecodeError::Version { .. })) = &installed {
-            self.log.fatal().report(Fatal::Version(error.to_string()));
+        match &installed {
+            Err(LoadError::Decode(error @ DecodeError::Version { .. })) => {
+                self.log.fatal().report(Fatal::Version(error.to_string()));
+            }
+            Err(LoadError::Sink(error)) => space::stop_if_full(self.log.fatal(), error, received.len),
+            _ => {}
         }
         self.replace(installed.map_err(io::Error::other)?);
         self.last_applied = meta.last_log_id;
@@ -401,6 +414,7 @@ fn offer(snapshot: Snapshot) -> RaftSnapshot {
 /// Builds a snapshot from a copy of the state, off the apply path.
 pub(crate) struct Builder {
     env: Env,
+    fatal: FatalCell,
     counters: Arc<Counters>,
     snapshots: Arc<Snapshots>,
     flushed: FlushSlot,
@@ -417,8 +431,10 @@ impl RaftSnapshotBuilder<Config> for Builder {
         let (loaded, generation) = (self.loaded.clone(), self.generation);
         let written = || self.snapshots.options().stats.written_bytes.load(Relaxed);
         let before = written();
-        let (snapshot, flushed) =
-            self.env.blocking(move || snapshots.build(meta, loaded, generation)).await?;
+        let built = self.env.blocking(move || snapshots.build(meta, loaded, generation)).await;
+        let (snapshot, flushed) = built.inspect_err(|error| {
+            space::stop_if_full(&self.fatal, error, self.snapshots.current().map_or(0, |it| it.len));
+        })?;
         *self.flushed.lock() = flushed.map(|flushed| (generation, flushed));
         let bytes =
             written() - before + if matches!(snapshot.source, Source::File(_)) { snapshot.len } else { 0 };

@@ -1,7 +1,7 @@
 //! Replaces a damaged engine at startup, with a peer's state or the archive's. The log and the vote are unaffected.
 
-use super::StateMachine;
 use super::snapshots::Loaded;
+use super::{StateMachine, space};
 use crate::membership::Members;
 use headwater_env::BoxFuture;
 use headwater_metadata::State;
@@ -29,6 +29,15 @@ impl StateMachine {
         tracing::warn!(damage, "the local metadata is damaged; fetching it from a peer or the archive");
         let deadline = self.env.clock.monotonic() + patience;
         while let Err(why) = self.try_recover(archive.as_ref()).await {
+            // The damaged file stays until there is a source, which a full disk shows.
+            if space::is_full(&why) {
+                if self.remove_damaged().await? {
+                    continue;
+                }
+                return Err(format!(
+                    "the metadata is damaged ({damage}) and there is no room to repair it: {why}"
+                ));
+            }
             if self.env.clock.monotonic() >= deadline {
                 return Err(format!(
                     "the metadata is damaged ({damage}) and cannot be repaired: {why}. Start the other nodes or \
@@ -37,11 +46,18 @@ impl StateMachine {
             }
             self.env.clock.sleep(RETRY_DELAY).await;
         }
+        self.remove_damaged().await?;
         self.get_snapshot_builder().await.build_snapshot().await.map_err(|error| error.to_string())?;
         // A state that is ahead of the log gets a snapshot that others accept once the log has caught up.
         self.published.snapshot_due.send_replace(self.state.index());
         tracing::warn!(index = self.state.index(), "repaired the local metadata");
         Ok(())
+    }
+
+    async fn remove_damaged(&mut self) -> Result<bool, String> {
+        let snapshots = self.snapshots.clone();
+        let removed = self.env.blocking(move || snapshots.remove_damaged()).await;
+        removed.map_err(|error| format!("cannot remove the damaged metadata: {error}"))
     }
 
     async fn try_recover(&mut self, archive: Option<&ArchiveLoader>) -> Result<(), String> {

@@ -309,6 +309,14 @@ impl Snapshots {
         Ok(loaded)
     }
 
+    /// Removes the engine that a start has found damaged. Returns whether there was one.
+    pub(crate) fn remove_damaged(&self) -> io::Result<bool> {
+        let mut engines = self.env.disk.list(&self.folder)?;
+        engines.retain(|path| has_extension(path, "redb"));
+        engines.iter().try_for_each(|path| self.env.disk.remove(path))?;
+        Ok(!engines.is_empty())
+    }
+
     fn check_open(&self) -> io::Result<()> {
         if self.is_closed.load(Relaxed) { Err(io::Error::other("the member has stopped")) } else { Ok(()) }
     }
