@@ -154,7 +154,8 @@ pub fn main() -> ExitCode {
             return if e.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
         }
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = match runtime.thread_keep_alive(memory::THREAD_KEEP_ALIVE).enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
             note!("headwater: cannot start the async runtime: {e}");

@@ -36,6 +36,7 @@ pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
 pub use histogram::{Histogram, HistogramSnapshot};
 #[doc(hidden)]
 pub use outage::Outage;
+pub use page_cache::limit_disk_reads;
 pub use real::{RealDisk, open_files};
 
 use std::future::Future;
@@ -102,7 +103,7 @@ impl Env {
             }
             return done;
         }
-        match tokio::task::spawn_blocking(work).await {
+        match tokio::task::spawn_blocking(|| task::run_blocking(work)).await {
             Ok(value) => value,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The task is only cancelled at runtime shutdown, which also drops the caller.
@@ -118,7 +119,7 @@ impl Env {
         F: FnOnce() -> T + Send + 'static,
     {
         if !self.disk.instant() {
-            return tokio::task::spawn_blocking(work);
+            return tokio::task::spawn_blocking(|| task::run_blocking(work));
         }
         let env = self.clone();
         tokio::spawn(async move { env.blocking(work).await })

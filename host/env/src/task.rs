@@ -5,9 +5,22 @@
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 static EXIT_ON_PANIC: AtomicBool = AtomicBool::new(false);
+static AFTER_BLOCKING: OnceLock<fn()> = OnceLock::new();
+
+/// Sets a function that each thread of the blocking pool calls after a job.
+pub fn after_blocking(hook: fn()) {
+    let _ = AFTER_BLOCKING.set(hook);
+}
+
+pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+    let result = work();
+    AFTER_BLOCKING.get().into_iter().for_each(|hook| hook());
+    result
+}
 
 /// Makes a panic in a [`critical`] task exit the process with code 1. For processes that run only one node.
 pub fn exit_on_critical_panic() {

@@ -11,7 +11,6 @@ use crate::route::PolicyInput;
 use crate::shared::Shared;
 use crate::shares::Place;
 use futures_util::future::OptionFuture;
-use headwater_metadata::View;
 use headwater_node_stream::quota::ReaderSlot;
 use http::Version;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,7 +23,7 @@ const CLIENT_BYTES: u64 = 32 << 10;
 const SHORT_NAME: usize = 256;
 
 const TOO_MANY_LONG_NAMES: &str = "cannot create the stream: names over 256 bytes have used up their share of memory; \
-    use a shorter name, delete such streams or raise --memory-limit";
+    use a shorter name, retry when fewer such streams are open, or raise --memory-limit";
 const DISPLACED: &str =
     "the node is full, and this token has more than its share of the live readers; retry later";
 
@@ -54,11 +53,11 @@ impl Shared {
     }
 
     /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
-    pub fn admit_new_stream(&self, view: &View, name: &str) -> Result<(), Problem> {
+    pub fn admit_new_stream(&self, name: &str) -> Result<(), Problem> {
         let share = self.settings.memory.long_names.filter(|_| name.len() > SHORT_NAME);
         let cause = if self.has_pressure(Pressure::Critical) {
             LOW_MEMORY
-        } else if share.is_some_and(|share| view.long_name_bytes() >= share) {
+        } else if share.is_some_and(|share| self.log.view().resident_long_name_bytes() >= share) {
             TOO_MANY_LONG_NAMES
         } else {
             return Ok(());

@@ -18,7 +18,7 @@ use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
 use crate::{clients, cors, spelling};
 use arc_swap::ArcSwapOption;
-use headwater_env::{Env, boxed, count};
+use headwater_env::{Env, boxed, count, limit_disk_reads};
 use headwater_metadata::{NodeId, canonical_name};
 use headwater_node_auth::{Authenticator, Permission};
 use headwater_node_peer::{ForwardBody, Peers, Watermarks};
@@ -191,6 +191,7 @@ impl Frontend {
         let result = {
             // Pinned first, because each wrapper would copy it.
             let handler = pin!(self.dispatch(sender, &head, &id, &mut upload, &mut observation));
+            let handler = limit_disk_reads(handler, || !self.shared.log.view().is_open_name(head.uri.path()));
             // Proposals carry the request id to the leader's log.
             headwater_raft::as_request(id.clone(), handler.instrument(span)).await
         };

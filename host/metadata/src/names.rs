@@ -9,7 +9,7 @@ use crate::model::StreamId;
 use crate::state::State;
 use crate::storage::layer::{Layer, Unhashed};
 use crate::tenant::Usage;
-use crate::version::V15;
+use crate::version::{V15, V18};
 use imbl::OrdSet;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ impl Names {
 }
 
 /// The bytes by which a name is longer than an ordinary one.
-fn excess(name: &str) -> u64 {
+pub(crate) fn excess(name: &str) -> u64 {
     name.len().saturating_sub(256) as u64
 }
 
@@ -96,6 +96,18 @@ impl State {
     /// The bytes of all names beyond their first 256.
     pub fn long_name_bytes(&self) -> u64 {
         self.derived.names.long_name_bytes
+    }
+
+    /// The same for the names that stay in memory. Below cluster version 18, each snapshot has all of them there.
+    #[doc(hidden)]
+    pub fn resident_long_name_bytes(&self) -> u64 {
+        if self.version >= V18 { self.streams.open_long_name_bytes() } else { self.long_name_bytes() }
+    }
+
+    /// Whether an open stream has this name. Reads nothing from the disk.
+    #[doc(hidden)]
+    pub fn is_open_name(&self, name: &str) -> bool {
+        self.streams.open_by_name(name).or_else(|| self.streams.open_by_name(&canonical_name(name))).is_some()
     }
 
     /// The form in which this cluster version compares names and stores new ones.

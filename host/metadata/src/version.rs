@@ -17,8 +17,10 @@ pub const V16: u32 = 16;
 pub const V17: u32 = 17;
 /// Bounds the work of each command, and of background work, however much the cluster stores.
 pub const V18: u32 = 18;
+/// Places the stream of a group without reading its idle streams.
+pub const V19: u32 = 19;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V18;
+pub const LATEST: u32 = V19;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {

@@ -35,6 +35,7 @@ pub async fn follow(
         sync_routing(&env, &view, &policies).await;
         sync_shadow(&env, &view, &policies, here).await;
         unload_removed(&view, &policies, &mut known);
+        drop(view);
         tokio::select! {
             biased;
             () = env.clock.sleep(due.saturating_sub(env.clock.monotonic())) => {

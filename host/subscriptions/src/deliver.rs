@@ -53,8 +53,7 @@ enum Delivered {
 impl Inner {
     /// Delivers the wake of this generation and records the result in the metadata log.
     pub(super) async fn deliver(&self, streams: &Streams, id: SubscriptionId, generation: u64) {
-        let view = self.log.view();
-        let present = view.subscription(id).filter(|it| it.generation == generation).cloned();
+        let present = self.log.view().subscription(id).filter(|it| it.generation == generation).cloned();
         let Some((subscription, wake)) = present.and_then(|it| it.wake.clone().map(|wake| (it, wake))) else {
             return;
         };
@@ -118,6 +117,7 @@ impl Inner {
             "callback_token": key.token(subscription.id, subscription.generation, now_ms),
         });
         let body = Bytes::from(body.to_string());
+        drop(view);
         let signature = HeaderValue::try_from(key.sign(&body, now_ms)).map_err(|why| why.to_string())?;
         self.log.archive_observable().await.map_err(|why| why.to_string())?;
         // Stay below the lease, so that the failure is recorded before the wake counts as abandoned.
@@ -162,6 +162,7 @@ impl Inner {
             "generation": subscription.generation,
             "ts": self.agreed_ms().await,
         });
+        drop(view);
         self.log.archive_observable().await.map_err(|why| why.to_string())?;
         let waits = || {
             let view = self.log.view();

@@ -1,11 +1,15 @@
 //! Full and slow local disks. With a full disk a node exits and reports why. With a slow one it keeps running.
 
 use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
+use headwater_harness::raw::request;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, Cluster, REQUEST_TIMEOUT, eventually, run, scale};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 /// Creates streams through one node until the node `ends` exits. The creates may fail.
 async fn ends_under_creates(cluster: &Cluster, through: u64, ends: u64, prefix: &str) -> Result<Ended> {
@@ -91,5 +95,47 @@ fn a_slow_leader_disk_keeps_leadership_stable() {
         ensure!(term(&cluster).await? - before <= 2.0, "leadership flaps");
         cluster.node(leader).admin().arm("raft.log.sync", "off").await?;
         cluster.settled().await.map(|_| ())
+    });
+}
+
+#[test]
+fn hanging_reads_of_the_metadata_delay_only_requests_for_idle_streams() {
+    /// More than the runtime has threads.
+    const CLIENTS: u64 = 600;
+    run(async {
+        let faults = "raft.engine.tiny=error;disk.uncached=error";
+        let cluster = headwater_harness::cluster!().nodes(1).env("HEADWATER_FAULTS", faults).start().await?;
+        let (client, admin) = (cluster.client(), cluster.node(1).admin());
+        let (open, idle) =
+            (cluster.url(1, "/open"), |number| cluster.url(1, &format!("/idle/{number:0200}")));
+        client.create(&open).await?;
+        client.append(&open, "first").await?;
+        try_join_all((0..CLIENTS).map(|number| client.create(idle(number)))).await?;
+        eventually("a flush", || async {
+            let before = admin.hits("disk.read").await?;
+            client.get(idle(CLIENTS - 20)).send().await?;
+            ensure!(admin.hits("disk.read").await? > before);
+            Ok(())
+        })
+        .await?;
+
+        admin.arm("disk.read", "pause").await?;
+        let mut sockets = Vec::new();
+        for number in 0..CLIENTS {
+            let mut socket = TcpStream::connect(cluster.url(1, "").trim_start_matches("http://")).await?;
+            socket.write_all(&request("HEAD", &format!("/idle/{number:0200}"), &[], &[])).await?;
+            sockets.push(socket);
+        }
+        for _ in 0..20 {
+            Client::new().append_once(&open, "more").await?;
+            admin.get("/health").await?.expect(200)?;
+        }
+        admin.arm("disk.read", "off").await?;
+        for mut socket in sockets {
+            let mut status = [0; 12];
+            socket.read_exact(&mut status).await?;
+            ensure!(status == *b"HTTP/1.1 200", "{}", String::from_utf8_lossy(&status));
+        }
+        Ok(())
     });
 }

@@ -393,7 +393,7 @@ fn reordered_records_survive_trims_and_a_crash() {
 }
 
 #[test]
-fn long_names_have_a_share_of_the_memory_limit() {
+fn long_names_of_open_streams_have_a_share_of_the_memory_limit() {
     /// A sixteenth of the limit, over the bytes of a name beyond 256.
     const FITTING: usize = (8 << 20) / (4_000 - 256) + 1;
     const AT_ONCE: usize = 64;
@@ -404,6 +404,10 @@ fn long_names_have_a_share_of_the_memory_limit() {
         for first in (0..FITTING).step_by(AT_ONCE) {
             try_join_all((first..FITTING.min(first + AT_ONCE)).map(|number| client.create(long(number))))
                 .await?;
+        }
+        client.create(long(FITTING + 1)).await?;
+        for numbers in Vec::from_iter(0..FITTING).chunks(AT_ONCE) {
+            try_join_all(numbers.iter().map(|number| client.append_once(long(*number), "x"))).await?;
         }
         let refused = client.put(long(FITTING)).send().await?.expect(503)?;
         ensure!(refused.text().contains("use a shorter name"), "{}", refused.describe());

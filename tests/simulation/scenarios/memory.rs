@@ -7,6 +7,7 @@ use crate::harness::{CLIENT_PORT, Cluster};
 use anyhow::{Result, ensure};
 use headwater_harness::raw::request;
 use std::path::Path;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -90,6 +91,34 @@ fn critical_pressure_rejects_only_new_streams_and_large_bodies() {
         assert_eq!(problems(cluster, 1).await?, ["memory_low@1"]);
         set_resident(cluster, 100).await?;
         assert_eq!(status(cluster, "PUT", "/b", 65 << 10).await?, 201);
+        Ok(())
+    });
+}
+
+#[test]
+fn waiting_requests_hold_no_view() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        cluster.open_stream_on(1, "/a").await?;
+        let forwarded = ("headwater-follow-redirects", "0");
+        let requests = [
+            request("GET", "/a?offset=now&live=long-poll", &[forwarded], &[]),
+            request("GET", "/a?offset=now&live=sse", &[forwarded], &[]),
+            request("POST", "/a", &[forwarded, BINARY], &[0; 2_000])[..1_000].to_vec(),
+        ];
+        let (mut sockets, mut views) = (Vec::new(), Vec::new());
+        for node in [1, 2] {
+            for request in &requests {
+                let mut socket = cluster.socket(node, CLIENT_PORT).await?;
+                socket.send(request).await?;
+                views.push(Arc::downgrade(&cluster.parts(node).metadata.view()));
+                sockets.push(socket);
+            }
+        }
+        sleep_ms(100).await;
+        cluster.create(1, "/b").await;
+        sleep_ms(3_000).await;
+        assert_eq!(Vec::from_iter(views.iter().map(Weak::strong_count)), [0; 6]);
         Ok(())
     });
 }

@@ -16,6 +16,7 @@ import failover
 import footprint
 import forwarding
 import history
+import lifetime
 import monitoring
 import s3
 import security
@@ -43,6 +44,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "aged-feeds": aged_footprint.feeds,
     "aged-restore": aged_footprint.restore,
     "aged-erasures": ageing.erasures,
+    "lifetime-puts": partial(lifetime.one_process, "put"),
+    "lifetime-chats": partial(lifetime.one_process, "closed"),
+    "long-polls": lifetime.long_polls,
     "tokens": partial(security.costs, security.TOKENS, 60),
     "transports": partial(security.costs, security.TRANSPORTS, 24),
     "monitoring": monitoring.costs,

@@ -77,6 +77,12 @@ async fn respond(
     count(&frontend.shared.counters.relayed_here);
     headwater_env::fail_point_blocking!("http.batch.received");
     let response = match request {
+        // It may have to wait for the disk, which would hold up the whole channel.
+        Ok(request) if !frontend.shared.log.view().is_open_name(request.uri().path()) => {
+            let task = tokio::spawn(frontend.clone().respond(Sender::Peer, request.map(Source::Received)));
+            let failed = || Problem::outcome_unknown("append was interrupted; it may still be stored");
+            task.await.unwrap_or_else(|_| failed().into_response(&Method::POST))
+        }
         Ok(request) => {
             let (env, request) = (&frontend.shared.env, request.map(Source::Received));
             env.with_shared_timer(frontend.clone().respond(Sender::Peer, request)).await

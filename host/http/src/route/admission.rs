@@ -23,6 +23,7 @@ impl PolicyInput<'_> {
             if self.shared.policies.can_route(&view) {
                 return Ok(view);
             }
+            drop(view);
             let clock = &self.shared.env.clock;
             let now = clock.monotonic();
             deadline = deadline.min(now + LOAD_TIMEOUT);

@@ -6,7 +6,6 @@ use crate::error::Problem;
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
 use headwater_env::{boxed, count};
-use headwater_metadata::View;
 use headwater_metadata::decision::Cause;
 use headwater_policy::Operation;
 use http::Response;
@@ -15,7 +14,6 @@ use std::time::Duration;
 impl Router<'_> {
     pub(super) async fn serve(
         &mut self,
-        view: &View,
         needs_placement: bool,
         known: Option<&Target>,
     ) -> Result<Response<Body>, Failure> {
@@ -23,7 +21,7 @@ impl Router<'_> {
             return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
         match self.request.operation {
-            Operation::Create if known.is_none() => self.shared.admit_new_stream(view, self.input.path)?,
+            Operation::Create if known.is_none() => self.shared.admit_new_stream(self.input.path)?,
             Operation::Tail => self.admit_reader()?,
             _ => {}
         }
@@ -48,7 +46,7 @@ impl Router<'_> {
             (Operation::Create, _) => {
                 let fork = self.request.fork.as_ref();
                 let source = fork.map(|fork| &*fork.source).filter(|_| known.is_none());
-                match source.filter(|source| view.stream_by_name(source).is_none()) {
+                match source.filter(|source| self.shared.log.view().stream_by_name(source).is_none()) {
                     Some(source) => Err(self.missing(source, Problem::source_not_found(), deadline).await),
                     None => boxed(|| serve.create(self.upload, known, fork)).await,
                 }

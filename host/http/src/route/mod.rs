@@ -77,22 +77,24 @@ impl Router<'_> {
     async fn attempt(&mut self, seen: &mut u64) -> Result<Response<Body>, Problem> {
         let (shared, mut attempts) = (self.shared, Attempts::default());
         loop {
-            let view = self.input.view(self.upload.deadline()).await?;
-            *seen = view.index();
-            let stream = view.stream_by_name(self.head.uri.path());
-            let target = stream.map(|stream| Target::of(&view, stream));
-            let id = stream.map(|stream| stream.id);
-            let (route, facts) = self.inspect(&view, stream)?;
+            // No step may hold the view: an old one keeps the changes and the cache of its time in memory.
+            let (target, (route, facts)) = {
+                let view = self.input.view(self.upload.deadline()).await?;
+                *seen = view.index();
+                let stream = view.stream_by_name(self.head.uri.path());
+                (stream.map(|stream| Target::of(&view, stream)), self.inspect(&view, stream)?)
+            };
+            let id = target.as_ref().map(|target| target.id);
             match attempts.next_step(facts) {
                 Step::CatchUp => boxed(|| self.catch_up()).await?,
                 Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
-                Step::Send(node) if self.is_failing_over(&view, node) => {
+                Step::Send(node) if self.is_failing_over(node) => {
                     self.resends.delayed();
-                    boxed(|| shared.wait_for_view(view.index())).await;
+                    boxed(|| shared.wait_for_view(*seen)).await;
                 }
-                Step::Send(node) => return boxed(|| self.send(&view, route, id, node)).await,
+                Step::Send(node) => return boxed(|| self.send(*seen, route, id, node)).await,
                 Step::Serve => {
-                    let owner = match self.serve(&view, facts.needs_placement, target.as_ref()).await {
+                    let owner = match self.serve(facts.needs_placement, target.as_ref()).await {
                         Ok(response) => return self.release(Ok(response), target.as_ref()).await,
                         Err(Failure::Problem(problem)) => {
                             return self.release(Err(problem), target.as_ref()).await;
@@ -114,7 +116,9 @@ impl Router<'_> {
                             // The policy has not yet chosen how to reach this owner.
                             let view = self.input.view(self.upload.deadline()).await?;
                             let route = self.input.route(&view, facts.operation, Ownership::Opened(node))?;
-                            return boxed(|| self.send(&view, route, id, node)).await;
+                            let index = view.index();
+                            drop(view);
+                            return boxed(|| self.send(index, route, id, node)).await;
                         }
                     }
                 }
@@ -156,7 +160,8 @@ impl Router<'_> {
     }
 
     /// Whether an owner is unreachable and is likely to be replaced before the request's deadline.
-    fn is_failing_over(&self, view: &View, owner: NodeId) -> bool {
+    fn is_failing_over(&self, owner: NodeId) -> bool {
+        let view = self.shared.log.view();
         view.session_of(owner).is_some_and(|session| {
             self.shared.log.unreachable_for(session).is_some_and(|time| time < FAILOVER_WAIT)
                 && view.lease_bound(session).is_some()

@@ -5,25 +5,24 @@ use crate::body::Body;
 use crate::error::Problem;
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
+use headwater_metadata::NodeId;
 use headwater_metadata::version::V16;
-use headwater_metadata::{NodeId, View};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::offset::Offset;
 use http::Response;
 
 impl Router<'_> {
     /// Returns `None` if the request must be forwarded instead.
-    pub(super) async fn relay(
-        &mut self,
-        view: &View,
-        owner: NodeId,
-    ) -> Option<Result<Response<Body>, Problem>> {
+    pub(super) async fn relay(&mut self, owner: NodeId) -> Option<Result<Response<Body>, Problem>> {
         // The owner finds where the history begins. The client's next request has an offset and is relayed.
         if self.request.history.is_some() {
             return None;
         }
         let (shared, head, query) = (self.shared, self.head, self.request.query);
-        let target = Target::find(view, head.uri.path()).filter(|_| view.version() >= V16)?;
+        let target = {
+            let view = shared.log.view();
+            Target::find(&view, head.uri.path()).filter(|_| view.version() >= V16)?
+        };
         // Only the owner can tell a wrong offset from one that is newer than this view.
         let is_foreign =
             |offset| matches!(offset, Offset::Token(it) if it.position(&target.lineage).is_err());

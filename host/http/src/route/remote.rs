@@ -27,9 +27,10 @@ const FOLLOW_REDIRECTS: HeaderName = HeaderName::from_static("headwater-follow-r
 const MAX_OUTAGE: Duration = Duration::from_secs(1);
 
 impl Router<'_> {
+    /// `index` is that of the view that chose `owner`.
     pub(super) async fn send(
         &mut self,
-        view: &View,
+        index: u64,
         route: Route,
         stream: Option<StreamId>,
         owner: NodeId,
@@ -40,10 +41,10 @@ impl Router<'_> {
             count(&counters.relays_refused);
             return Err(Problem::no_owner("request was forwarded to a node that does not own the stream"));
         }
-        if view.session_of(owner).is_none() {
+        if self.shared.log.view().session_of(owner).is_none() {
             return Err(Problem::no_owner("stream owner is not registered"));
         }
-        if self.request.history.is_some() && ignores_history(view, owner) {
+        if self.request.history.is_some() && ignores_history(&self.shared.log.view(), owner) {
             let detail = format!(
                 "node {owner} serves this stream and runs a release without `tail`, `since` and `before`; \
                  retry after it is upgraded"
@@ -51,19 +52,20 @@ impl Router<'_> {
             return Err(Problem::unavailable(detail, RETRY_AFTER));
         }
         let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
-        let announced = self.shared.watermarks.tell(env, peers, owner, view.index()).await;
+        let announced = self.shared.watermarks.tell(env, peers, owner, index).await;
         add(&counters.told_first, u64::from(announced));
         let length = self.upload.announced_length();
         let policy = self.placed_by.or(route.policy);
-        let address = self.redirect_address(view, &route.action, owner);
+        let view = self.shared.log.view();
+        let address = self.redirect_address(&view, &route.action, owner);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
             || is_event_source(head)
             || clients::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
             || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
-            || self.may_lose_access(view)
+            || self.may_lose_access(&view)
             // The client would take the owner's 204 for a duplicate that it did not send.
             || self.resends.may_have_applied();
-        let target = spelling::redirect_target(view, &head.uri);
+        let target = spelling::redirect_target(&view, &head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
             let is_live = operation == Operation::Tail;
             if is_live {
@@ -72,9 +74,10 @@ impl Router<'_> {
             count(&counters.forwards);
             self.observation.handling = Handling::Forwarded;
             add(&counters.forwards_for_safety, u64::from(address.is_some()));
+            drop(view);
             let mut response = match is_live {
-                true => boxed(|| self.forward_live(view, stream, owner)).await?,
-                false => self.forward(view, owner).await?,
+                true => boxed(|| self.forward_live(stream, owner)).await?,
+                false => self.forward(owner).await?,
             };
             if !is_live && response.status().is_success() {
                 self.count_sent(stream, owner, length);
@@ -100,35 +103,35 @@ impl Router<'_> {
         }
     }
 
-    async fn forward(&mut self, view: &View, owner: NodeId) -> Result<Response<Body>, Problem> {
+    async fn forward(&mut self, owner: NodeId) -> Result<Response<Body>, Problem> {
         // Connections to such a node are closed, which would leave the outcome of an append unknown.
-        let outage = view.session_of(owner).and_then(|session| self.shared.log.unreachable_for(session));
+        let session = self.shared.log.view().session_of(owner);
+        let outage = session.and_then(|session| self.shared.log.unreachable_for(session));
         if let Some(lasted) = outage.filter(|lasted| *lasted >= MAX_OUTAGE) {
             // An owner that has not been replaced by now is probably reachable through another node.
             let setback = (lasted < REQUEST_TIMEOUT).then_some(Setback::NotApplied);
             return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER).with_setback(setback));
         }
         // The owner applies the policy again. Version 14 has no policy that needs the address.
-        let client = self.input.client().filter(|_| view.version() >= V15);
+        let client = self.input.client().filter(|_| self.shared.log.view().version() >= V15);
         let span = self.observation.span.as_deref();
         forward::forward(self.shared, owner, self.head, self.upload, self.id, client, span).await
     }
 
     async fn forward_live(
         &mut self,
-        view: &View,
         stream: Option<StreamId>,
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
         let interrupted = self.shared.interruption(self.upload.reader.as_deref());
         let response = async {
-            if let Some(response) = self.relay(view, owner).await {
+            if let Some(response) = self.relay(owner).await {
                 return response;
             }
             self.count_sent(stream, owner, 0);
             // Counts a long-poll. An SSE response counts itself from its headers on.
             let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
-            self.forward(view, owner).await
+            self.forward(owner).await
         };
         tokio::select! {
             biased;

@@ -5,6 +5,7 @@ use crate::digest::{EntryHash, Sums, Table, hash};
 use crate::model::{NodeId, Ownership, Stream, StreamId, Transfer};
 use crate::records::Node;
 use crate::state::State;
+use crate::version::V19;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -118,9 +119,25 @@ impl State {
     /// The stream named `prefix` and all streams below it, with or without an owner. A policy may put some of them
     /// in another group or in none.
     pub fn group_members(&self, prefix: &str) -> impl Iterator<Item = &Arc<Stream>> + use<'_> {
-        let below = self.resolve_prefix(format!("{prefix}/").into(), None);
-        let ids = self.resolve(prefix).into_iter().chain(below);
-        ids.filter_map(|id| self.stream(id)).filter(|stream| !stream.deleted)
+        self.ids_at_or_below(prefix).filter_map(|id| self.stream(id)).filter(|stream| !stream.deleted)
+    }
+
+    fn ids_at_or_below(&self, prefix: &str) -> impl Iterator<Item = StreamId> + use<'_> {
+        self.resolve(prefix).into_iter().chain(self.resolve_prefix(format!("{prefix}/").into(), None))
+    }
+
+    /// The nodes of the streams among a group's first names that are not recorded as members.
+    fn unrecorded_nodes(&self, prefix: &str) -> impl Iterator<Item = NodeId> + use<'_> {
+        // Earlier versions skip deleted streams, which takes a read of each stream.
+        let counts = |id: &StreamId| self.version >= V19 || self.stream(*id).is_some_and(|it| !it.deleted);
+        let searched = self.ids_at_or_below(prefix).filter(counts).take(MAX_SEARCHED);
+        let unrecorded = searched.filter(|id| self.groups.members.get(id).is_none());
+        unrecorded.filter_map(|id| match self.streams.loaded_stream(id) {
+            Some(stream) => stream.destination(),
+            None => {
+                self.derived.placed.iter().find(|(_, placed)| placed.contains(&id)).map(|(node, _)| *node)
+            }
+        })
     }
 
     /// Where a group is. It has no traffic.
@@ -128,9 +145,7 @@ impl State {
         let accepts = |node: NodeId| self.node(node).is_some_and(Node::takes_streams);
         let mut nodes: BTreeMap<NodeId, u64> = self.groups.nodes(&prefix).collect();
         if !nodes.keys().any(|node| accepts(*node)) {
-            let searched = self.group_members(&prefix).take(MAX_SEARCHED);
-            let unrecorded = searched.filter(|stream| self.groups.members.get(&stream.id).is_none());
-            for node in unrecorded.filter_map(|stream| stream.destination()) {
+            for node in self.unrecorded_nodes(&prefix) {
                 *nodes.entry(node).or_default() += 1;
             }
         }

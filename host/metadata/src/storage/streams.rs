@@ -8,6 +8,7 @@ use super::layer::{Tally, scan_table};
 use super::{Base, Changes, Order, for_each_difference, merge};
 use crate::digest::{EntryHash, Sums};
 use crate::model::{Ownership, Stream, StreamId};
+use crate::names::excess;
 use crate::row;
 use crate::runs::{OldRuns, Runs};
 use crate::state::State;
@@ -26,7 +27,7 @@ const CACHE_BYTES: usize = 4 << 20;
 pub(crate) struct StreamTable {
     loaded: OrdMap<StreamId, Slot>,
     /// So that a request for an open stream reads nothing from the base.
-    open_names: OrdMap<Arc<str>, StreamId>,
+    open_names: OpenNames,
     /// `None` if it has no stream.
     base: Option<Arc<dyn Base>>,
     cache: Arc<Cache>,
@@ -34,6 +35,24 @@ pub(crate) struct StreamTable {
     tally: Tally,
     /// The changes to old runs that the loaded streams hold.
     pending_runs: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct OpenNames {
+    ids: OrdMap<Arc<str>, StreamId>,
+    long_bytes: u64,
+}
+
+impl OpenNames {
+    fn insert(&mut self, name: Arc<str>, id: StreamId) {
+        self.long_bytes += excess(&name);
+        self.ids.insert(name, id);
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.long_bytes -= excess(name);
+        self.ids.remove(name);
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -89,7 +108,7 @@ impl StreamTable {
 
     /// The number of entries that a flush would free.
     pub(crate) fn pending(&self) -> usize {
-        self.loaded.len() - self.open_names.len() + self.pending_runs
+        self.loaded.len() - self.open_names.ids.len() + self.pending_runs
     }
 
     pub(crate) fn is_open(&self, id: StreamId) -> bool {
@@ -97,7 +116,11 @@ impl StreamTable {
     }
 
     pub(crate) fn open_by_name(&self, name: &str) -> Option<StreamId> {
-        self.open_names.get(name).copied()
+        self.open_names.ids.get(name).copied()
+    }
+
+    pub(crate) fn open_long_name_bytes(&self) -> u64 {
+        self.open_names.long_bytes
     }
 
     pub(crate) fn loaded_stream(&self, id: StreamId) -> Option<&Arc<Stream>> {
@@ -190,8 +213,8 @@ impl StreamTable {
         self.tally.add(stream.hash_entry(&id));
         self.pending_runs += stream.runs.pending();
         match (was_open, is_open(stream)) {
-            (false, true) => drop(self.open_names.insert(stream.name.clone(), id)),
-            (true, false) => drop(self.open_names.remove(&stream.name)),
+            (false, true) => self.open_names.insert(stream.name.clone(), id),
+            (true, false) => self.open_names.remove(&stream.name),
             _ => {}
         }
         Some(result)

@@ -12,16 +12,17 @@ use crate::write::layers::Layers;
 use crate::{Inner, log};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join, try_join_all};
-use headwater_env::{BoxFuture, count, fail_point};
+use headwater_env::{BoxFuture, count, fail_point, limit_disk_reads};
 use headwater_metadata::decision::Cause;
 use headwater_metadata::version::V16;
-use headwater_metadata::{Command, Outcome, Rejection, Stream, StreamEpoch, StreamId, View};
+use headwater_metadata::{Checkpoint, Command, Outcome, Rejection, Stream, StreamEpoch, StreamId, View};
 use headwater_raft::{NotArchived, ProposeError};
 use headwater_store::layout;
 use headwater_store::object::ReadError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -138,7 +139,7 @@ impl Inner {
                     openers.insert(id, opening.clone());
                     let inner = self.clone();
                     tokio::spawn(headwater_raft::in_request(async move {
-                        let result = inner.opener(id).await;
+                        let result = limit_disk_reads(pin!(inner.opener(id)), || true).await;
                         inner.openers.0.lock().remove(&id);
                         sender.send_replace(Some(result));
                     }));
@@ -169,6 +170,9 @@ impl Inner {
                 Some(stream) if places => Step::Open(stream.epoch),
                 _ => next(&view, id, self.session),
             };
+            // Under an enforced policy, the command must carry the constraints that the step was checked against.
+            let open = view.open_command(id, view.stream(id).map_or(StreamEpoch(0), |stream| stream.epoch));
+            drop(view);
             match step {
                 Step::Absent | Step::Deleted | Step::Damaged(_) if !fresh => {
                     self.barrier().await?;
@@ -189,7 +193,7 @@ impl Inner {
                 Step::Place => {
                     self.propose_place(id, Cause::Unknown).await?;
                 }
-                Step::Open(epoch) => {
+                Step::Open(_) => {
                     if *self.stopping.borrow() {
                         return Err(StreamError::unavailable("the node is stopping"));
                     }
@@ -198,11 +202,11 @@ impl Inner {
                     }
                     // Commands that are queued together share a log entry. The next view shows the placement.
                     let place = OptionFuture::from(places.then(|| self.propose_place(id, Cause::Unknown)));
-                    let proposals = join(place, self.propose_open(id, view.open_command(id, epoch)));
+                    let proposals = join(place, self.propose_open(id, open));
                     let rejected = tokio::select! {
                         biased;
                         (_, rejected) = proposals => rejected?,
-                        never = self.archive_ahead(&view, id) => match never {},
+                        never = self.archive_ahead(id) => match never {},
                     };
                     if rejected {
                         // The local view has changed or soon will. Retry after a short delay.
@@ -248,11 +252,13 @@ impl Inner {
     /// at this epoch, so the committed end is the tail.
     async fn load(self: &Arc<Self>, id: StreamId, epoch: StreamEpoch) -> Result<(), StreamError> {
         let view = self.log.view();
-        let Some(stream) = view.stream(id).filter(|s| s.epoch == epoch) else {
+        let Some(stream) = &view.stream(id).filter(|s| s.epoch == epoch).cloned() else {
             return Err(StreamError::unavailable("stream ownership has changed"));
         };
-        let (checkpoint, archived) =
-            tokio::join!(self.read_checkpoints(&view, stream), self.archive_open(&view, stream));
+        let checkpoint = self.read_checkpoints(id, view.checkpoints(stream));
+        let archived = self.archive_open(stream, view.index(), is_first_open(&view, epoch));
+        drop(view);
+        let (checkpoint, archived) = tokio::join!(checkpoint, archived);
         let writers = match checkpoint {
             Ok(stored) => Layers::decode(&stored)
                 .map_err(|error| StreamError::Store(format!("cannot decode the checkpoint: {error}").into())),
@@ -283,20 +289,25 @@ impl Inner {
         Ok(())
     }
 
-    /// Waits until a restore would replay this session's records of a stream that it has opened in `view`.
-    async fn archive_open(&self, view: &View, stream: &Stream) -> Result<(), NotArchived> {
-        if !is_first_open(view, stream.epoch) {
-            return self.log.make_restorable(view.index()).await;
+    /// Waits until a restore would replay this session's records of a stream that it has opened by `index`.
+    async fn archive_open(&self, stream: &Stream, index: u64, is_first: bool) -> Result<(), NotArchived> {
+        if !is_first {
+            return self.log.make_restorable(index).await;
         }
         // Only an archived open lets a restore report the stream as damaged if the WAL is lost.
-        self.log.archive_later(view.index());
+        self.log.archive_later(index);
         self.log.archive_creation(stream.offsets, self.session).await
     }
 
     /// Starts what [`Inner::archive_open`] will wait for, while a first open is being committed.
-    async fn archive_ahead(&self, view: &View, id: StreamId) -> Infallible {
-        if let Some(stream) = view.stream(id).filter(|it| is_first_open(view, StreamEpoch(it.epoch.0 + 1))) {
-            let _ = self.log.archive_creation(stream.offsets, self.session).await;
+    async fn archive_ahead(&self, id: StreamId) -> Infallible {
+        let offsets = {
+            let view = self.log.view();
+            let stream = view.stream(id).filter(|it| is_first_open(&view, StreamEpoch(it.epoch.0 + 1)));
+            stream.map(|stream| stream.offsets)
+        };
+        if let Some(offsets) = offsets {
+            let _ = self.log.archive_creation(offsets, self.session).await;
         }
         std::future::pending().await
     }
@@ -304,10 +315,9 @@ impl Inner {
     /// The stored checkpoints of a stream, oldest first.
     pub(crate) async fn read_checkpoints(
         &self,
-        view: &View,
-        stream: &Stream,
+        id: StreamId,
+        mut locations: Vec<Checkpoint>,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let mut locations = view.checkpoints(stream);
         while let Some(first) = locations.first() {
             let reads = Vec::from_iter(locations.iter().map(|location| self.checkpoints.read(location)));
             let error = match try_join_all(reads).await {
@@ -320,7 +330,7 @@ impl Inner {
                 return Err(ReadError::Unavailable { object, reason: why.to_string() });
             }
             let view = self.log.view();
-            let current = view.stream(stream.id).map(|stream| view.checkpoints(stream)).unwrap_or_default();
+            let current = view.stream(id).map(|stream| view.checkpoints(stream)).unwrap_or_default();
             if current == locations {
                 return Err(error);
             }

@@ -97,8 +97,10 @@ impl Inner {
         let mut views = self.log.views();
         views.borrow_and_update();
         let view = self.log.view();
-        let Some(stream) = view.stream(id) else { return Err(StreamError::NotFound) };
-        match next(&view, id, self.session) {
+        let Some(stream) = &view.stream(id).cloned() else { return Err(StreamError::NotFound) };
+        let step = next(&view, id, self.session);
+        drop(view);
+        match step {
             Step::Absent => return Err(StreamError::NotFound),
             Step::Deleted => return Err(StreamError::Deleted),
             Step::Load(_) => return self.open_once(id, deadline).await.map(|()| false),

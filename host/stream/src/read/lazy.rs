@@ -72,6 +72,7 @@ impl Inner {
         let view = self.log.view();
         let stream = view.stream(id).ok_or_else(broken)?;
         let pieces = chain::pieces(&view, stream, at, to, u64::MAX).ok_or_else(broken)?;
+        drop(view);
         let end = pieces.last().map_or(at, |piece| piece.to);
         match self.env.timeout(self.settings.wait, self.resume_bytes_in(id, pieces)).await {
             Some(Ok(body)) => Ok((end, body)),

@@ -121,7 +121,8 @@ impl Inner {
             views.borrow_and_update();
             let view = self.log.view();
             let step = next(&view, id, self.session);
-            let Some(stream) = view.stream(id) else { return Err(StreamError::NotFound) };
+            let Some(stream) = &view.stream(id).cloned() else { return Err(StreamError::NotFound) };
+            drop(view);
             let open = matches!(stream.ownership, Ownership::Opened(_));
             match step {
                 Step::Absent => return Err(StreamError::NotFound),
@@ -230,8 +231,8 @@ impl Inner {
         }
         let view = self.log.view();
         let committed =
-            view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?;
-        let (next, body) = Box::pin(self.object_bytes(&view, committed, position, end, limit)).await?;
+            view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?.clone();
+        let (next, body) = Box::pin(self.object_bytes(view, &committed, position, end, limit)).await?;
         let left = limit.saturating_sub(next.0 - position.0);
         if next != committed.end || next >= end || left == 0 {
             return Ok((next, body));
@@ -285,7 +286,7 @@ impl Inner {
             return Err(StreamError::Damaged { at: position }.into());
         }
         let end = stream.end.min(before);
-        let (next, body) = self.object_bytes(&self.log.view(), stream, position, end, limit).await?;
+        let (next, body) = self.object_bytes(self.log.view(), stream, position, end, limit).await?;
         Ok(Read {
             content_type: stream.content_type.clone(),
             start: position,
@@ -301,13 +302,14 @@ impl Inner {
     /// its failure is not an aborted response.
     async fn object_bytes(
         &self,
-        view: &View,
+        view: Arc<View>,
         stream: &Stream,
         position: Position,
         end: Position,
         limit: u64,
     ) -> Result<(Position, Body), AttemptError> {
-        let mut pieces = chain::pieces(view, stream, position, end, limit).ok_or(AttemptError::Retry)?;
+        let mut pieces = chain::pieces(&view, stream, position, end, limit).ok_or(AttemptError::Retry)?;
+        drop(view);
         self.losses.stop_before(stream.id, &mut pieces).await?;
         let Some(next) = pieces.last().map(|piece| piece.to) else {
             return Ok((position, stream::empty().boxed()));

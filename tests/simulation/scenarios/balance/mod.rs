@@ -1,6 +1,7 @@
 //! Drains, transfers and rebalancing under a policy.
 
 mod automatic;
+mod cold_pages;
 mod constrained;
 mod groups;
 mod locality;

@@ -210,7 +210,7 @@ impl Inner {
         if found.metas.iter().all(|meta| meta.producer.is_none() && meta.seq.is_none()) {
             return Ok(None);
         }
-        let mut writers = match self.read_checkpoints(view, stream).await {
+        let mut writers = match self.read_checkpoints(stream.id, view.checkpoints(stream)).await {
             Ok(stored) => match Writers::decode_layers(&stored) {
                 Ok(writers) => writers,
                 Err(why @ DecodeError::Version(_)) => {
