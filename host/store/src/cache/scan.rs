@@ -24,7 +24,11 @@ const INITIAL_WINDOW: u64 = 4 << 20;
 const MAX_WINDOW: u64 = 64 << 20;
 /// Chunks in a window, however small they are.
 const MAX_CHUNKS: usize = 128;
-/// The window grows only while requests are faster than this.
+/// A client that takes the first chunk within this time has its window opened.
+const FAST_CLIENT: Duration = Duration::from_millis(500);
+/// At the speed of the first window, an opened one arrives within this time. That is below the timeout of its requests.
+const OPENED_WINDOW_TIME: Duration = Duration::from_secs(16);
+/// Later on, the window grows only while requests are faster than this.
 const FAST_REQUEST: Duration = Duration::from_millis(500);
 /// Slower requests shrink the window. On a saturated link they would otherwise time out together.
 const SLOW_REQUEST: Duration = Duration::from_secs(2);
@@ -42,9 +46,18 @@ pub(super) struct Scan {
     /// The rest of the chunk being consumed.
     current: Bytes,
     window: u64,
+    opening: Opening,
     requested: u64,
     /// Set for a file store, until a direct read fails.
     files: Option<FileReader>,
+}
+
+/// The window opens once, so that a long read takes two round trips.
+#[derive(Clone, Copy, PartialEq)]
+enum Opening {
+    AwaitsStore,
+    AwaitsClient { since: Duration, latency: Duration },
+    Done,
 }
 
 struct Fetch {
@@ -71,6 +84,7 @@ impl Scan {
             fetches: VecDeque::new(),
             current: Bytes::new(),
             window: INITIAL_WINDOW,
+            opening: Opening::AwaitsStore,
             requested: 0,
         }
     }
@@ -90,6 +104,7 @@ impl Scan {
     }
 
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, ReadError> {
+        self.open_window();
         if self.fetches.is_empty() {
             if self.is_at_large_file_run() {
                 match self.read_file().await {
@@ -109,6 +124,10 @@ impl Scan {
                 let waited = !task.is_finished();
                 let (bytes, elapsed) = task.join().await?;
                 self.resize_window(waited, elapsed, chunk.len());
+                if self.opening == Opening::AwaitsStore {
+                    self.opening =
+                        Opening::AwaitsClient { since: self.cache.inner.store.now(), latency: elapsed };
+                }
                 bytes
             }
         };
@@ -199,6 +218,15 @@ impl Scan {
             self.extents.pop_front();
         }
         covered
+    }
+
+    fn open_window(&mut self) {
+        let Opening::AwaitsClient { since, latency } = self.opening else { return };
+        self.opening = Opening::Done;
+        if self.cache.inner.store.now() < since + FAST_CLIENT && latency <= SLOW_REQUEST {
+            let factor = OPENED_WINDOW_TIME.as_millis() / latency.as_millis().max(1);
+            self.window = (INITIAL_WINDOW * factor as u64).min(MAX_WINDOW);
+        }
     }
 
     fn resize_window(&mut self, waited: bool, elapsed: Duration, len: u64) {

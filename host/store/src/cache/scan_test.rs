@@ -96,12 +96,15 @@ async fn an_index_is_fetched_in_parallel_with_the_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_read_takes_few_round_trips_and_does_not_evict_small_reads() {
-    let fixture = Fixture::new(bucket(ROUND_TRIP), &[100, 16 * MIB, 16 * MIB, 32 * MIB]).await;
-    fixture.read(0, 100).await;
-    let (round_trips, requests) = fixture.read(100, fixture.bytes.len()).await;
-    assert!(round_trips <= 6 && requests <= 25, "{round_trips} round trips, {requests} requests");
-    assert_eq!(fixture.read(0, 100).await, (0, 0));
+async fn a_long_read_takes_two_round_trips_and_does_not_evict_small_reads() {
+    for slowdown in [1, 20] {
+        let fixture = Fixture::new(bucket(ROUND_TRIP * slowdown), &[100, 16 * MIB, 16 * MIB, 32 * MIB]).await;
+        fixture.read(0, 100).await;
+        let (round_trips, requests) = fixture.read(100, fixture.bytes.len()).await;
+        assert!(requests <= 28, "{requests} requests");
+        assert_eq!(round_trips, 2 * u128::from(slowdown));
+        assert_eq!(fixture.read(0, 100).await, (0, 0));
+    }
 }
 
 #[tokio::test(start_paused = true)]
