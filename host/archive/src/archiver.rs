@@ -4,29 +4,30 @@ use crate::writer::Writer;
 use crate::{Archive, prune};
 use headwater_env::{Backoff, BoxFuture};
 use headwater_raft::Metadata;
+use headwater_store::internal::Pacer;
 use std::time::Duration;
 
 /// How long a follower waits for the leader before it writes the archive itself.
 const LEADER_GRACE: Duration = Duration::from_secs(1);
 
 /// Returns a node's archiving task, which runs until cancelled. Callers of [`Metadata::archive`] wait for it from
-/// this call on.
-pub fn archiver(archive: Archive, metadata: Metadata) -> BoxFuture<'static, ()> {
+/// this call on. On average, it writes at most once in each `interval`.
+pub fn archiver(archive: Archive, metadata: Metadata, interval: Duration) -> BoxFuture<'static, ()> {
     let writer = Writer::new(archive, metadata);
     Box::pin(async move {
-        futures_util::future::join(serve(&writer), prune::run(&writer)).await;
+        futures_util::future::join(serve(&writer, interval), prune::run(&writer)).await;
     })
 }
 
-async fn serve(writer: &Writer) {
-    let mut leader_failed = false;
+async fn serve(writer: &Writer, interval: Duration) {
+    let (mut pacer, mut leader_failed) = (Pacer::new(interval), false);
     loop {
         let target = writer.source.next_target().await;
         let is_leader = writer.source.is_leader();
-        let waits_for_leader = !is_leader && !leader_failed;
+        let grace = if is_leader || leader_failed { Duration::ZERO } else { LEADER_GRACE + interval };
         let (archived, wrote) = tokio::select! {
             biased;
-            archived = write_locally(writer, target, waits_for_leader) => (archived, true),
+            archived = write_locally(writer, target, grace, &mut pacer) => (archived, true),
             archived = ask_leader(writer, target) => (archived, false),
         };
         leader_failed = wrote && !is_leader;
@@ -48,11 +49,14 @@ async fn ask_leader(writer: &Writer, target: u64) -> u64 {
     }
 }
 
-async fn write_locally(writer: &Writer, target: u64, waits_for_leader: bool) -> u64 {
+async fn write_locally(writer: &Writer, target: u64, grace: Duration, pacer: &mut Pacer) -> u64 {
     let (env, mut backoff) = (writer.archive.store.env(), backoff());
-    if waits_for_leader {
-        env.clock.sleep(LEADER_GRACE).await;
+    // A segment takes all entries that are applied by then.
+    let delay = grace.max(pacer.allowed_at().saturating_sub(env.clock.monotonic()));
+    if !delay.is_zero() {
+        env.clock.sleep(delay).await;
     }
+    pacer.started(env.clock.monotonic(), 0);
     loop {
         let error = match writer.write(target).await {
             Ok(archived) => return archived,

@@ -33,7 +33,8 @@ pub async fn committed(
 
 /// Returns the task that writes the archive, from the time when the store is known to be the cluster's.
 pub fn run(parts: Arc<Components>, archive: Archive) -> impl Future<Output = ()> {
-    let archiver = archiver(archive, parts.metadata.clone());
+    let interval = parts.settings.storage.wal_interval.unwrap_or(parts.stores.wal().default_wal_interval());
+    let archiver = archiver(archive, parts.metadata.clone(), interval);
     async move {
         parts.registered().await;
         let record =

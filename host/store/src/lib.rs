@@ -86,5 +86,6 @@ pub mod internal {
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
+    pub use crate::wal::pacer::Pacer;
     pub use crate::wal::writer::{look_for_seal, wal_started};
 }

@@ -19,7 +19,7 @@ pub(crate) mod folder;
 pub(crate) mod format;
 mod log;
 mod objects;
-mod pacer;
+pub(crate) mod pacer;
 mod peek;
 mod queue;
 mod scan;

@@ -13,8 +13,9 @@ const INSTALMENTS: u32 = 4;
 /// The weight of the average latency against a new sample.
 const SMOOTHING: u32 = 8;
 
+/// Limits the average rate of writes.
 #[derive(Default)]
-pub(super) struct Pacer {
+pub struct Pacer {
     interval: Duration,
     /// When the writes so far would end, if each took one interval.
     paid_until: Duration,
@@ -45,8 +46,14 @@ pub(super) struct Hold {
 }
 
 impl Pacer {
+    /// Allows one write for each `interval`.
     pub fn new(interval: Duration) -> Pacer {
         Pacer { interval, ..Pacer::default() }
+    }
+
+    /// When the rate allows the next write.
+    pub fn allowed_at(&self) -> Duration {
+        self.paid_until.saturating_sub(self.interval * (BURST - 1))
     }
 
     /// The longest wait for other writers. A longer one would cost more than a write of their own.
@@ -56,8 +63,13 @@ impl Pacer {
 
     /// Returns `None` if the queued records may be written now. `oldest_upload` is the start of the oldest group in
     /// flight.
-    pub fn hold(&mut self, now: Duration, submitted: u64, oldest_upload: Option<Duration>) -> Option<Hold> {
-        let allowed = self.paid_until.saturating_sub(self.interval * (BURST - 1));
+    pub(super) fn hold(
+        &mut self,
+        now: Duration,
+        submitted: u64,
+        oldest_upload: Option<Duration>,
+    ) -> Option<Hold> {
+        let allowed = self.allowed_at();
         if now < allowed {
             self.was_delayed = true;
             return Some(Hold { until: allowed, submitted: None });
@@ -87,7 +99,7 @@ impl Pacer {
     }
 
     /// Records that a group of `records` was acknowledged, before their writers learn of it.
-    pub fn acknowledged(&mut self, now: Duration, latency: Duration, records: usize, submitted: u64) {
+    pub(super) fn acknowledged(&mut self, now: Duration, latency: Duration, records: usize, submitted: u64) {
         self.latency = match self.latency {
             Duration::ZERO => latency,
             // One straggler says little about the next group.
