@@ -13,6 +13,8 @@ headwater_env::counters! {
         auth_timeouts,
         /// New or changed entries in the address book.
         addresses_learned,
+        /// All authenticated incoming requests.
+        requests,
         /// Incoming node RPCs and forwarded requests.
         requests_forwarded,
     }

@@ -43,6 +43,7 @@ impl Handlers {
         counters: &Counters,
     ) -> BoxFuture<'static, Response<Body>> {
         let rejected = |status, text: &str| Box::pin(ready(reject(status, text.to_owned())));
+        count(&counters.requests);
         let mut service = Service::Raft;
         if let Some(target) = forwarded_target(request.uri()) {
             let Ok(uri) = target.parse() else {

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// How long to wait for any peer's digest.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+/// How many learners are asked if no other voter responds.
+const MAX_LEARNERS: usize = 2;
 
 /// Waits until another member is known to have the same fencing digest at `index` or later. The entry must
 /// already be applied locally. Blocks while the local state may be the divergent one.
@@ -59,7 +61,10 @@ async fn wait_resolved(core: &Arc<Core>) {
 async fn peer_agrees(core: &Core, request: DigestRequest, own: Digest) -> bool {
     let members = core.members();
     let unresponsive = core.consistency.known.lock().unresponsive.clone();
-    let targets: Vec<u64> = members.others(core.me.member).filter(|it| !unresponsive.contains(it)).collect();
+    let responsive = members.others(core.me.member).filter(|it| !unresponsive.contains(it));
+    let (voters, mut learners): (Vec<u64>, Vec<u64>) = responsive.partition(|it| members.voters.contains(it));
+    learners.truncate(MAX_LEARNERS);
+    let targets = if voters.is_empty() { learners } else { voters };
     let mut responses: FuturesUnordered<_> =
         targets.iter().map(|member| core.peers.request(*member, request)).collect();
     let first = async {

@@ -1,7 +1,7 @@
 //! Consistency checks between members. Equal logs produce equal states unless hardware or a bug interferes,
 //! and such divergence must be caught before a client sees it.
 //!
-//! - `watch.rs` compares digests with all members after each change and acts on the vote in `majority.rs`.
+//! - `watch.rs` compares digests with the voters after each change. After a difference, all members vote in `majority.rs`.
 //! - `confirm.rs` holds back proposal outcomes and read barriers until a second member has the same digest.
 //! - `repair.rs` replaces a minority state, using `fetch.rs`.
 //! - `keep.rs` is the operator override for when there is no majority.

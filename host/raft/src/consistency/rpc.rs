@@ -76,9 +76,17 @@ impl StateClient {
         members: &Members,
         request: DigestRequest,
     ) -> BTreeMap<u64, DigestResponse> {
-        let others = members.others(self.me);
-        let calls =
-            others.map(async |member| self.request(member, request).await.map(|response| (member, response)));
+        self.digests_of(Vec::from_iter(members.others(self.me)), request).await
+    }
+
+    pub(super) async fn digests_of(
+        &self,
+        members: Vec<u64>,
+        request: DigestRequest,
+    ) -> BTreeMap<u64, DigestResponse> {
+        let calls = members
+            .into_iter()
+            .map(async |member| self.request(member, request).await.map(|response| (member, response)));
         join_all(calls).await.into_iter().flatten().collect()
     }
 }

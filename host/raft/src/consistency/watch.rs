@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Result of one consistency check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
-    /// Every member responded with the local digests.
+    /// Every member that was asked responded with the local digests.
     Consistent,
     /// No member differs, but some did not respond.
     Incomplete,
@@ -36,13 +36,18 @@ pub(crate) enum Comparison {
     Diverged,
 }
 
-/// Checks after each change, and repeats until every member has responded. Runs until shutdown.
+/// Checks after each change, and repeats until every voter has responded. Runs until shutdown.
 pub(crate) async fn watch(core: Arc<Core>, proposer: Proposer) {
     let mut views = core.published.subscribe();
     let mut stop = core.stop.subscribe();
+    let mut asks_all = false;
     loop {
         views.mark_unchanged();
-        let comparison = compare(&core).await;
+        let agreement = if asks_all { None } else { compare_with_voters(&core).await };
+        let comparison = match agreement {
+            Some(comparison) => comparison,
+            None => compare(&core).await,
+        };
         reset_placement(&core, &proposer).await;
         let again = match comparison {
             Comparison::Consistent => Duration::MAX,
@@ -54,20 +59,51 @@ pub(crate) async fn watch(core: Arc<Core>, proposer: Proposer) {
             core.env.clock.sleep(pause).await;
             tokio::select! {
                 biased;
-                _ = views.changed() => {}
-                () = core.consistency.check_requested.notified() => {}
-                () = core.env.clock.sleep(again) => {}
+                () = core.consistency.check_requested.notified() => true,
+                _ = views.changed() => false,
+                () = core.env.clock.sleep(again) => false,
             }
         };
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,
-            () = due => {}
+            is_requested = due => asks_all = is_requested,
         }
     }
 }
 
-/// Runs one consistency check at the local applied index and acts on the result.
+/// The usual check, whose cost does not grow with the cluster. A learner that has diverged finds that out by its own.
+/// Returns `None` if all members must be asked, because a state differs or no voter has responded.
+async fn compare_with_voters(core: &Core) -> Option<Comparison> {
+    if core.consistency.status() != ConsistencyStatus::Sound
+        || !differing(&core.consistency.known.lock()).is_empty()
+    {
+        return None;
+    }
+    let (members, (index, own)) = (core.members(), core.published.recent.newest()?);
+    if members.voters.len() == members.all.len() {
+        return None;
+    }
+    let mut silent =
+        BTreeSet::from_iter(members.others(core.me.member).filter(|it| members.voters.contains(it)));
+    let (voters, request) = (silent.len(), DigestRequest::new(index, Some(own)));
+    for (voter, response) in core.peers.digests_of(Vec::from_iter(silent.clone()), request).await {
+        match response {
+            DigestResponse::Digests(digests) if digests == own => silent.remove(&voter),
+            DigestResponse::Digests(_) => return None,
+            DigestResponse::Unknown { .. } | DigestResponse::Diverged => continue,
+        };
+    }
+    if silent.len() == voters {
+        return None;
+    }
+    count(&core.counters.state_comparisons);
+    let comparison = if silent.is_empty() { Comparison::Consistent } else { Comparison::Incomplete };
+    core.consistency.known.lock().unresponsive = silent;
+    Some(comparison)
+}
+
+/// Compares the state at the local applied index with all members, and acts on the result.
 pub(super) async fn compare(core: &Arc<Core>) -> Comparison {
     if core.consistency.is_diverged() {
         return Comparison::Diverged;

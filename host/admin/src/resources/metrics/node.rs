@@ -46,6 +46,8 @@ fn raft(scrape: &mut Scrape, state: &AdminState) {
     scrape.gauge("headwater_raft_voters", "Raft members with a vote.").set(status.voters.len() as u64);
     scrape.gauge("headwater_raft_learners", "Raft members without a vote.").set(status.learners.len() as u64);
     scrape.fields("headwater_raft", status.counters.described());
+    let help = "Requests from other nodes, including those of Raft.";
+    scrape.counter("headwater_peer_requests_total", help).set(metadata.transport().counters().requests);
 
     let help =
         "Time from proposing a metadata command until its outcome is applied here, or until it times out.";
