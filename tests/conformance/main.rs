@@ -13,16 +13,23 @@ mod suite;
 
 use anyhow::{Result, ensure};
 use headwater_harness::postgres::Postgres;
-use headwater_harness::{Builder, run};
+use headwater_harness::{Builder, Cluster, run};
 
 /// A node without slots, so that every stream is on another node.
 const ENTRY: u64 = 3;
 
 /// Runs the suite through a node, and checks how many requests that node redirected and forwarded.
 async fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) -> Result<()> {
+    run_suite(node, &start(cluster).await?, is_right).await
+}
+
+async fn start(cluster: Builder) -> Result<Cluster> {
     // The suite's webhook receivers are on loopback.
     let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
-    let cluster = cluster.slow_eviction().start().await?;
+    cluster.slow_eviction().start().await
+}
+
+async fn run_suite(node: u64, cluster: &Cluster, is_right: fn(f64, f64) -> bool) -> Result<()> {
     let admin = cluster.node(node).admin();
     // Release f6034de6 does not know this header of the owner, so it passes it on to the client.
     let is_f6034de6 = admin.node(node).await?["version"] == "0.1.1";
@@ -53,6 +60,16 @@ fn the_official_suite_through_a_node_that_redirects() {
 fn the_official_suite_through_a_node_that_forwards() {
     let cluster = headwater_harness::cluster!().slots(&[1, 1, 0]).arg("--routing", "forward");
     run(through(ENTRY, cluster, |redirects, forwards| redirects == 0.0 && forwards > 300.0));
+}
+
+#[test]
+#[ignore = "long"]
+fn the_official_suite_with_streams_opened_on_create() {
+    run(async {
+        let cluster = start(headwater_harness::cluster!().slots(&[1, 1, 0])).await?;
+        cluster.node(ENTRY).command(&["defaults", "set", "/", "--open-on-create"]).await?;
+        run_suite(ENTRY, &cluster, |redirects, _| redirects > 300.0).await
+    });
 }
 
 #[test]

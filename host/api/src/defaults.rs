@@ -22,6 +22,9 @@ pub struct DefaultsRequest {
     /// Maximum size of retained data in bytes. At least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_bytes: Option<u64>,
+    /// Whether a stream is placed and opened when it is created. Requires cluster version 19.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open_on_create: bool,
 }
 
 /// The settings that new streams below a prefix get unless their request has its own.
@@ -38,6 +41,9 @@ pub struct Defaults {
     /// Maximum size of retained data in bytes.
     #[schema(required)]
     pub retain_bytes: Option<u64>,
+    /// Whether a stream is placed and opened when it is created.
+    #[serde(default)]
+    pub open_on_create: bool,
 }
 
 /// All defaults.

@@ -51,6 +51,10 @@ struct SetArgs {
     /// Maximum size of each stream's retained data, for example 1GiB.
     #[arg(long, value_name = "SIZE", group = "settings", value_parser = size)]
     retain_bytes: Option<u64>,
+    /// Place and open a stream when it is created, so that its first append is quicker. For streams that are written
+    /// at once. Requires cluster version 19.
+    #[arg(long, group = "settings")]
+    open_on_create: bool,
     /// Exempt the prefix from the defaults of shorter prefixes.
     #[arg(long, group = "settings", conflicts_with_all = ["ttl", "retain_age", "retain_bytes"])]
     forever: bool,
@@ -59,9 +63,17 @@ struct SetArgs {
 pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let (body, shown) = match command {
-        DefaultsCommand::Set(SetArgs { prefix, ttl, retain_age, retain_bytes, forever: _ }) => {
-            let body =
-                client.submit(PATH, &DefaultsRequest { prefix, ttl, retain_age, retain_bytes }).await?;
+        DefaultsCommand::Set(SetArgs {
+            prefix,
+            ttl,
+            retain_age,
+            retain_bytes,
+            open_on_create,
+            forever: _,
+        }) => {
+            let body = client
+                .submit(PATH, &DefaultsRequest { prefix, ttl, retain_age, retain_bytes, open_on_create })
+                .await?;
             note!("set the defaults for new streams; existing streams are unchanged");
             let shown = vec![decode::<Defaults>(&body)?];
             (body, shown)
@@ -80,17 +92,26 @@ pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> any
     if admin.json() {
         print_json(&body);
     } else if !shown.is_empty() {
-        print_table(&["PREFIX", "TTL", "RETAIN AGE", "RETAIN BYTES"], &Vec::from_iter(shown.iter().map(row)));
+        print_table(
+            &["PREFIX", "TTL", "RETAIN AGE", "RETAIN BYTES", "OPEN ON CREATE"],
+            &Vec::from_iter(shown.iter().map(row)),
+        );
     }
     Ok(Exit::Done)
 }
 
 fn row(defaults: &Defaults) -> Vec<String> {
-    let Defaults { prefix, ttl, retain_age, retain_bytes } = defaults;
+    let Defaults { prefix, ttl, retain_age, retain_bytes, open_on_create } = defaults;
     // The API's largest unit is the minute.
     let time = |text: &Option<String>| match text.as_deref().map(duration) {
         Some(Ok(time)) => humantime::format_duration(time).to_string(),
         _ => cell(text),
     };
-    vec![cell(prefix), time(ttl), time(retain_age), cell(retain_bytes.map(byte_size))]
+    vec![
+        cell(prefix),
+        time(ttl),
+        time(retain_age),
+        cell(retain_bytes.map(byte_size)),
+        cell(open_on_create.then_some("yes")),
+    ]
 }

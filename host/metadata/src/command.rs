@@ -459,9 +459,18 @@ pub enum Command {
     /// Records the progress of an erasure, or sets its deadline.
     #[doc(hidden)]
     Erasure(crate::erasure::ErasureCommand),
+    /// `CreateStream`, and then `PlaceFirst` for a write if the stream is new. The outcome is that of the create.
+    #[doc(hidden)]
+    CreatePlaced(CreateStream),
 }
 
 impl Command {
+    /// Whether apply may call the policy for this command.
+    #[doc(hidden)]
+    pub fn calls_policy(&self) -> bool {
+        self.as_place().is_some() || matches!(self, Command::CreatePlaced(_))
+    }
+
     /// The stream and the cause, if this command leaves a placement to the policy.
     #[doc(hidden)]
     pub fn as_place(&self) -> Option<(StreamId, Cause)> {

@@ -1,6 +1,7 @@
 //! The TTL and retention limits that new streams get by prefix.
 
 use crate::digest::{EntryHash, Sums, hash};
+use crate::extension::{extension, is_default};
 use crate::model::{Expiry, Retention, Stream, StreamId};
 use crate::state::State;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,18 @@ pub struct Defaults {
     pub ttl: Option<u64>,
     /// The retention limits.
     pub retention: Retention,
+    /// Later fields.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub added: DefaultsExtension,
+}
+
+extension! {
+    /// Fields added after version 18.
+    #[derive(Copy, Eq)]
+    pub struct DefaultsExtension {
+        /// Whether a stream gets its owner when it is created, instead of at its first use.
+        1 => pub open_on_create: bool,
+    }
 }
 
 impl Defaults {

@@ -80,7 +80,7 @@ pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
 pub use command::*;
 pub use compat::{Answered, NotSubscribed};
 #[doc(hidden)]
-pub use defaults::Defaults;
+pub use defaults::{Defaults, DefaultsExtension};
 pub use digest::{Digests, sha256};
 pub use model::*;
 pub use pin::{Pin, PinCommand};

@@ -17,7 +17,7 @@ pub const V16: u32 = 16;
 pub const V17: u32 = 17;
 /// Bounds the work of each command, and of background work, however much the cluster stores.
 pub const V18: u32 = 18;
-/// Places the stream of a group without reading its idle streams.
+/// Lowers the cost of placing a new stream.
 pub const V19: u32 = 19;
 /// The newest version that this build supports.
 pub const LATEST: u32 = V19;
@@ -107,11 +107,13 @@ impl Command {
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => V15,
             PruneArchive(_) | Pin(_) | RemoveNode { .. } | ReadmitNode { .. } | PruneSessions { .. } => V15,
             UseWalStore(_) => V16,
+            SetDefaults { defaults: Some(defaults), .. } if !is_default(&defaults.added) => V19,
             SetDefaults { .. } => V16,
             SetHealth { evidence: Evidence::Crashing { .. } | Evidence::StalledDisk, .. } => V18,
             SeeWalServer { .. } | SetHealth { .. } | BoundLease { .. } => V17,
             ActivateOnProbation { .. } | EndProbation { .. } | SetQuota { .. } => V17,
             DropRuns { .. } | CommitLayered { .. } | Erasure(_) => V18,
+            CreatePlaced(_) => V19,
         }
     }
 }

@@ -102,6 +102,11 @@ impl PeerClient {
         self.broadcast(Rpc::CatchUp, || Some(())).await
     }
 
+    /// See [`PeerService::release_idle`].
+    pub async fn release_idle(&self) -> PerNode<()> {
+        self.broadcast(Rpc::ReleaseIdle, || self.local.release_idle()).await
+    }
+
     /// The busiest streams of all nodes that respond.
     pub async fn busiest(&self) -> BTreeMap<StreamId, StreamLoad> {
         self.broadcast(Rpc::Busiest, || self.local.busiest())

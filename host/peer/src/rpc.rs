@@ -35,6 +35,7 @@ const SAMPLED_REQUESTS: &str = "/sampled-requests";
 const ERASE_SESSION: &str = "/erase-session";
 const WHOLE_PAGE: &str = "/whole-page";
 const WAKE_ERRORS: &str = "/wake-errors";
+const RELEASE_IDLE: &str = "/release-idle";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +88,8 @@ pub(crate) enum Rpc {
     WholePage,
     /// Lists the last error of each subscription. From cluster version 18.
     WakeErrors,
+    /// Asks for idle streams to be released. Earlier releases reject it.
+    ReleaseIdle,
 }
 
 impl Rpc {
@@ -123,6 +126,7 @@ impl Rpc {
             ERASE_SESSION => Some(Rpc::EraseSession),
             WHOLE_PAGE => Some(Rpc::WholePage),
             WAKE_ERRORS => Some(Rpc::WakeErrors),
+            RELEASE_IDLE => Some(Rpc::ReleaseIdle),
             _ => None,
         }
     }
@@ -153,6 +157,7 @@ impl Rpc {
             Rpc::EraseSession => ERASE_SESSION.to_owned(),
             Rpc::WholePage => WHOLE_PAGE.to_owned(),
             Rpc::WakeErrors => WAKE_ERRORS.to_owned(),
+            Rpc::ReleaseIdle => RELEASE_IDLE.to_owned(),
         }
     }
 }
@@ -228,6 +233,7 @@ mod tests {
             (Rpc::EraseSession, "/erase-session"),
             (Rpc::WholePage, "/whole-page"),
             (Rpc::WakeErrors, "/wake-errors"),
+            (Rpc::ReleaseIdle, "/release-idle"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

@@ -59,6 +59,8 @@ pub trait PeerService: Send + Sync + 'static {
     /// Deletes the session's copies of deleted data, and returns the session or why that failed. `None` without a
     /// session.
     fn erase_session(&self) -> BoxFuture<'_, Option<Result<Session, String>>>;
+    /// Starts to release idle streams, because the caller is low on memory. `None` without a session.
+    fn release_idle(&self) -> Option<()>;
     /// Durable tails that are ahead of the metadata. `None` without a session.
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails>;
     /// The last failed wake of each subscription on this node. `None` while it is starting.
@@ -103,6 +105,7 @@ async fn serve(
         Rpc::SampledRequests => response(Some(service.sampled_requests())),
         Rpc::CatchUp => response(service.catch_up().await),
         Rpc::EraseSession => response(service.erase_session().await),
+        Rpc::ReleaseIdle => response(service.release_idle()),
         Rpc::Report => response(service.report().await),
         Rpc::Excerpt => match decode(request).await {
             Some(excerpt) => response(service.excerpt(excerpt).await),

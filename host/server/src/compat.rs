@@ -51,9 +51,10 @@ macro_rules! serve_args {
             }
 
             fn apply(self, mut settings: Settings) -> Settings {
+                settings.explicit.idle_close |= self.idle_close != settings.storage.idle_close;
                 $(settings.$group.$flag = self.$flag;)*
                 // These types cannot tell a default from a value that a program has set.
-                settings.cluster.eviction.is_fixed = true;
+                settings.explicit.evict_after = true;
                 settings
             }
         }

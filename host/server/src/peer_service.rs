@@ -130,6 +130,10 @@ impl PeerService for LocalService {
         })
     }
 
+    fn release_idle(&self) -> Option<()> {
+        self.streams.load_full().map(|streams| streams.release_idle())
+    }
+
     fn uncommitted_tails(&self, interest: &Interest) -> Option<Tails> {
         self.streams.load_full().map(|streams| headwater_node_subscriptions::ends(&streams, interest))
     }

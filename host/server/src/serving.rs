@@ -173,6 +173,7 @@ async fn start_serving(
 ) -> (Streams, JoinSet<()>) {
     let mut settings = crate::memory::stream_settings(parts.stores.main.memory());
     settings.idle_close = parts.settings.storage.idle_close;
+    settings.finished_close = parts.settings.finished_close();
     settings.max_open = parts.settings.storage.max_open;
     settings.traffic_stats = !parts.settings.telemetry.no_traffic_stats;
     let wal_store = parts.stores.wal();

@@ -90,6 +90,9 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
         nonce,
     });
     tasks.spawn(critical("archiver", archive::run(parts.clone(), storage.archive)));
+    if let MemoryLimit::Bytes(limit) = parts.settings.process.memory_limit {
+        tasks.spawn(critical("memory-relief", memory::relieve(parts.clone(), limit)));
+    }
     tasks.spawn(publish(parts.clone(), member.peer_address));
     let admin_state = parts.admin_state();
     let service = LocalService::new(&parts, Some(admin_state.diagnosis.clone()));

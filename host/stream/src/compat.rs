@@ -66,6 +66,8 @@ impl Options {
     fn into_settings(self) -> Settings {
         Settings {
             idle_close: self.idle_close,
+            finished_close: self.idle_close,
+            opens_ahead: false,
             max_open: self.max_open,
             wait: self.wait,
             proof_wait: self.proof_wait,

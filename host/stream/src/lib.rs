@@ -76,6 +76,7 @@ use parking_lot::Mutex;
 use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::watch;
 use write::schedule::CommitSignal;
@@ -111,6 +112,8 @@ struct Inner {
     next_unloadable_release: Mutex<Duration>,
     /// Earliest monotonic time for the next eviction scan. Locked during a scan.
     next_eviction_scan: tokio::sync::Mutex<Duration>,
+    /// Set when a node is low on memory, until some idle streams have been released.
+    is_memory_wanted: AtomicBool,
     orphans: OrphanCandidates,
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
@@ -175,6 +178,7 @@ impl Streams {
             recoveries: Default::default(),
             next_unloadable_release: Mutex::default(),
             next_eviction_scan: Default::default(),
+            is_memory_wanted: AtomicBool::new(false),
             orphans: OrphanCandidates::default(),
             tails: TailBudget::new(settings.tail_bytes),
             memory: Budget::new(settings.uncommitted_bytes),
@@ -196,6 +200,9 @@ impl Streams {
         spawn_critical("idle-release", inner.clone().idle_loop());
         spawn_critical("compaction", inner.clone().compact_loop());
         spawn_critical("orphan-cleanup", inner.clone().orphan_loop());
+        if inner.settings.opens_ahead {
+            spawn_critical("open-ahead", inner.clone().open_ahead_loop());
+        }
         Streams { inner }
     }
 
@@ -228,6 +235,17 @@ impl Streams {
     /// Reads about `limit` available bytes, ending at an append or run boundary.
     pub async fn read(&self, stream: StreamId, from: ReadFrom, limit: u64) -> Result<Read, StreamError> {
         self.inner.read(stream, from, limit).await
+    }
+
+    /// Like [`Streams::read`], for a reader that will go on to follow the stream.
+    #[doc(hidden)]
+    pub fn read_live(
+        &self,
+        stream: StreamId,
+        from: ReadFrom,
+        limit: u64,
+    ) -> BoxFuture<'_, Result<Read, StreamError>> {
+        Box::pin(self.inner.read_live(stream, from, limit))
     }
 
     /// Reads from a position, waiting up to `wait` for data or closure. On timeout the result is empty and up
@@ -289,6 +307,12 @@ impl Streams {
     /// resumes.
     pub fn hand_over(&self, stream: StreamId) -> BoxFuture<'_, Result<TransferOutcome, StreamError>> {
         Box::pin(self.inner.hand_over(stream))
+    }
+
+    /// Has some of the least recently used streams released soon, because a node is low on memory.
+    #[doc(hidden)]
+    pub fn release_idle(&self) {
+        self.inner.is_memory_wanted.store(true, Relaxed);
     }
 
     /// Whether this session serves the stream at the moment.

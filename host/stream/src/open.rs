@@ -85,6 +85,8 @@ pub struct OpenStream {
     pub content_type: Arc<str>,
     /// The expiry policy.
     pub expiry: Expiry,
+    /// Whether it was closed for appends before it was opened here.
+    pub was_closed: bool,
     /// The newest bytes.
     pub bytes: TailBytes,
     state: Mutex<State>,
@@ -194,6 +196,7 @@ impl OpenStream {
             name: stream.name.clone(),
             content_type: stream.content_type.clone(),
             expiry: stream.expiry,
+            was_closed: stream.eof,
             bytes: TailBytes::new(budget, stream.end),
             state: Mutex::new(State {
                 tail,

@@ -9,6 +9,10 @@ use std::time::Duration;
 pub struct Settings {
     /// Idle time after which a stream is flushed and released.
     pub idle_close: Duration,
+    /// The same for a stream that has been closed for appends here, once that is committed.
+    pub finished_close: Duration,
+    /// Whether a stream is opened as soon as its first placement chooses this node.
+    pub opens_ahead: bool,
     /// Maximum open streams. The least recently used idle streams are released first.
     pub max_open: usize,
     /// How long a request waits for a transfer, a recovery, memory or an open slot before it fails with a
@@ -38,6 +42,8 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             idle_close: Duration::from_secs(600),
+            finished_close: Duration::from_secs(8),
+            opens_ahead: true,
             max_open: 10_000,
             wait: REQUEST_TIMEOUT,
             proof_wait: Duration::from_secs(2),

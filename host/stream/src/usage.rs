@@ -13,7 +13,9 @@ use std::time::Duration;
 pub struct Usage {
     requests: AtomicUsize,
     live: AtomicUsize,
-    /// End of the last request, monotonic milliseconds.
+    /// When it was opened, in monotonic milliseconds.
+    opened_ms: u64,
+    /// End of the last request, in monotonic milliseconds. 0 if there was none.
     used_ms: AtomicU64,
     /// Last touch, in Unix milliseconds.
     touched_ms: AtomicU64,
@@ -43,7 +45,8 @@ impl Usage {
         Usage {
             requests: AtomicUsize::new(0),
             live: AtomicUsize::new(0),
-            used_ms: AtomicU64::new(millis(now)),
+            opened_ms: millis(now),
+            used_ms: AtomicU64::new(0),
             touched_ms: AtomicU64::new(touched_ms),
             undated: AtomicBool::new(false),
             appends: AtomicU64::new(0),
@@ -96,7 +99,17 @@ impl Usage {
     /// The monotonic time at which the last use ended. `None` while in use.
     pub fn idle_since(&self) -> Option<Duration> {
         let idle = self.requests.load(Ordering::Relaxed) == 0;
-        idle.then(|| Duration::from_millis(self.used_ms.load(Ordering::Relaxed)))
+        idle.then(|| Duration::from_millis(self.used_ms.load(Ordering::Relaxed).max(self.opened_ms)))
+    }
+
+    /// Whether the last use ended at least `time` before `now`.
+    pub fn is_idle_for(&self, time: Duration, now: Duration) -> bool {
+        self.idle_since().is_some_and(|since| now.saturating_sub(since) >= time)
+    }
+
+    /// Whether no use has ended since it was opened.
+    pub fn is_unused(&self) -> bool {
+        self.used_ms.load(Ordering::Relaxed) == 0
     }
 }
 
@@ -122,7 +135,7 @@ impl Drop for InUse {
     fn drop(&mut self) {
         let usage = &self.stream.usage;
         if !self.passive {
-            usage.used_ms.fetch_max(millis(self.clock.monotonic()), Ordering::Relaxed);
+            usage.used_ms.fetch_max(millis(self.clock.monotonic()).max(1), Ordering::Relaxed);
         }
         usage.requests.fetch_sub(1, Ordering::Relaxed);
     }

@@ -229,3 +229,12 @@ impl Cluster {
         }
     }
 }
+
+impl Cluster {
+    /// Has the new streams below `prefix` opened by their creates.
+    pub async fn open_on_create(&self, prefix: &str) {
+        let defaults = serde_json::json!({ "prefix": prefix, "open_on_create": true }).to_string();
+        assert_eq!(self.admin(1, Method::POST, "/admin/defaults", &defaults).await.status, 200);
+        self.assert_converged().await;
+    }
+}

@@ -222,7 +222,7 @@ impl Cluster {
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
         let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
-        settings.cluster.eviction.is_fixed = !self.fast_failover;
+        settings.explicit.evict_after = !self.fast_failover;
         settings.storage.wal_store = self.wal_store.map(str::to_owned);
         let started = process.spawn(async move {
             let node = headwater_node_server::start(settings, env, Some(stores)).await?;

@@ -12,7 +12,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Reads from and appends to an empty stream concurrently. Returns the time until both are done.
-    async fn first_token(&self, reader: u64, writer: u64, stream: &str) -> Result<Duration> {
+    pub(super) async fn first_token(&self, reader: u64, writer: u64, stream: &str) -> Result<Duration> {
         let (client, start) = (self.client(), Instant::now());
         let read = client.get(url(reader, &format!("{stream}?offset=-1&live=long-poll"))).follow();
         let (read, _) = tokio::try_join!(read, client.append_once(url(writer, stream), "token"))?;

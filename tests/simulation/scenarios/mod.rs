@@ -56,6 +56,7 @@ mod responses;
 mod restarts;
 mod restore;
 mod retention;
+mod short_streams;
 mod slow_clients;
 mod stale_directories;
 mod stale_views;

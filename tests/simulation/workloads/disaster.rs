@@ -104,6 +104,7 @@ impl Simulation {
 
     async fn run(mut self) -> Result<()> {
         self.start_cluster().await?;
+        self.cluster.open_on_create(if self.seed % 4 < 2 { "/churn/" } else { "/load/" }).await;
         let client = self.client();
         let shape = Shape {
             streams: self.streams,

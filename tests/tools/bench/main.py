@@ -10,6 +10,7 @@ from pathlib import Path
 import aged_footprint
 import ageing
 import baseline
+import chats
 import detector
 import disk
 import failover
@@ -71,6 +72,13 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "first-token-s3": wal_store.first_token_s3,
     "first-token-cluster": wal_store.first_token_cluster,
     "first-token-disk": wal_store.first_token_disk,
+    "chat-latency": partial(chats.first_token, True),
+    "chat-latency-s3": partial(chats.first_token, False),
+    "chat-rate": chats.rate,
+    "chat-share": chats.share,
+    "chat-memory": chats.memory,
+    "chat-peers": chats.peer_requests,
+    "chat-puts": chats.puts,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),
     "failover-database": partial(failover.rounds, failover.kill, "database"),
     "failover-bucket": partial(failover.rounds, failover.kill, "s3"),

@@ -185,6 +185,7 @@ async def cold_read(settings: Settings) -> AsyncIterator[Row]:
                     await restart([node])
                     await bucket.requests()
                     row = await load.read(f"{node.url}/s", 64)
+                    row["round_trips"] = await bucket.round_trips()
                     row["gets"] = (await bucket.requests())["GET_data"]
                     rows.append(row | {"plain_mb_per_s": await bucket.range_read_rate()})
                 row = {column: median(row[column] for row in rows) for column in rows[0]}

@@ -1,4 +1,4 @@
-//! The TTL and retention limits of new streams, by prefix.
+//! The settings of new streams, by prefix.
 
 use super::retention::parse_seconds;
 use crate::Problem;
@@ -43,7 +43,8 @@ pub async fn set(
     if [ttl, age, request.retain_bytes].contains(&Some(0)) {
         return Err(Problem::bad("a default of 0 would delete all new data: omit it to set no limit"));
     }
-    let defaults = model::Defaults { ttl, retention: Retention { age, bytes: request.retain_bytes } };
+    let added = model::DefaultsExtension { open_on_create: request.open_on_create };
+    let defaults = model::Defaults { ttl, retention: Retention { age, bytes: request.retain_bytes }, added };
     propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: Some(defaults) }).await?;
     tracing::info!(%prefix, ?defaults, "set the defaults of a prefix");
     Ok(Json(describe(&prefix, defaults)))
@@ -85,12 +86,13 @@ fn describe_all(view: &View) -> Json<DefaultsList> {
     Json(DefaultsList { defaults: view.defaults().map(|(prefix, it)| describe(prefix, it)).collect() })
 }
 
-fn describe(prefix: &str, model::Defaults { ttl, retention }: model::Defaults) -> Defaults {
+fn describe(prefix: &str, model::Defaults { ttl, retention, added }: model::Defaults) -> Defaults {
     let show = |seconds| show_duration(Duration::from_secs(seconds));
     Defaults {
         prefix: prefix.to_owned(),
         ttl: ttl.map(show),
         retain_age: retention.age.map(show),
         retain_bytes: retention.bytes,
+        open_on_create: added.open_on_create,
     }
 }

@@ -99,7 +99,7 @@ impl Query {
         };
         let read = match self.from {
             ReadFrom::At(position) => streams.follow(self.stream, position, self.limit, self.wait).await,
-            from => Box::pin(streams.read(self.stream, from, self.limit)).await,
+            from => streams.read_live(self.stream, from, self.limit).await,
         };
         let read = read.map_err(|error| ReadError::of(error, shared));
         let must_archive = match &read {

@@ -94,7 +94,7 @@ impl Handler<'_> {
         }
         let read = async {
             match from {
-                ReadFrom::Start | ReadFrom::Now => self.streams.read(target.id, from, limit).await,
+                ReadFrom::Start | ReadFrom::Now => self.streams.read_live(target.id, from, limit).await,
                 ReadFrom::At(position) => {
                     self.streams.follow(target.id, position, limit, Duration::ZERO).await
                 }

@@ -7,8 +7,9 @@ use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
 use headwater_env::{boxed, count};
 use headwater_metadata::decision::Cause;
+use headwater_metadata::{Digest, NodeId};
 use headwater_policy::Operation;
-use http::Response;
+use http::{Response, StatusCode};
 use std::time::Duration;
 
 impl Router<'_> {
@@ -62,8 +63,19 @@ impl Router<'_> {
         }?;
         if self.placed_by.is_some() {
             redirect::explain(&mut response, self.shared.node, self.placed_by);
+        } else if response.status() == StatusCode::CREATED
+            && let Some((owner, policy)) = self.first_placement()
+        {
+            redirect::explain(&mut response, owner, Some(policy));
         }
         Ok(response)
+    }
+
+    /// The owner of a stream that was placed by its create, and the policy that chose it.
+    fn first_placement(&self) -> Option<(NodeId, Digest)> {
+        let view = self.shared.log.view();
+        let decision = &view.history(view.stream_by_name(self.head.uri.path())?.id).first()?.decision;
+        Some((decision.node?, decision.by))
     }
 
     /// Confirms with a read barrier that a stream does not exist.

@@ -111,7 +111,7 @@ impl State {
                 | Command::ActivateOnProbation { policy, .. } => decides = *policy != Digest::BUILTIN,
                 // A rollback can also switch from the built-in rule to a policy.
                 Command::RollBackPolicy { .. } | Command::EndProbation { .. } => decides = true,
-                Command::Place { .. } | Command::PlaceFirst { .. } => asks |= decides,
+                _ if command.calls_policy() => asks |= decides,
                 Command::Evict { session, .. } => evicted.push(*session),
                 _ => {}
             }
@@ -221,6 +221,7 @@ impl Apply<'_> {
             }
             Disown { session } => self.disown(*session),
             CreateStream(create) => self.create_stream(create),
+            CreatePlaced(create) => self.create_placed(create),
             DeleteStream { stream, epoch } => self.delete_stream(*stream, *epoch),
             Place { stream } => self.place(*stream, Cause::Unknown, None),
             PlaceFirst { stream, cause } => self.place(*stream, *cause, None),

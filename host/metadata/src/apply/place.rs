@@ -1,16 +1,25 @@
-//! `Place`, `PlaceFirst` and `PlaceDecided`.
+//! `Place`, `PlaceFirst`, `PlaceDecided` and `CreatePlaced`.
 //!
 //! Fencing state must never depend on a policy's result. Every result therefore leaves the stream `Placed` or
 //! `Refused`, which fencing does not distinguish.
 
 use super::{Apply, CommandResult, Done};
-use crate::command::{Answer, Rejection};
+use crate::command::{Answer, CreateStream, Rejection};
 use crate::decision::{Cause, Decision, DecisionExtension, Event, Trigger};
 use crate::model::*;
 use crate::placement::{Candidate, Chosen};
 use crate::version::V15;
 
 impl Apply<'_> {
+    pub(super) fn create_placed(&mut self, create: &CreateStream) -> CommandResult {
+        let created = self.create_stream(create)?;
+        if let Done::Applied(Answer::Stream(id)) = created {
+            // If it gets no owner, its first use tries again and reports the cause.
+            let _ = self.place(id, Cause::Write, None);
+        }
+        Ok(created)
+    }
+
     /// Assigns an owner, or returns the existing one. `carried` is the proposer's decision and its basis.
     pub(super) fn place(
         &mut self,

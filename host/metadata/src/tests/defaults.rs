@@ -7,7 +7,10 @@ const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };
 
 fn set(prefix: &str, ttl: Option<u64>) -> Command {
     let retention = Retention { age: ttl, bytes: None };
-    Command::SetDefaults { prefix: prefix.into(), defaults: Some(Defaults { ttl, retention }) }
+    Command::SetDefaults {
+        prefix: prefix.into(),
+        defaults: Some(Defaults { ttl, retention, ..Defaults::default() }),
+    }
 }
 
 fn remove(prefix: &str) -> Command {

@@ -77,10 +77,15 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
             let handler = async |rpc| core.raft.handle_transfer_leader(rpc).await.map_err(|e| e.to_string());
             respond(&core, request, handler).await
         }
-        "/propose" => {
+        path @ ("/propose" | propose::PLACE_PATH) => {
+            let need = if path == propose::PLACE_PATH {
+                propose::Need::UnlessRedundant
+            } else {
+                propose::Need::Always
+            };
             let handler = async |forwarded: propose::ForwardedEntry| {
                 count(&core.counters.forwards_served);
-                Ok::<_, String>(propose::on_leader(&core, forwarded).await)
+                Ok::<_, String>(propose::on_leader(&core, forwarded, need).await)
             };
             respond(&core, request, handler).await
         }

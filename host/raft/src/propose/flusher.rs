@@ -1,7 +1,8 @@
 //! Batches queued commands into entries and assigns their sequence numbers.
 
+use super::placements;
 use super::request::{self, Ids};
-use super::send::{self, Attempt};
+use super::send::{self, Attempt, Need};
 use super::session::{self, Sessions, retry_backoff};
 use super::{FRAME_BYTES, NUMBERED, QUEUED};
 use crate::consistency::confirm;
@@ -61,6 +62,8 @@ struct Packed {
 /// Final result of proposing an entry.
 enum EntryResult {
     Outcomes(Vec<Outcome>),
+    /// The entry is not in the log, so its number is unused.
+    Skipped(Vec<Outcome>),
     Ended(RetiredBy),
     Stopped(String),
 }
@@ -97,7 +100,6 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
             // Start from the session's sequence number in the state: 0, unless the registration was retried.
             _ => core.published.view().progress(session).map_or(0, |progress| progress.number) + 1,
         };
-        last = Some((session, number));
         count(&core.counters.entries_proposed);
         add(&core.counters.commands_proposed, commands.len() as u64);
         tracing::debug!(
@@ -111,6 +113,9 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
             result = commit_entry(&core, &sessions, batch, &requests) => result,
             _ = stop.wait_for(|stop| *stop) => return,
         };
+        if !matches!(result, EntryResult::Skipped(_)) {
+            last = Some((session, number));
+        }
         respond(&core, &sessions, session, result, replies);
     }
 }
@@ -145,7 +150,7 @@ fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedComm
     let (mut packed, mut placements) = (Packed::default(), 0);
     let mut next = Some(first);
     while let Some(waiting) = next.take().or_else(|| queue.try_recv().ok()) {
-        placements += usize::from(waiting.command.as_place().is_some());
+        placements += usize::from(waiting.command.calls_policy());
         let many = packed.commands.len() == MAX_COMMANDS || placements > MAX_PLACEMENTS;
         let capacity = core.settings.entry_limit.min(MAX_PACKED_BYTES);
         let full = many || (!packed.commands.is_empty() && bytes + waiting.size > capacity);
@@ -175,16 +180,24 @@ async fn commit_entry(
     let mut backoff = retry_backoff();
     let mut first = true;
     loop {
+        let need =
+            if first && placements::may_skip(core, &entry) { Need::UnlessRedundant } else { Need::Always };
         if !std::mem::take(&mut first) {
             count(&core.counters.repeats);
         }
         let attempt = tokio::select! {
             biased;
-            attempt = send::once(core, &entry, requests) => attempt,
+            attempt = send::once(core, &entry, requests, need) => attempt,
             result = confirmed(core, session, number) => return result,
         };
         match attempt {
             Attempt::Applied { outcomes, .. } => return classify(core, session, outcomes),
+            Attempt::Skipped { index } => {
+                core.published.wait_applied(index).await;
+                if let Some(outcomes) = placements::redundant_outcomes(core, &entry) {
+                    return EntryResult::Skipped(outcomes);
+                }
+            }
             Attempt::Retry(why) => sessions.set_last_error(why),
             Attempt::Stopped(why) => return EntryResult::Stopped(why),
         }
@@ -223,6 +236,7 @@ async fn wait_in_view(core: &Arc<Core>, session: Session, number: u64) -> EntryR
         if let SessionState::Retired(by) = state {
             return EntryResult::Ended(by);
         }
+        drop(view);
         if views.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -247,7 +261,7 @@ fn classify(core: &Core, session: Session, outcomes: Vec<Outcome>) -> EntryResul
 
 fn respond(core: &Core, sessions: &Sessions, session: Session, result: EntryResult, replies: Vec<Reply>) {
     match result {
-        EntryResult::Outcomes(outcomes) => {
+        EntryResult::Outcomes(outcomes) | EntryResult::Skipped(outcomes) => {
             debug_assert_eq!(outcomes.len(), replies.len());
             for (outcome, reply) in outcomes.into_iter().zip(replies) {
                 let _ = reply.send(Ok(outcome));

@@ -3,15 +3,17 @@
 //! The flusher (`flusher.rs`) batches queued commands into an entry and retries it with the same sequence
 //! number until its outcome is known or its session ends. Callers get their outcome once the local view
 //! contains it. A numbered command is never withdrawn or moved to another session. `send.rs` submits to the
-//! leader; `session.rs` tracks the session.
+//! leader; `placements.rs` lets it skip redundant entries; `session.rs` tracks the session.
 
 mod flusher;
+mod placements;
 mod request;
 mod send;
 mod session;
 
+pub(crate) use placements::PLACE_PATH;
 pub use request::{as_request, in_request};
-pub(crate) use send::{ForwardedEntry, InFlight, on_leader};
+pub(crate) use send::{ForwardedEntry, InFlight, Need, on_leader};
 
 use crate::consistency::{ConsistencyStatus, NO_MAJORITY};
 use crate::core::Core;

@@ -1,6 +1,7 @@
 //! One attempt to submit an entry to the leader. The caller retries: numbered entries and registrations are
 //! idempotent.
 
+use super::placements::{PLACE_PATH, write_unless_redundant};
 use super::request::Ids;
 use crate::consistency::confirm;
 use crate::core::Core;
@@ -36,6 +37,18 @@ pub(crate) enum Attempt {
     Retry(String),
     /// The member has stopped.
     Stopped(String),
+    /// The entry was not appended, and never will be. From cluster version 19.
+    Skipped {
+        /// The entry is redundant at this index.
+        index: u64,
+    },
+}
+
+/// Whether the leader must append an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    Always,
+    UnlessRedundant,
 }
 
 /// Base timeout of a forwarded entry. Large entries get extra time for both hops, to the leader and on to a
@@ -45,8 +58,8 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// Submits an entry to the leader. On success it is in the local view and the responder's state is confirmed.
-pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Attempt {
-    let attempt = submit(core, entry, requests).await;
+pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need: Need) -> Attempt {
+    let attempt = submit(core, entry, requests, need).await;
     if let Attempt::Applied { index, state, .. } = attempt {
         core.published.wait_applied(index).await;
         if !confirm(core, index, state).await {
@@ -56,7 +69,7 @@ pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[Strin
     attempt
 }
 
-async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> Attempt {
+async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need: Need) -> Attempt {
     headwater_env::fail_point!("raft.propose.send");
     let leader = core.leader();
     let Some(leader) = leader else {
@@ -64,12 +77,16 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> At
         return Attempt::Retry("there is no leader".to_owned());
     };
     if leader == core.me.member {
-        return locally(core, entry.clone()).await;
+        return match need {
+            Need::Always => locally(core, entry.clone()).await,
+            Need::UnlessRedundant => write_unless_redundant(core, entry.clone()).await,
+        };
     }
     count(&core.counters.forwards_sent);
     let message = core.client.message(&(&**entry, requests));
     let limit = FORWARD_TIMEOUT + 2 * size_timeout(message.len());
-    let call = core.client.request(leader, Lane::Control, "/propose", message, limit);
+    let path = if need == Need::Always { "/propose" } else { PLACE_PATH };
+    let call = core.client.request(leader, Lane::Control, path, message, limit);
     let Some(response) = core.while_leading(leader, call).await else {
         return Attempt::Retry("the leader has changed".to_owned());
     };
@@ -89,7 +106,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String]) -> At
 pub(crate) type ForwardedEntry = (Entry, Vec<String>);
 
 /// Proposes an entry forwarded by a follower.
-pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntry) -> Attempt {
+pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntry, need: Need) -> Attempt {
     if let Entry::Batch(batch) = &entry {
         let (session, number) = (batch.session, batch.number);
         tracing::debug!(%session, number, requests = %Ids(&requests), "received forwarded proposal");
@@ -97,7 +114,11 @@ pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntr
     if !core.is_leader() {
         return Attempt::Retry("not the leader".to_owned());
     }
-    match write_once(core, Arc::new(entry)).await {
+    let attempt = match need {
+        Need::Always => write_once(core, Arc::new(entry)).await,
+        Need::UnlessRedundant => write_unless_redundant(core, Arc::new(entry)).await,
+    };
+    match attempt {
         Attempt::Applied { index, outcomes, .. } => {
             let state = core.published.recent.at(index).map(|digests| digests.fencing);
             Attempt::Applied { index, outcomes, state }
@@ -106,15 +127,21 @@ pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntr
     }
 }
 
-/// The latest uncommitted forwarded entry of each session.
+/// The latest uncommitted entry of each session, if it was forwarded or could have been skipped.
 #[derive(Default)]
 pub(crate) struct InFlight(Mutex<BTreeMap<Session, (Arc<Entry>, Writing)>>);
 
 type Writing = Shared<BoxFuture<'static, Attempt>>;
 
+impl InFlight {
+    pub(super) fn find(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Writing> {
+        self.0.lock().values().find(|(entry, _)| is_wanted(entry)).map(|(_, writing)| writing.clone())
+    }
+}
+
 /// Appends an entry. A retry waits for the copy in flight, so that a slow quorum does not fill the log with
 /// duplicates.
-async fn write_once(core: &Arc<Core>, entry: Arc<Entry>) -> Attempt {
+pub(super) async fn write_once(core: &Arc<Core>, entry: Arc<Entry>) -> Attempt {
     let Entry::Batch(batch) = &*entry else { return locally(core, entry).await };
     let session = batch.session;
     let writing = {

@@ -90,13 +90,14 @@ impl Sessions {
     async fn try_register(&self, entry: &Arc<Entry>) -> Result<Outcome, RegisterError> {
         let mut backoff = retry_backoff();
         loop {
-            match send::once(&self.core, entry, &[]).await {
+            match send::once(&self.core, entry, &[], send::Need::Always).await {
                 Attempt::Applied { outcomes, .. } => {
                     if let Some(outcome) = outcomes.into_iter().next() {
                         return Ok(outcome);
                     }
                 }
                 Attempt::Retry(why) => self.set_last_error(why),
+                Attempt::Skipped { .. } => {}
                 Attempt::Stopped(why) => return Err(RegisterError::Stopped(why)),
             }
             backoff.wait(&self.core.env).await;

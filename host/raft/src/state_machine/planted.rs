@@ -18,7 +18,7 @@ pub(super) async fn diverge(
 ) -> (Arc<Entry>, Arc<dyn Placement>) {
     let Entry::Batch(batch) = &*entry else { return (entry, placement) };
     let has = |kind: fn(&Command) -> bool| batch.commands.iter().any(kind);
-    if has(|command| command.as_place().is_some()) {
+    if has(Command::calls_policy) {
         headwater_env::fail_point!(&format!("raft.apply.placement.{node}"), {
             return (entry, Arc::new(Contrary(placement)));
         });

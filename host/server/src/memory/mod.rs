@@ -5,10 +5,12 @@ mod limit;
 
 pub use limit::MemoryLimit;
 
+use crate::Components;
 use headwater_env::Env;
 use headwater_node_http::{Frontend, MemoryOptions, Pressure};
 use headwater_node_stream::Settings;
 use headwater_store::MemoryBudget;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Default of `--max-open`.
@@ -18,7 +20,10 @@ const LIMIT_PER_OPEN_STREAM: u64 = 8 << 10;
 /// A name is in its stream, in the index and in each snapshot being written. A snapshot is allocated at once, so
 /// checking resident memory is not enough.
 const LIMIT_PER_NAME_BYTE: u64 = 16;
+/// With fewer than one open stream per this many bytes of the limit, releasing them frees little.
+const LIMIT_PER_RELEASABLE_STREAM: u64 = 64 << 10;
 
+const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -76,6 +81,22 @@ pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
             );
         }
         env.clock.sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+/// Asks all nodes to release idle streams while memory is short here, because every open stream takes some of it.
+pub async fn relieve(parts: Arc<Components>, limit: u64) {
+    let limit = limit.max(MemoryBudget::MIN_LIMIT);
+    loop {
+        parts.env.clock.sleep(RELIEF_INTERVAL).await;
+        let min_open = match Pressure::of(headwater_node_control::used_memory(&parts.env), limit) {
+            Pressure::Normal => continue,
+            Pressure::High => limit / LIMIT_PER_RELEASABLE_STREAM,
+            Pressure::Critical => 1,
+        };
+        if parts.metadata.view().totals().opened >= min_open {
+            parts.peer_client().release_idle().await;
+        }
     }
 }
 

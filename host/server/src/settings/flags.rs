@@ -63,6 +63,11 @@ pub struct StorageFlags {
     #[arg(long, env = "HEADWATER_IDLE_CLOSE", value_name = "TIME", default_value = "10m", value_parser = duration)]
     #[serde(serialize_with = "as_duration")]
     pub idle_close: Duration,
+    /// Release a stream that a writer has closed after it has been idle for this long [default: 8s, or --idle-close
+    /// if that is set].
+    #[arg(long, env = "HEADWATER_FINISHED_CLOSE", value_name = "TIME", value_parser = duration)]
+    #[serde(serialize_with = "optional_duration")]
+    pub finished_close: Option<Duration>,
     /// Maximum number of open streams. Least recently used streams are released first. A --memory-limit below
     /// 800MiB lowers the default.
     #[arg(long, env = "HEADWATER_MAX_OPEN", value_name = "N", default_value_t = crate::memory::DEFAULT_MAX_OPEN)]
@@ -153,10 +158,6 @@ pub struct ClusterFlags {
     /// Number of Raft voters; other nodes are learners.
     #[arg(long, env = "HEADWATER_VOTERS", value_name = "N", default_value_t = 3)]
     pub voters: usize,
-    /// Whether `evict_after` was set. It must come first, because clap consumes each value as it fills the fields.
-    #[command(flatten)]
-    #[serde(skip)]
-    pub eviction: Eviction,
     /// When other nodes take over the streams of this node. May differ between nodes. The default is `fast`, or
     /// `timeout` if you set --evict-after or --drain-timeout 0s.
     #[arg(long, env = "HEADWATER_FAILOVER", value_name = "MODE", value_enum)]
@@ -200,24 +201,27 @@ pub enum Failover {
     Timeout,
 }
 
-/// Tells an explicit `--evict-after` from its default.
+/// Which timeouts were set, even if to their defaults.
 #[derive(Clone, Copy, Debug)]
-pub struct Eviction {
-    /// The timeout was set, so the default of `--failover` is `timeout`.
-    pub is_fixed: bool,
+pub struct Explicit {
+    /// The default of `--failover` is then `timeout`.
+    pub evict_after: bool,
+    /// It is then the default of `--finished-close`.
+    pub idle_close: bool,
 }
 
-impl FromArgMatches for Eviction {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Eviction, clap::Error> {
-        Ok(Eviction { is_fixed: matches.value_source("evict_after") != Some(ValueSource::DefaultValue) })
+impl FromArgMatches for Explicit {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Explicit, clap::Error> {
+        let is_set = |flag| matches.value_source(flag) != Some(ValueSource::DefaultValue);
+        Ok(Explicit { evict_after: is_set("evict_after"), idle_close: is_set("idle_close") })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Eviction::from_arg_matches(matches).map(|eviction| *self = eviction)
+        Explicit::from_arg_matches(matches).map(|explicit| *self = explicit)
     }
 }
 
-impl Args for Eviction {
+impl Args for Explicit {
     fn augment_args(command: Command) -> Command {
         command
     }

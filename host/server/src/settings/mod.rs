@@ -14,7 +14,8 @@ use crate::tls::TlsFlags;
 use access::AuthFlags;
 use clap::Args;
 use flags::{
-    AdminFlags, ClientFlags, ClusterFlags, Failover, NodeFlags, ProcessFlags, StorageFlags, TelemetryFlags,
+    AdminFlags, ClientFlags, ClusterFlags, Explicit, Failover, NodeFlags, ProcessFlags, StorageFlags,
+    TelemetryFlags,
 };
 use headwater_env::Env;
 use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
@@ -32,6 +33,10 @@ const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Args, Clone, Debug, Serialize)]
 #[command(after_long_help = limits::help())]
 pub struct Settings {
+    /// Which timeouts were set. It must come first, because clap consumes each value as it fills the fields.
+    #[command(flatten)]
+    #[serde(skip)]
+    pub explicit: Explicit,
     /// Identity and capacity of the node.
     #[command(flatten, next_help_heading = "Node")]
     #[serde(flatten)]
@@ -85,13 +90,20 @@ impl Settings {
     pub fn dump(&self, env: &Env) -> serde_json::Result<serde_json::Value> {
         let mut dump = serde_json::to_value(self)?;
         dump["failover"] = serde_json::to_value(self.failover())?;
+        dump["finished_close"] = headwater_node_api::values::show_duration(self.finished_close()).into();
         dump["memory_limit"] = self.process.memory_limit.dump(env);
         Ok(dump)
     }
 
+    pub(crate) fn finished_close(&self) -> Duration {
+        let idle_close = self.explicit.idle_close.then_some(self.storage.idle_close);
+        let default = headwater_node_stream::Settings::default().finished_close;
+        self.storage.finished_close.or(idle_close).unwrap_or(default)
+    }
+
     fn failover(&self) -> Failover {
         // Without a drain, a node keeps its streams across a restart, which looks like a crash.
-        let waits = self.cluster.eviction.is_fixed || self.process.drain_timeout.is_zero();
+        let waits = self.explicit.evict_after || self.process.drain_timeout.is_zero();
         self.cluster.failover.unwrap_or(if waits { Failover::Timeout } else { Failover::Fast })
     }
 

@@ -18,6 +18,14 @@ fn parse(flags: &[&str]) -> Result<Settings, String> {
 }
 
 #[test]
+fn an_explicit_idle_timeout_is_the_default_for_finished_streams() {
+    let seconds = |flags| parse(flags).unwrap().finished_close().as_secs();
+    assert_eq!(seconds(&[]), 8);
+    assert_eq!(seconds(&["--idle-close=10m"]), 600);
+    assert_eq!(seconds(&["--idle-close=1m", "--finished-close=2s"]), 2);
+}
+
+#[test]
 fn defaults_are_a_local_node() {
     let config = parse(&[]).unwrap();
     assert_eq!(config.advertise_for(config.client.listen).unwrap(), "http://127.0.0.1:4437");

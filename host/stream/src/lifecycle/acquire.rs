@@ -7,6 +7,7 @@ use crate::api::StreamError;
 use crate::lifecycle::expiry::recorded_touch;
 use crate::lifecycle::step::{Step, next};
 use crate::open::{Ended, OpenStream, Phase};
+use crate::registry::OpenSlot;
 use crate::usage::InUse;
 use crate::write::layers::Layers;
 use crate::{Inner, log};
@@ -128,25 +129,26 @@ impl Inner {
         Box::pin(self.join_opener(id, deadline))
     }
 
+    /// Spawns the stream's opener, unless it is running.
+    pub(super) fn start_opener(self: &Arc<Self>, id: StreamId, slot: Option<OpenSlot>) -> Opening {
+        let mut openers = self.openers.0.lock();
+        // Replace an opener that exited without a result.
+        if let Some(opening) = openers.get(&id).filter(|o| o.borrow().is_some() || o.has_changed().is_ok()) {
+            return opening.clone();
+        }
+        let (sender, opening) = watch::channel(None);
+        openers.insert(id, opening.clone());
+        let inner = self.clone();
+        tokio::spawn(headwater_raft::in_request(async move {
+            let result = limit_disk_reads(pin!(inner.opener(id, slot)), || true).await;
+            inner.openers.0.lock().remove(&id);
+            sender.send_replace(Some(result));
+        }));
+        opening
+    }
+
     async fn join_opener(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<(), StreamError> {
-        let mut opening = {
-            let mut openers = self.openers.0.lock();
-            // Replace an opener that exited without a result.
-            match openers.get(&id).filter(|o| o.borrow().is_some() || o.has_changed().is_ok()) {
-                Some(opening) => opening.clone(),
-                None => {
-                    let (sender, opening) = watch::channel(None);
-                    openers.insert(id, opening.clone());
-                    let inner = self.clone();
-                    tokio::spawn(headwater_raft::in_request(async move {
-                        let result = limit_disk_reads(pin!(inner.opener(id)), || true).await;
-                        inner.openers.0.lock().remove(&id);
-                        sender.send_replace(Some(result));
-                    }));
-                    opening
-                }
-            }
-        };
+        let mut opening = self.start_opener(id, None);
         match self.env.timeout_at(deadline, opening.wait_for(Option::is_some)).await {
             Some(Ok(result)) => result.clone().unwrap_or(Ok(())),
             Some(Err(_)) => Err(StreamError::unavailable("the stream could not be opened")),
@@ -154,9 +156,9 @@ impl Inner {
         }
     }
 
-    async fn opener(self: &Arc<Self>, id: StreamId) -> Result<(), StreamError> {
+    async fn opener(self: &Arc<Self>, id: StreamId, mut slot: Option<OpenSlot>) -> Result<(), StreamError> {
         let deadline = self.deadline();
-        let (mut fresh, mut slot) = (false, None);
+        let mut fresh = false;
         loop {
             self.check_session()?;
             if self.registry.get(id).is_some() {

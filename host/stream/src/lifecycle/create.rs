@@ -84,7 +84,8 @@ impl Inner {
     ) -> Result<Registered, StreamError> {
         let begin = fork.map_or(Position(0), |fork| fork.at);
         // The state machine applies the defaults, because this view may be behind.
-        let expected = self.log.view().defaults_for(&create.name).complete(create.expiry, create.retention);
+        let defaults = self.log.view().defaults_for(&create.name);
+        let expected = defaults.complete(create.expiry, create.retention);
         let timed = expiry::needs_cluster_time(expected.0, expected.1);
         let now_ms = if timed { self.wait_cluster_ms(deadline).await? } else { self.wall_ms() };
         let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
@@ -93,7 +94,7 @@ impl Inner {
             None => None,
             Some(object) => Some(self.store_body(object).await?),
         };
-        let command = Command::CreateStream(CreateStream {
+        let new = CreateStream {
             name: create.name.clone(),
             content_type: create.content_type.clone(),
             expiry: create.expiry,
@@ -102,9 +103,16 @@ impl Inner {
             body,
             fork,
             retention: create.retention,
-        });
+        };
+        let is_placed = defaults.added.open_on_create && fork.is_none() && !create.eof;
+        let command = if is_placed { Command::CreatePlaced(new) } else { Command::CreateStream(new) };
         match self.propose(command).await? {
-            Outcome::Applied(Answer::Stream(id)) => Ok(Registered::New(self.new_info(id, create, begin))),
+            Outcome::Applied(Answer::Stream(id)) => {
+                if is_placed {
+                    self.finish_placement(id).await;
+                }
+                Ok(Registered::New(self.new_info(id, create, begin)))
+            }
             Outcome::Redundant(Answer::Stream(id)) | Outcome::Rejected(Rejection::NameTaken(id)) => {
                 Ok(Registered::Taken(id))
             }

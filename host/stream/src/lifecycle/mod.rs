@@ -5,6 +5,8 @@ mod create;
 mod delete;
 pub(crate) mod expiry;
 mod fork;
+mod idle;
+mod open_ahead;
 mod place;
 pub mod recover;
 pub(crate) mod release;

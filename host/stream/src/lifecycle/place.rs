@@ -7,11 +7,13 @@ use headwater_env::count;
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum nodes listed in a placement error.
 const MAX_LISTED_NODES: usize = 20;
 /// How long a refusal is reused. Otherwise every retry would add a log entry and a policy call on each node.
 const REFUSAL_TTL_MS: u64 = 250;
+const CREATE_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Inner {
     /// Requests placement and returns the chosen node and deciding policy. Fails with `Moved` if the stream
@@ -68,6 +70,16 @@ impl Inner {
                 tracing::warn!(stream = %id, ?other, "stream placement was rejected");
                 Err(StreamError::unavailable("the stream could not be placed"))
             }
+        }
+    }
+
+    /// Follows a `CreatePlaced`, in which apply cannot run the policy while the nodes have different engines.
+    pub(crate) async fn finish_placement(&self, id: StreamId) {
+        if self.log.view().proposer_decides() {
+            // The stream exists, so the create succeeds whatever becomes of this.
+            self.env.timeout(CREATE_PLACEMENT_TIMEOUT, self.propose_place(id, Cause::Write)).await;
+        } else if self.log.view().history(id).first().is_some_and(|event| event.decision.node.is_some()) {
+            count(&self.counters.places);
         }
     }
 

@@ -14,7 +14,6 @@ use crate::open::{Ended, OpenStream, Phase};
 use crate::registry::OpenSlot;
 use headwater_env::{add, count, fail_point};
 use headwater_metadata::{Command, Ownership, Stream, StreamId};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -242,7 +241,7 @@ impl Inner {
     }
 
     /// Returns the least recently used idle streams that are still serving.
-    fn least_recently_used(&self, batch_size: usize) -> Vec<Arc<OpenStream>> {
+    pub(super) fn least_recently_used(&self, batch_size: usize) -> Vec<Arc<OpenStream>> {
         let mut idle: Vec<_> =
             self.registry.all().into_iter().filter_map(|s| Some((s.usage.idle_since()?, s))).collect();
         idle.retain(|(_, stream)| stream.published().phase == Phase::Serving);
@@ -251,7 +250,7 @@ impl Inner {
     }
 
     /// Releases streams concurrently and returns how many succeeded.
-    async fn release_all(self: &Arc<Self>, streams: Vec<Arc<OpenStream>>) -> usize {
+    pub(super) async fn release_all(self: &Arc<Self>, streams: Vec<Arc<OpenStream>>) -> usize {
         let mut releasing = JoinSet::new();
         let mut released = 0;
         for stream in streams {
@@ -267,64 +266,6 @@ impl Inner {
             released += usize::from(matches!(result, Ok(true)));
         }
         released
-    }
-
-    /// Periodically releases idle streams and deletes expired ones.
-    pub(crate) async fn idle_loop(self: Arc<Self>) {
-        let interval =
-            (self.settings.idle_close / 8).clamp(Duration::from_millis(20), Duration::from_secs(15));
-        let mut ended = self.ended.subscribe();
-        let mut stopping = self.stopping.subscribe();
-        let mut absent = BTreeSet::new();
-        loop {
-            tokio::select! {
-                biased;
-                _ = ended.wait_for(|ended| *ended) => return,
-                _ = stopping.wait_for(|stopping| *stopping) => return,
-                () = self.env.clock.sleep(interval) => {}
-            }
-            absent = self.load_absent(&absent).await;
-            let expired = self.registry.all().into_iter().filter(|stream| self.is_expired(stream)).collect();
-            self.expire_all(expired).await;
-            if self.idle().is_empty() {
-                continue;
-            }
-            if let Err(error) = self.barrier().await {
-                tracing::debug!(%error, "cannot release idle streams: read barrier failed");
-                continue;
-            }
-            // Rescan, because requests may have arrived during the barrier.
-            let released = self.release_all(self.idle()).await;
-            for _ in 0..released {
-                count(&self.counters.idle_closes);
-            }
-        }
-    }
-
-    /// Loads owned streams that are not in memory, so that they are released or expire like the others. This
-    /// happens when an `Open` was abandoned or a checkpoint read failed. Streams not already `absent` in the
-    /// previous round may still be opening and are skipped.
-    async fn load_absent(self: &Arc<Self>, absent: &BTreeSet<StreamId>) -> BTreeSet<StreamId> {
-        let (view, deadline) = (self.log.view(), self.deadline());
-        let now: BTreeSet<_> =
-            view.open_in(self.session).filter(|id| self.registry.get(*id).is_none()).collect();
-        for id in now.intersection(absent) {
-            if let Err(error) = self.open_once(*id, deadline).await {
-                tracing::debug!(stream = %id, %error, "failed to load an owned stream; will retry");
-                if self.remaining(deadline).is_zero() {
-                    break;
-                }
-            }
-        }
-        now
-    }
-
-    /// Returns the streams past the idle timeout.
-    fn idle(&self) -> Vec<Arc<OpenStream>> {
-        let now = self.env.clock.monotonic();
-        let long = |since| now.saturating_sub(since) >= self.settings.idle_close;
-        let is_idle = |it: &Arc<OpenStream>| it.usage.idle_since().is_some_and(long) && !self.is_expired(it);
-        self.registry.all().into_iter().filter(is_idle).collect()
     }
 
     /// Stops waiting for a separate WAL store after `delay`. The streams are then released at their durable end,

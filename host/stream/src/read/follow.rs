@@ -28,6 +28,24 @@ impl Drop for Waiting<'_> {
 }
 
 impl Inner {
+    /// Opens an unfinished stream first. The reader needs that anyway, and a read from the view needs a barrier.
+    pub(crate) async fn read_live(
+        self: &Arc<Self>,
+        id: StreamId,
+        from: ReadFrom,
+        limit: u64,
+    ) -> Result<Read, StreamError> {
+        let is_unfinished =
+            self.log.view().stream(id).is_some_and(|it| !it.eof && !it.damaged && !self.has_expired(it));
+        if is_unfinished && !self.registry.contains(id) {
+            match self.open_once(id, self.deadline()).await {
+                Ok(()) | Err(StreamError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.read(id, from, limit).await
+    }
+
     pub(crate) async fn follow(
         self: &Arc<Self>,
         id: StreamId,

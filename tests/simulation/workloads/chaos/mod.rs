@@ -138,6 +138,7 @@ impl Simulation {
     async fn run(mut self) -> Result<()> {
         NODES.into_iter().for_each(|node| self.plant_bug(node));
         self.cluster.bootstrap(3).await;
+        self.cluster.open_on_create(if self.seed % 4 < 2 { "/load/" } else { "/ballast/" }).await;
         let shape =
             Shape { streams: 3, writers: 1, producers: 1, readers: 1, pause: Duration::from_millis(100) };
         let load = Load::start_at(&self.client, NODES.map(client_url).into(), shape).await?;

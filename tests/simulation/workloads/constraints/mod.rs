@@ -70,6 +70,9 @@ impl Simulation {
         })
         .await?;
         self.activate_rules(true).await?;
+        for prefix in ["/a/1/", "/b/2/"] {
+            self.cluster.open_on_create(prefix).await;
+        }
         let (acknowledged, mut writers) = (Acknowledged::default(), JoinSet::new());
         for stream in STREAMS {
             self.cluster.create(1, stream).await;

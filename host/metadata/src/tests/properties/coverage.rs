@@ -21,7 +21,7 @@ macro_rules! kinds {
 
 kinds! {
     SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
-    CreateStream DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
+    CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
     Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
     Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive

@@ -61,9 +61,11 @@ impl Writer {
                     server: WalServer::new((y % 2).into(), Some((y % 3).into())),
                 }
             }
+            12 if x % 2 == 0 => Command::CreatePlaced(create(&format!("/placed/{}", y % 4))),
             12 => Command::PlaceFirst { stream: mine, cause: Cause::Write },
             13 => {
-                let defaults = Defaults { ttl: Some(which.into()), retention: Retention::default() };
+                let added = DefaultsExtension { open_on_create: y % 2 == 0 };
+                let defaults = Defaults { ttl: Some(which.into()), retention: Retention::default(), added };
                 Command::SetDefaults { prefix, defaults: (x % 4 > 0).then_some(defaults) }
             }
             14 => {
