@@ -1,6 +1,7 @@
 //! A policy for tests, whose configuration selects its behaviour. It is not embedded in the binary.
 //!
 //! Each line is `DIRECTIVE [ARGUMENT]`. The first line that matches a stream or request applies.
+//! `only TRIGGER`, such as `only Drain`, limits the placement directives to one trigger.
 
 use headwater_policy_sdk::v3::{
     Candidate, Context, Decision, Description, Inputs, NodeId, Operation, Ownership, Policy, Request,
@@ -8,13 +9,14 @@ use headwater_policy_sdk::v3::{
 };
 
 /// Placement directives. The argument is a name prefix.
-const PLACE: [&str; 8] = ["panic", "spin", "refuse", "abstain", "invalid", "alternate", "highest", "lowest"];
+const PLACE: [&str; 9] =
+    ["panic", "sticky", "spin", "refuse", "abstain", "invalid", "alternate", "highest", "lowest"];
 /// Directives that use optional inputs. The argument is a name prefix.
 const CONTEXT: [&str; 5] = ["context", "group", "group-as", "group-panic", "group-spin"];
 /// Routing directives whose argument is a path prefix.
 const ROUTE: [&str; 4] = ["route-panic", "route-spin", "forward", "echo"];
 /// Routing directives whose argument is a header name.
-const HEADER: [&str; 2] = ["header", "reject-header"];
+const HEADER: [&str; 3] = ["header", "require-header", "reject-header"];
 
 /// The configured directives and their arguments.
 pub struct Probe(Vec<(String, String)>);
@@ -39,7 +41,7 @@ impl Policy for Probe {
             match verb {
                 "prepare-panic" => panic!("cannot prepare"),
                 "prepare-spin" => spin(),
-                "address" | "load-panic" | "inputs-panic" | "warn" => {}
+                "address" | "load-panic" | "inputs-panic" | "warn" | "only" => {}
                 _ if CONTEXT.contains(&verb) => {}
                 _ if PLACE.contains(&verb) || ROUTE.contains(&verb) || HEADER.contains(&verb) => {}
                 _ => return Err(format!("line {number}: unknown directive \"{verb}\"")),
@@ -70,6 +72,9 @@ impl Policy for Probe {
     fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
         let directive =
             self.directives().find(|(verb, prefix)| PLACE.contains(verb) && subject.name.starts_with(prefix));
+        let only = self.directives().find(|(verb, _)| *verb == "only");
+        let applies = only.is_none_or(|(_, trigger)| trigger == format!("{:?}", subject.trigger));
+        let directive = directive.filter(|_| applies);
         let ids = candidates.iter().map(|candidate| candidate.id);
         let node = match directive.map(|(verb, _)| verb) {
             Some("panic") => panic!("cannot place {}", subject.name),
@@ -78,6 +83,9 @@ impl Policy for Probe {
             Some("abstain") => None,
             Some("invalid") => Some(NodeId::MAX),
             Some("alternate") => ids.min_by_key(|id| Some(*id) == subject.previous),
+            Some("sticky") => subject.previous.inspect(|previous| {
+                assert!(candidates.iter().any(|it| it.id == *previous), "the owner is no candidate");
+            }),
             Some("highest") => ids.max(),
             Some("lowest") => ids.min(),
             _ => least_ratio(candidates),
@@ -132,6 +140,9 @@ impl Policy for Probe {
                 "route-spin" if matches => spin(),
                 "forward" if matches => return Decision::to_owner(here, ownership, Decision::Forward),
                 "echo" if matches => return Decision::Reject(Status::Forbidden, echo(request)),
+                "require-header" if request.header(argument).is_none() => {
+                    return Decision::Reject(Status::Forbidden, "a header is missing".into());
+                }
                 "reject-header" => {
                     let status = match request.header(argument) {
                         None => continue,

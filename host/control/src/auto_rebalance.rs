@@ -4,6 +4,7 @@ use crate::planner::{Next, Plan, Rebalancer};
 use crate::{Controller, rebalance};
 use headwater_metadata::View;
 use headwater_node_peer::AutoReport;
+use headwater_policy::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;
@@ -33,7 +34,7 @@ async fn plan(controller: &Controller, view: &Arc<View>, rebalancer: &mut Rebala
     let guard = Arc::new(());
     let alive = Arc::downgrade(&guard);
     let has_time = move || alive.strong_count() > 0 && clock.monotonic() < began + Rebalancer::PLAN_TIMEOUT;
-    let plan = rebalance::plan_with(controller, view, Some(damping), has_time).await;
+    let plan = rebalance::plan_with(controller, Purpose::Live, view, Some(damping), has_time).await;
     let plan = plan.unwrap_or_else(|error| Plan { error: Some(error), ..Plan::default() });
     let report = rebalancer.accept(view, plan, began, controller.env.clock.monotonic());
     let published = &mut controller.movement.balance.lock().auto;

@@ -4,6 +4,7 @@ use crate::evaluate::Topology;
 use crate::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::{Controller, movement, planner};
 use headwater_metadata::{NodeId, Session, StreamId, View};
+use headwater_policy::Purpose;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +85,7 @@ pub(crate) async fn round(controller: &Arc<Controller>, node: NodeId) -> bool {
     let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(node).count());
     let mut streams = Vec::new();
     refusals.send_modify(|refusals| streams = refusals.next_round(&view, node, clock.monotonic()));
-    let planning = controller.evaluate_concurrently(&view, move |view, placement| {
+    let planning = controller.evaluate_concurrently(Purpose::Live, &view, move |view, placement| {
         planner::drain(view, node, placement, &traffic, streams.into_iter(), capacity)
     });
     let Ok(plan) = planning.await else { return false };

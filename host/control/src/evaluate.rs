@@ -4,7 +4,7 @@ use crate::Controller;
 use headwater_metadata::version::V16;
 use headwater_metadata::{Placement, Session, View};
 use headwater_node_peer::ClusterTraffic;
-use headwater_policy::Planner;
+use headwater_policy::{LivePlanner, Planner, Purpose};
 use std::sync::Arc;
 
 /// Why the policy could not be called. This is neither a permission nor a refusal.
@@ -20,9 +20,19 @@ pub enum EvaluateError {
 
 impl Controller {
     /// Runs short `work` with the view's policy. Calls are serialized, because they share a pool of instances with
-    /// the state machine.
+    /// the state machine. Faults count against the policy.
     pub async fn evaluate<T: Send + 'static>(
         &self,
+        view: &Arc<View>,
+        work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
+    ) -> Result<T, EvaluateError> {
+        self.evaluate_for(Purpose::Live, view, work).await
+    }
+
+    /// Like [`Controller::evaluate`], but `purpose` decides whether faults count.
+    pub async fn evaluate_for<T: Send + 'static>(
+        &self,
+        purpose: Purpose,
         view: &Arc<View>,
         work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
     ) -> Result<T, EvaluateError> {
@@ -31,19 +41,21 @@ impl Controller {
             let _guard = guard;
             work(view, placement)
         };
-        self.evaluate_concurrently(view, work).await
+        self.evaluate_concurrently(purpose, view, work).await
     }
 
     /// Collects the cluster's traffic if the view's policy uses it.
     pub async fn traffic(&self, view: &Arc<View>) -> Result<ClusterTraffic, EvaluateError> {
         let may_use = view.version() >= V16 && view.policy_settings().can_refuse;
-        let is_used = may_use && self.evaluate_concurrently(view, |view, it| view.inputs(it).traffic).await?;
+        let is_used = may_use
+            && self.evaluate_concurrently(Purpose::DryRun, view, |view, it| view.inputs(it).traffic).await?;
         Ok(if is_used { self.peers.traffic().await } else { ClusterTraffic::default() })
     }
 
-    /// Like [`Controller::evaluate`], for callers that bound their own concurrency.
+    /// Like [`Controller::evaluate_for`], for callers that bound their own concurrency.
     pub(crate) async fn evaluate_concurrently<T: Send + 'static>(
         &self,
+        purpose: Purpose,
         view: &Arc<View>,
         work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
     ) -> Result<T, EvaluateError> {
@@ -51,7 +63,10 @@ impl Controller {
         if !Planner(&policies).is_ready(&view) {
             return Err(EvaluateError::NotCompiled);
         }
-        let task = self.env.spawn_blocking(move || work(&view, &Planner(&policies)));
+        let task = self.env.spawn_blocking(move || match purpose {
+            Purpose::Live => work(&view, &LivePlanner(&policies)),
+            Purpose::DryRun => work(&view, &Planner(&policies)),
+        });
         task.await.map_err(|_| EvaluateError::Panicked)
     }
 }

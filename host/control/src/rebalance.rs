@@ -8,6 +8,7 @@ use super::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::planner::{self, Damping, Options, Plan, Step};
 use crate::{Controller, EvaluateError};
 use headwater_metadata::{NodeId, Ownership, StreamId, View};
+use headwater_policy::Purpose;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +70,7 @@ pub enum PlanError {
 /// Plans the transfers that restore the policy's proportions. Gives up when `has_time` returns false.
 pub async fn plan(
     controller: &Arc<Controller>,
+    purpose: Purpose,
     has_time: impl Fn() -> bool + Send + Sync + 'static,
 ) -> Result<Plan, PlanError> {
     let lock = ONE_AT_A_TIME.lock().await;
@@ -77,7 +79,7 @@ pub async fn plan(
         let _lock = &lock;
         has_time()
     };
-    match plan_with(controller, &controller.metadata.view(), None, has_time).await {
+    match plan_with(controller, purpose, &controller.metadata.view(), None, has_time).await {
         Ok(plan) if plan.timed_out => Err(PlanError::TooSlow),
         Ok(plan) => Ok(plan),
         Err(_) => Err(PlanError::BrokeOff),
@@ -87,6 +89,7 @@ pub async fn plan(
 /// Like [`plan`], but returns a partial plan on timeout.
 pub(crate) async fn plan_with(
     controller: &Controller,
+    purpose: Purpose,
     view: &Arc<View>,
     damping: Option<Damping>,
     has_time: impl Fn() -> bool + Send + 'static,
@@ -97,7 +100,7 @@ pub(crate) async fn plan_with(
     };
     let traffic = controller.traffic(view).await?;
     let (built_in, _) = headwater_policy::builtin();
-    let planning = controller.evaluate_concurrently(view, move |view, placement| {
+    let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
         let options = Options {
             built_in,
             busy: &busy,

@@ -92,6 +92,11 @@ impl PeerClient {
         self.broadcast(Rpc::PolicyFailures, || Some(self.local.policy_failures())).await
     }
 
+    /// See [`PeerService::policy_faults`].
+    pub async fn policy_faults(&self) -> PerNode<BTreeMap<Digest, u64>> {
+        self.broadcast(Rpc::PolicyFaults, || Some(self.local.policy_faults())).await
+    }
+
     /// See [`PeerService::sampled_requests`].
     pub async fn sampled_requests(&self) -> PerNode<Vec<SampledRequest>> {
         self.broadcast(Rpc::SampledRequests, || Some(self.local.sampled_requests())).await

@@ -36,6 +36,7 @@ const ERASE_SESSION: &str = "/erase-session";
 const WHOLE_PAGE: &str = "/whole-page";
 const WAKE_ERRORS: &str = "/wake-errors";
 const RELEASE_IDLE: &str = "/release-idle";
+const POLICY_FAULTS: &str = "/policy-faults";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +91,8 @@ pub(crate) enum Rpc {
     WakeErrors,
     /// Asks for idle streams to be released. Earlier releases reject it.
     ReleaseIdle,
+    /// Counts the faults of each policy.
+    PolicyFaults,
 }
 
 impl Rpc {
@@ -127,6 +130,7 @@ impl Rpc {
             WHOLE_PAGE => Some(Rpc::WholePage),
             WAKE_ERRORS => Some(Rpc::WakeErrors),
             RELEASE_IDLE => Some(Rpc::ReleaseIdle),
+            POLICY_FAULTS => Some(Rpc::PolicyFaults),
             _ => None,
         }
     }
@@ -158,6 +162,7 @@ impl Rpc {
             Rpc::WholePage => WHOLE_PAGE.to_owned(),
             Rpc::WakeErrors => WAKE_ERRORS.to_owned(),
             Rpc::ReleaseIdle => RELEASE_IDLE.to_owned(),
+            Rpc::PolicyFaults => POLICY_FAULTS.to_owned(),
         }
     }
 }
@@ -234,6 +239,7 @@ mod tests {
             (Rpc::WholePage, "/whole-page"),
             (Rpc::WakeErrors, "/wake-errors"),
             (Rpc::ReleaseIdle, "/release-idle"),
+            (Rpc::PolicyFaults, "/policy-faults"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

@@ -38,6 +38,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn recoveries(&self) -> Option<BTreeMap<Session, Duration>>;
     /// Recent failed policy calls.
     fn policy_failures(&self) -> Vec<Failure>;
+    /// How often each policy has failed on this node.
+    fn policy_faults(&self) -> BTreeMap<Digest, u64>;
     /// A sample of recent requests, for a rehearsal.
     fn sampled_requests(&self) -> Vec<SampledRequest>;
     /// Why the last attempt to transfer a stream failed.
@@ -102,6 +104,7 @@ async fn serve(
         }
         Rpc::Balance => response(Some(service.balance())),
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
+        Rpc::PolicyFaults => response(Some(service.policy_faults())),
         Rpc::SampledRequests => response(Some(service.sampled_requests())),
         Rpc::CatchUp => response(service.catch_up().await),
         Rpc::EraseSession => response(service.erase_session().await),

@@ -71,6 +71,7 @@ pub use {
     decisions::ExportedDecision,
     failures::Failure,
     fuel::FuelBudget,
+    policies::{LivePlanner, Purpose},
     trial::{Decided, Loaded, TrialPlacement},
 };
 

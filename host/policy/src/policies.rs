@@ -8,7 +8,7 @@ mod context_test;
 mod place;
 
 pub(crate) use activation::Activation;
-pub use place::Planner;
+pub use place::{LivePlanner, Planner, Purpose};
 
 use crate::check::{CheckError, Checked, compile_pushed, describe, other_version, validate};
 use crate::code::{Budget, Code, CompilationCache, CompileError, compile};
@@ -175,6 +175,8 @@ pub struct Policies {
     pub(crate) decisions: DecisionLog,
     place_failures: FailureLog,
     route_failures: FailureLog,
+    /// Separate, so that a rehearsal does not displace real failures.
+    dry_run_failures: FailureLog,
 }
 
 impl Policies {
@@ -197,6 +199,7 @@ impl Policies {
             decisions: DecisionLog::default(),
             place_failures: FailureLog::default(),
             route_failures: FailureLog::default(),
+            dry_run_failures: FailureLog::default(),
         };
         let (digest, component) = builtin();
         policies.arrive(digest, Bytes::from_static(component));
@@ -291,6 +294,12 @@ impl Policies {
         self.find(digest).map_or(0, |arrived| arrived.faults.load(Relaxed))
     }
 
+    /// [`Policies::faults`] of every policy.
+    #[doc(hidden)]
+    pub fn fault_counts(&self) -> BTreeMap<Digest, u64> {
+        self.arrived.lock().values().map(|entry| (entry.digest, entry.faults.load(Relaxed))).collect()
+    }
+
     /// Removes a policy other than the built-in one. Its code is freed when the last call ends.
     pub fn remove(&self, digest: Digest) {
         if digest != builtin().0 {
@@ -342,6 +351,12 @@ impl Policies {
     #[doc(hidden)]
     pub fn failures(&self) -> Vec<Failure> {
         [self.place_failures.to_vec(), self.route_failures.to_vec()].concat()
+    }
+
+    /// Recent failed placements of rehearsals, previews and other dry runs on this node.
+    #[doc(hidden)]
+    pub fn dry_run_failures(&self) -> Vec<Failure> {
+        self.dry_run_failures.to_vec()
     }
 
     /// Logs a failed routing call. `describe` returns a summary of the input and a scenario.

@@ -81,7 +81,11 @@ impl PeerService for LocalService {
     }
 
     fn policy_failures(&self) -> Vec<Failure> {
-        self.policies.failures()
+        [self.policies.failures(), self.policies.dry_run_failures()].concat()
+    }
+
+    fn policy_faults(&self) -> BTreeMap<Digest, u64> {
+        self.policies.fault_counts()
     }
 
     fn sampled_requests(&self) -> Vec<SampledRequest> {

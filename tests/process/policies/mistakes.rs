@@ -60,6 +60,9 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
     activate(cluster, "probe --check --rollback-after 1", "refuse /", 1, &["refuses every stream"]).await?;
     activate(cluster, "probe --check", "panic /gpu/large", 1, &["fail on 1 of 3 streams", ".rs:"]).await?;
     activate(cluster, "probe --check", "echo /gpu/a", 1, &["append /gpu/a from 127.", "403"]).await?;
+    let remedies = ["append /gpu/a", "the header x-new", "policy shadow", "--force"];
+    activate(cluster, "probe --check", "header x-new\necho /gpu/a", 1, &remedies).await?;
+    activate(cluster, "probe --check --dry-run", "header x-new", 0, &["incomplete: ", "x-new"]).await?;
     let placeholder = "[[place]]\nprefix = '/tenants/{tenant}/rooms/'\ntogether = true";
     activate(cluster, "rules --check --dry-run", placeholder, 0, &["not a placeholder"]).await?;
     let longer = format!("{GPU}[[place]]\nprefix = '/gpu/large/'\nnodes-per-tenant = 1");
@@ -88,6 +91,18 @@ fn a_check_finishes_its_sample_on_a_slow_node() {
         let verdict = response.expect(200)?.json()?;
         ensure!(verdict["passed"] == true && verdict["streams"] == 3, "{verdict}");
         activate(&cluster, "probe", "", 0, &["rehearsal cut short", "activating anyway"]).await
+    });
+}
+
+#[test]
+fn an_empty_cluster_of_one_node_rehearses_a_drain() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        cluster.node(1).command(&["policy", "push", PROBE, "--name", "probe"]).await?;
+        let failure = ["/bug/example (in a drain)", "the owner is no candidate"];
+        activate(&cluster, "probe --check", "only Drain\nsticky /bug/", 1, &failure).await?;
+        expect(&cluster, &["policy", "log", "--failures"], 0, &["dry run: place /bug/example"]).await?;
+        activate(&cluster, "probe --check", "only Drain\nrefuse /bug/", 0, &["1 made-up stream"]).await
     });
 }
 

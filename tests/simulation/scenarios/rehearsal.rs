@@ -1,7 +1,7 @@
 //! What a rehearsal counts, through the admin API.
 
 use super::helpers::sleep_ms;
-use super::policy_settings::{activate, place, post, with_probe};
+use super::policy_settings::{activate, get, place, post, with_probe};
 use crate::harness::{Cluster, run};
 use http::Method;
 use serde_json::{Value, json};
@@ -64,5 +64,97 @@ fn the_requests_of_all_nodes_are_rehearsed() {
         assert_eq!(rehearse(&cluster, json!({ "config": "echo /a" })).await, "", "it is rejected already");
         cluster.pause(3);
         finds("echo /a", "the requests of node 3 are missing").await;
+    });
+}
+
+#[test]
+fn requests_are_tried_without_a_header_that_was_not_recorded() {
+    run(async {
+        let cluster = with_probe(176).await;
+        let read = async |path: &str| {
+            cluster.client().get(super::helpers::url(3, path)).header("x-key", "1").send().await.unwrap()
+        };
+        let finds = async |config: &str, expected: &str| {
+            let found = rehearse(&cluster, json!({ "config": config })).await;
+            assert!(found.starts_with(expected), "{config}: {found}");
+        };
+        let (by_path, required) = ("header x-key\necho /old", "require-header x-key");
+        read("/old").await;
+        finds("header x-key", "requests that were sampled without the header x-key were tried").await;
+        finds("header x-key\nroute-panic /old", "route-failed read /old").await;
+        finds(by_path, "rejected read /old").await;
+        finds(required, "rejected read /old").await;
+
+        post(&cluster, "shadow", json!({ "digest": "probe", "config": required }), 200).await;
+        sleep_ms(11_000).await;
+        read("/new").await;
+        finds(required, "requests that were sampled without the header x-key were left out").await;
+        finds(by_path, "rejected read /old").await;
+    });
+}
+
+#[test]
+fn a_fault_in_any_trigger_fails_a_rehearsal() {
+    run(async {
+        let cluster = with_probe(177).await;
+        place(&cluster, "/bug/1").await;
+        let only = async |trigger: &str, verb: &str| {
+            rehearse(&cluster, json!({ "config": format!("only {trigger}\n{verb} /bug/") })).await
+        };
+        assert_eq!(only("FirstUse", "panic").await, "placement-failed /bug/1");
+        for (trigger, verb, remark) in [
+            ("Revival", "panic", "when reopened"),
+            ("Failover", "sticky", "in a failover"),
+            ("Drain", "sticky", "in a drain"),
+            ("Shutdown", "sticky", "in a shutdown"),
+            ("Rebalance", "invalid", "in a rebalance"),
+            ("Rebalance", "sticky", "in a rebalance off its owner"),
+            ("Check", "panic", "in a check of its owner"),
+            ("Check", "sticky", "in a check of another node"),
+        ] {
+            assert_eq!(only(trigger, verb).await, format!("placement-failed /bug/1 ({remark})"));
+        }
+        for trigger in ["Failover", "Drain", "Shutdown", "Rebalance", "Check"] {
+            assert_eq!(only(trigger, "refuse").await, "", "{trigger}");
+        }
+        assert_eq!(listed_faults(&cluster).await, 0);
+    });
+}
+
+/// The faults of the probe, as node 1 lists them.
+async fn listed_faults(cluster: &Cluster) -> u64 {
+    let list = get(cluster, "/admin/policies").await;
+    let probe = list["policies"].as_array().unwrap().iter().find(|it| it["name"] == "probe");
+    probe.unwrap()["faults"].as_u64().unwrap()
+}
+
+#[test]
+fn a_fault_in_a_rebalance_counts_unless_it_is_a_dry_run() {
+    run(async {
+        let cluster = with_probe(178).await;
+        place(&cluster, "/bug/1").await;
+        activate(&cluster, json!({ "config": "only Rebalance\ninvalid /bug/" })).await;
+        post(&cluster, "probe/preview", json!({}), 200).await;
+        get(&cluster, "/admin/explain?stream=/bug/1").await;
+        for dry_run in [true, false] {
+            let body = json!({ "dry_run": dry_run }).to_string();
+            let response = cluster.admin(2, Method::POST, "/admin/rebalance", &body).await;
+            assert_eq!(listed_faults(&cluster).await == 0, dry_run, "{response:?}");
+        }
+    });
+}
+
+#[test]
+fn any_node_lists_a_fault_in_a_drain() {
+    run(async {
+        let cluster = with_probe(179).await;
+        activate(&cluster, json!({ "config": "highest /" })).await;
+        assert_eq!(place(&cluster, "/bug/1").await, 3);
+        activate(&cluster, json!({ "config": "only Drain\nsticky /bug/", "on_failure": "refuse" })).await;
+        cluster.admin(1, Method::POST, "/admin/nodes/3", r#"{"draining":true}"#).await;
+        sleep_ms(3_000).await;
+        assert!(listed_faults(&cluster).await > 0);
+        let log = get(&cluster, "/admin/policy-failures").await;
+        assert_eq!(log["failures"][0]["input"], "place /bug/1 (Drain, previous owner 3, candidates 1,2)");
     });
 }

@@ -16,7 +16,7 @@ use headwater_node_api::explain::{
 use headwater_node_api::transfers::StreamQuery;
 use headwater_node_control::planner;
 use headwater_node_peer::ClusterTraffic;
-use headwater_policy::ExportedDecision;
+use headwater_policy::{ExportedDecision, Purpose};
 
 /// Explain a stream's owner
 ///
@@ -36,7 +36,7 @@ pub async fn get(
     let stream = streams::find(&view, &query.stream)?;
     let (subject, here) = (stream.clone(), state.node);
     let traffic = state.controller.traffic(&view).await.unwrap_or_default();
-    let evaluation = state.controller.evaluate(&view, move |view, placement| {
+    let evaluation = state.controller.evaluate_for(Purpose::DryRun, &view, move |view, placement| {
         (evaluate(view, placement, &subject, here, &traffic), group(view, placement, &subject))
     });
     let (evaluation, group) = evaluation.await.ok().unzip();

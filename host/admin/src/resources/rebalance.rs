@@ -9,6 +9,7 @@ use crate::{Problem, deadline};
 use headwater_node_api::rebalance::{PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest};
 use headwater_node_control::planner::{Plan, Step};
 use headwater_node_control::rebalance::{self, PlanError, Progress};
+use headwater_policy::Purpose;
 use http::StatusCode;
 
 const MAX_LISTED_TRANSFERS: usize = 1_000;
@@ -33,8 +34,9 @@ pub async fn start(
         return Err(Problem::conflict(format!("cannot rebalance: {reason}")));
     }
     let (_guard, has_time) = deadline::start(&state.env);
+    let purpose = if dry_run { Purpose::DryRun } else { Purpose::Live };
     let Plan { steps, blocked, .. } =
-        rebalance::plan(&state.controller, has_time).await.map_err(|error| match error {
+        rebalance::plan(&state.controller, purpose, has_time).await.map_err(|error| match error {
             PlanError::BrokeOff => Problem::internal(error.to_string()),
             PlanError::TooSlow => Problem::conflict(error.to_string()),
         })?;

@@ -103,7 +103,7 @@ pub async fn step(
         active: policy_label(&active, active.active_policy().policy),
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
-        causes: rehearsal::likely_causes(&next, &streams),
+        causes: rehearsal::likely_causes(&next, &streams, &requests),
         warnings: policy_settings::warnings(state, policy, &settings.config).await,
         regressions: [streams.regressions, requests.regressions].concat(),
         gaps: [streams.gaps, requests.gaps].concat(),
@@ -142,7 +142,8 @@ fn summary(streams: &Findings, requests: &Findings) -> String {
     };
     let remaining = streams.remaining + requests.remaining;
     let regressions = streams.regressions.iter().chain(&requests.regressions);
-    let (streams, requests) = (tried(streams, "stream"), tried(requests, "request"));
+    let noun = if streams.is_made_up { "made-up stream" } else { "stream" };
+    let (streams, requests) = (tried(streams, noun), tried(requests, "request"));
     let effects = regressions.map(|Regression { kind, count, .. }| match kind {
         RegressionKind::Refused => format!("refuse {count} of {streams}"),
         RegressionKind::PlacementFailed => format!("fail on {count} of {streams}"),

@@ -1,4 +1,4 @@
-//! Suggests why a policy does not place streams. The verdict never depends on this.
+//! Suggests why a policy fails its rehearsal. The verdict never depends on this.
 
 use super::Findings;
 use headwater_metadata::{Needs, View};
@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 const MAX_LISTED_LABELS: usize = 20;
 
-/// Likely causes of the placement regressions of the policy in `next`.
-pub fn likely_causes(next: &View, findings: &Findings) -> Vec<String> {
+/// Likely causes of the regressions of the policy in `next`.
+pub fn likely_causes(next: &View, streams: &Findings, requests: &Findings) -> Vec<String> {
     let mut causes = Vec::new();
-    for regression in &findings.regressions {
+    for regression in &streams.regressions {
         if regression.kind != RegressionKind::Refused {
             causes.push("a bug in the policy; `headwater policy log` lists the failed calls".to_owned());
             continue;
@@ -20,13 +20,21 @@ pub fn likely_causes(next: &View, findings: &Findings) -> Vec<String> {
             let labels =
                 nodes.iter().flat_map(|node| &node.labels).map(|(key, value)| format!("{key}={value}"));
             causes.push(label_cause(regression.examples.iter().map(|it| &*it.reason), &labels.collect()));
-        } else if regression.count == findings.cursor.tried {
+        } else if regression.count == streams.cursor.tried {
             causes.push(
                 "the policy refuses every stream; it does not request labels, so it sees none".to_owned(),
             );
         }
     }
+    causes.extend(requests.unknown_headers.iter().map(String::as_str).map(header_cause));
     causes
+}
+
+fn header_cause(header: &str) -> String {
+    format!(
+        "the policy reads the header {header}, which was not recorded, so requests were tried without it; if \
+         that is why they fail, record it with `headwater policy shadow` and check again, or activate with --force"
+    )
 }
 
 /// Names the `key=value` words of the policy's reasons that are not among `labels`.

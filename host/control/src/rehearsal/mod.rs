@@ -7,6 +7,7 @@ mod causes;
 mod placements;
 mod requests;
 mod sample;
+mod situation;
 
 pub use causes::likely_causes;
 pub use placements::placements;
@@ -14,6 +15,7 @@ pub use requests::requests;
 
 use headwater_metadata::decision::Decision;
 use headwater_node_api::rehearsal::{Regression, RegressionExample, RegressionKind, SampleCursor};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 const MAX_EXAMPLES: usize = 6;
@@ -30,6 +32,10 @@ pub struct Findings {
     pub regressions: Vec<Regression>,
     /// What was not tried.
     pub gaps: Vec<String>,
+    /// Whether the sample has only made-up items.
+    pub is_made_up: bool,
+    /// The headers that the policy reads and that were not recorded with a request among the regressions.
+    pub unknown_headers: BTreeSet<String>,
 }
 
 impl Findings {

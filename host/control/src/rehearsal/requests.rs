@@ -6,6 +6,10 @@ use headwater_metadata::{Digest, NodeId, View};
 use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_node_peer::PerNode;
 use headwater_policy::{Action, NotReady, Policies, RouteReplay, SampledRequest};
+use std::collections::BTreeSet;
+
+/// How many requests with a header are searched for one that needs it.
+const MAX_SEARCHED: usize = 64;
 
 /// Compares the policy of `next` with that of `active` while `has_time` returns true.
 pub fn requests(
@@ -29,20 +33,29 @@ pub fn requests(
             Err(error) => findings.gaps.push(format!("the requests of node {node} are missing: {error}")),
         }
     }
-    if let Some(header) = sampled.iter().find_map(|(_, request)| next.replay.unknown_header(request)) {
+    let unknown = BTreeSet::from_iter(sampled.iter().flat_map(|(_, it)| next.replay.unknown_headers(it)));
+    for header in unknown {
+        // Otherwise, requests from before a policy was shadowed would fail its check for another hour.
+        let is_needed = next.needs_header(header, &sampled);
+        if is_needed {
+            sampled.retain(|(_, request)| !next.replay.unknown_headers(request).contains(header));
+        }
+        let treatment = if is_needed { "left out" } else { "tried without it" };
         findings.gaps.push(format!(
-            "requests that were sampled without the header {header} were left out: it is recorded only while the \
-             active or the shadow policy reads it"
+            "requests that were sampled without the header {header} were {treatment}: it is recorded only while \
+             the active or the shadow policy reads it"
         ));
     }
-    sampled.retain(|(_, request)| next.knows(request));
     let key = |(node, request): &(NodeId, SampledRequest)| (node.0, format!("{request:?}"));
     findings.try_each(sampled, key, has_time, |findings, (node, request)| {
         let Some((harm, kind, reason)) = next.problem(node, &request) else { return };
-        let before =
-            active.as_ref().filter(|it| it.knows(&request)).and_then(|it| it.problem(node, &request));
+        let unknown = next.replay.unknown_headers(&request);
+        // A header that only the active policy misses must not excuse the new one.
+        let comparable = active.as_ref().filter(|it| it.replay.unknown_headers(&request).is_subset(&unknown));
+        let before = comparable.and_then(|it| it.problem(node, &request));
         if before.is_none_or(|(before, ..)| harm > before) {
             findings.add(kind, request.to_string(), reason);
+            findings.unknown_headers.extend(unknown.into_iter().map(str::to_owned));
         }
     });
     Ok(findings)
@@ -60,8 +73,13 @@ impl<'a> Router<'a> {
         Ok(Router { view, replay })
     }
 
-    fn knows(&self, request: &SampledRequest) -> bool {
-        self.replay.unknown_header(request).is_none()
+    /// Whether a client has sent `header` in a request that works only with it.
+    fn needs_header(&self, header: &str, sampled: &[(NodeId, SampledRequest)]) -> bool {
+        let pairs =
+            sampled.iter().filter_map(|(node, with)| Some((*node, with, with.without_header(header)?)));
+        pairs.take(MAX_SEARCHED).any(|(node, with, without)| {
+            self.problem(node, &without).is_some() && self.problem(node, with).is_none()
+        })
     }
 
     fn problem(&self, here: NodeId, request: &SampledRequest) -> Option<(Harm, RegressionKind, String)> {

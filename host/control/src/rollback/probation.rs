@@ -7,7 +7,7 @@ use crate::Controller;
 use crate::rehearsal::Harm;
 use headwater_metadata::decision::Event;
 use headwater_metadata::{Command, NodeId, Ownership, Placement, Stream, StreamId, View};
-use headwater_policy::Planner;
+use headwater_policy::{Planner, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ async fn judge(controller: &Controller, me: NodeId, view: &Arc<View>, after: u64
         if !Planner(&controller.policies).is_ready(&previous) {
             return Verdict::Unknown;
         }
-        let found = controller.evaluate(view, move |view, placement| {
+        let found = controller.evaluate_for(Purpose::DryRun, view, move |view, placement| {
             batch.iter().find_map(|(id, event)| regression(view, &previous, placement, me, *id, event))
         });
         match found.await {

@@ -67,7 +67,9 @@ pub mod rebalance {
         parts: &Arc<Parts>,
         has_time: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Result<Vec<Move>, NotPlanned> {
-        Ok(control::rebalance::plan(&controller(parts), has_time).await?.into_moves())
+        Ok(control::rebalance::plan(&controller(parts), headwater_policy::Purpose::DryRun, has_time)
+            .await?
+            .into_moves())
     }
 
     /// Runs the transfers in the background. Returns false if a rebalance is already running.

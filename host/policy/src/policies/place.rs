@@ -21,6 +21,15 @@ use headwater_metadata::{
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Whether the cluster acts on the result of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It does, so a fault counts against the policy.
+    Live,
+    /// The result is only reported or compared.
+    DryRun,
+}
+
 impl Compiled {
     fn program(&self, config: &Config) -> Result<Program, Fault> {
         Ok(self.placement.with(self.prepare(config)?))
@@ -55,7 +64,44 @@ impl Policies {
         result.unwrap_or_else(|missing| self.stop(policy, missing))
     }
 
-    /// Counts a failure in apply.
+    /// Runs `call` if the policy is compiled. The error stands for its verdict.
+    fn run_for_plan<T>(
+        &self,
+        purpose: Purpose,
+        policy: Digest,
+        config: &Config,
+        call: impl FnOnce(&Program) -> Result<T, Fault>,
+    ) -> Result<T, Verdict> {
+        let program = match self.find(policy).as_deref().map(PolicyEntry::ready) {
+            Some(Ok(compiled)) => compiled.program(config),
+            Some(Err(NotReady::Broken(..))) => Err(broken()),
+            _ => return Err(Verdict::Refuse("the policy is not compiled on this node yet".into())),
+        };
+        program.and_then(|program| call(&program)).map_err(|fault| match fault.cause {
+            Cause::Host => {
+                Verdict::Refuse(format!("cannot run the policy: failed to allocate {fault}").into())
+            }
+            _ if purpose == Purpose::Live => self.failed(policy, fault),
+            _ => Verdict::Fault(fault.message),
+        })
+    }
+
+    fn decide_for_plan(&self, purpose: Purpose, request: &PlaceRequest<'_>) -> Verdict {
+        let call = |program: &Program| self.call_place(purpose, program, request);
+        let (Ok(verdict) | Err(verdict)) = self.run_for_plan(purpose, request.policy, request.config, call);
+        verdict
+    }
+
+    fn group_for_plan(
+        &self,
+        purpose: Purpose,
+        request: &GroupRequest<'_>,
+    ) -> Result<Option<Arc<str>>, Verdict> {
+        let call = |program: &Program| self.call_group(purpose, program, request);
+        self.run_for_plan(purpose, request.policy, request.config, call)
+    }
+
+    /// Counts a failure.
     fn failed(&self, policy: Digest, Fault { cause, message, .. }: Fault) -> Verdict {
         if let Some(entry) = self.find(policy) {
             entry.fault(cause);
@@ -70,7 +116,8 @@ impl Policies {
         program: &Program,
         request: &PlaceRequest<'_>,
     ) -> Result<Verdict, Fault> {
-        let (result, timing) = Timing::of(&*self.options.clock, || self.call_place(program, request));
+        let (result, timing) =
+            Timing::of(&*self.options.clock, || self.call_place(Purpose::Live, program, request));
         self.counters.placement_latency.observe(timing.elapsed);
         let verdict = result?;
         if !entry.time.spend(timing.cpu, placement::time(request.candidates.len())) {
@@ -81,17 +128,27 @@ impl Policies {
     }
 
     /// Calls the policy and logs a failure with its input.
-    fn call_place(&self, program: &Program, request: &PlaceRequest<'_>) -> Result<Verdict, Fault> {
+    fn call_place(
+        &self,
+        purpose: Purpose,
+        program: &Program,
+        request: &PlaceRequest<'_>,
+    ) -> Result<Verdict, Fault> {
         let result = placement::place(program, Limits::STANDARD, request.into());
         if let Err(fault) = result.clone().and_then(|result| result.validate(request.candidates)) {
             let describe = || (summary(request), scenario::export_placement(request));
-            self.record_in(&self.place_failures, request.policy, &fault, describe);
+            self.record_placement(purpose, request.policy, &fault, describe);
         }
         Ok(result?.verdict())
     }
 
     /// Names a stream's group and logs a failure.
-    fn call_group(&self, program: &Program, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Fault> {
+    fn call_group(
+        &self,
+        purpose: Purpose,
+        program: &Program,
+        request: &GroupRequest<'_>,
+    ) -> Result<Option<Arc<str>>, Fault> {
         let GroupRequest { policy, config, name } = *request;
         context::group(program, Limits::STANDARD, name).inspect_err(|fault| {
             // Any placement of the stream repeats the call.
@@ -109,8 +166,25 @@ impl Policies {
             let request =
                 PlaceRequest { policy, config, subject, candidates, previous: None, trigger, context: None };
             let describe = || (format!("group of {name}"), scenario::export_placement(&request));
-            self.record_in(&self.place_failures, policy, fault, describe);
+            self.record_placement(purpose, policy, fault, describe);
         })
+    }
+
+    /// Logs a failure. `describe` returns a summary of the input and a scenario.
+    fn record_placement(
+        &self,
+        purpose: Purpose,
+        policy: Digest,
+        fault: &Fault,
+        describe: impl FnOnce() -> (String, String),
+    ) {
+        match purpose {
+            Purpose::Live => self.record_in(&self.place_failures, policy, fault, describe),
+            Purpose::DryRun => self.record_in(&self.dry_run_failures, policy, fault, || {
+                let (input, scenario) = describe();
+                (format!("dry run: {input}"), scenario)
+            }),
+        }
     }
 
     /// Waits for a policy's component, up to the configured timeout.
@@ -234,8 +308,10 @@ impl Placement for Policies {
     }
 
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
-        self.run_for_apply(request.policy, request.config, |_, program| self.call_group(program, request))
-            .map_err(|fault| self.failed(request.policy, fault))
+        self.run_for_apply(request.policy, request.config, |_, program| {
+            self.call_group(Purpose::Live, program, request)
+        })
+        .map_err(|fault| self.failed(request.policy, fault))
     }
 
     fn arrived(&self, policy: Digest, component: &Bytes) {
@@ -302,26 +378,6 @@ impl Planner<'_> {
         let is_compiled = |digest| self.0.find(digest).is_some_and(|entry| entry.compiled.get().is_some());
         state.asked_policy().is_none_or(|policy| is_compiled(policy.digest))
     }
-
-    /// Runs `call` if the policy is compiled. The error stands for its verdict.
-    fn run<T>(
-        &self,
-        policy: Digest,
-        config: &Config,
-        call: impl FnOnce(&Program) -> Result<T, Fault>,
-    ) -> Result<T, Verdict> {
-        let program = match self.0.find(policy).as_deref().map(PolicyEntry::ready) {
-            Some(Ok(compiled)) => compiled.program(config),
-            Some(Err(NotReady::Broken(..))) => Err(broken()),
-            _ => return Err(Verdict::Refuse("the policy is not compiled on this node yet".into())),
-        };
-        program.and_then(|program| call(&program)).map_err(|fault| match fault.cause {
-            Cause::Host => {
-                Verdict::Refuse(format!("cannot run the policy: failed to allocate {fault}").into())
-            }
-            _ => Verdict::Fault(fault.message),
-        })
-    }
 }
 
 impl Placement for Planner<'_> {
@@ -330,20 +386,50 @@ impl Placement for Planner<'_> {
     }
 
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let (Ok(verdict) | Err(verdict)) =
-            self.run(request.policy, request.config, |program| self.0.call_place(program, request));
-        verdict
+        self.0.decide_for_plan(Purpose::DryRun, request)
     }
 
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
-        self.run(policy, config, |program| Ok(program.inputs())).unwrap_or_default()
+        self.0
+            .run_for_plan(Purpose::DryRun, policy, config, |program| Ok(program.inputs()))
+            .unwrap_or_default()
     }
 
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
-        self.run(request.policy, request.config, |program| self.0.call_group(program, request))
+        self.0.group_for_plan(Purpose::DryRun, request)
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+
+    fn engine(&self) -> Digest {
+        self.0.fingerprint
+    }
+}
+
+/// Like [`Planner`], for plans that the cluster acts on. It counts the policy's faults.
+pub struct LivePlanner<'a>(pub &'a Policies);
+
+impl Placement for LivePlanner<'_> {
+    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
+        first_use(self, policy, subject, candidates)
+    }
+
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        self.0.decide_for_plan(Purpose::Live, request)
+    }
+
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
+        // The placement that follows counts the failure.
+        Planner(self.0).inputs(policy, config)
+    }
+
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        self.0.group_for_plan(Purpose::Live, request)
+    }
+
+    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
+        self.0.not_a_candidate(policy, named);
+    }
 
     fn engine(&self) -> Digest {
         self.0.fingerprint

@@ -6,6 +6,7 @@ use crate::counters::Counters;
 use crate::engine::Limits;
 use crate::program::Program;
 use headwater_metadata::NodeId;
+use std::collections::BTreeSet;
 
 /// A configured policy that routes [`SampledRequest`]s.
 pub struct RouteReplay {
@@ -23,10 +24,10 @@ impl RouteReplay {
         self.pool.program().needs_request()
     }
 
-    /// A header that the policy reads and that was not recorded with `request`.
-    pub fn unknown_header(&self, request: &SampledRequest) -> Option<&str> {
-        let mut headers = self.pool.program().headers().iter();
-        headers.find(|name| !request.known_headers.contains(name)).map(String::as_str)
+    /// The headers that the policy reads and that were not recorded with `request`. They are absent in a replay.
+    pub fn unknown_headers(&self, request: &SampledRequest) -> BTreeSet<&str> {
+        let headers = self.pool.program().headers().iter();
+        headers.filter(|name| !request.known_headers.contains(name)).map(String::as_str).collect()
     }
 
     /// The policy's action on node `here`, or the message of its failure.

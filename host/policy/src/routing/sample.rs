@@ -24,6 +24,15 @@ pub struct SampledRequest {
     pub(super) known_headers: Vec<String>,
 }
 
+impl SampledRequest {
+    /// A copy without the header `name`, if the request has it.
+    pub fn without_header(&self, name: &str) -> Option<SampledRequest> {
+        let mut copy = self.clone();
+        copy.data.headers.remove(name)?;
+        Some(copy)
+    }
+}
+
 impl std::fmt::Display for SampledRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", format!("{:?}", self.operation).to_lowercase(), self.data.path)?;
