@@ -54,6 +54,23 @@ impl<'a> Value<'a> {
         u16::from_str_radix(integer.as_str(), integer.radix()).ok()
     }
 
+    /// Returns a number with at most two decimals, times 100. Parsing a float would take much more code.
+    pub fn hundredths(self) -> Option<usize> {
+        let Some(float) = self.value.get_ref().as_float() else {
+            return Some(usize::from(self.number()?) * 100);
+        };
+        let (whole, decimals) = float.as_str().split_once('.')?;
+        let decimals = decimals.trim_end_matches('0');
+        if decimals.len() > 2 {
+            return None;
+        }
+        format!("{whole}{decimals:0<2}").parse().ok()
+    }
+
+    pub fn is_list(self) -> bool {
+        self.value.get_ref().is_array()
+    }
+
     fn items(self) -> Option<Vec<Self>> {
         Some(self.value.get_ref().as_array()?.iter().map(|value| Self { value, ..self }).collect())
     }

@@ -4,14 +4,17 @@
 //! without being decoded.
 
 mod document;
+mod fallback;
 mod list;
 mod network;
+mod operations;
 mod pattern;
 mod place;
 mod prefix;
 mod ranges;
 mod route;
 mod selector;
+mod share;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -28,7 +31,8 @@ pub struct Rules(Vec<u8>);
 
 impl Policy for Rules {
     fn describe() -> Description {
-        let summary = "Places by path prefix and node labels, and routes by client network, as configured.";
+        let summary =
+            "Places by path prefix and node labels, and routes by client network, path and operation.";
         Description::new("rules", env!("CARGO_PKG_VERSION"), summary).with_labels().with_request()
     }
 
@@ -73,8 +77,8 @@ impl Policy for Rules {
         warnings::all(List(&self.0).get(0), List(List(&self.0).get(2)), nodes)
     }
 
-    fn route(&self, here: NodeId, _: Operation, ownership: Ownership, request: &Request) -> Decision {
-        route::decide(List(&self.0).get(1), here, ownership, request)
+    fn route(&self, here: NodeId, operation: Operation, ownership: Ownership, request: &Request) -> Decision {
+        route::decide(List(&self.0).get(1), here, operation, ownership, request)
     }
 }
 

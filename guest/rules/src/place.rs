@@ -3,14 +3,25 @@
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::prefix::{self, MAX_PREFIX};
+use crate::share::{self, Share};
 use crate::warnings::Placeholders;
-use crate::{pattern, ranges, selector};
+use crate::{fallback, pattern, ranges, selector};
 use headwater_policy_sdk::v3::draw::{Lot, hash};
 use headwater_policy_sdk::v3::{Candidate, Context, Inputs, Subject, Trigger, Verdict, by_ratio, writers};
+use std::borrow::Cow;
 use std::collections::BinaryHeap;
 
-const KEYS: [&str; 8] =
-    ["prefix", "pattern", "require", "exclude", "prefer", "nodes-per-tenant", "together", "follow-writers"];
+const KEYS: [&str; 9] = [
+    "prefix",
+    "pattern",
+    "require",
+    "exclude",
+    "share",
+    "prefer",
+    "nodes-per-tenant",
+    "together",
+    "follow-writers",
+];
 const MAX_RULES: usize = 1024;
 const MAX_PATTERNS: usize = 32;
 /// Bytes of a path that select its prefix and tenant.
@@ -27,6 +38,7 @@ const PATTERNS: usize = 2;
 const PATH: usize = 0;
 pub const REQUIRE: usize = 1;
 pub const EXCLUDE: usize = 2;
+/// A `prefer` that is a table.
 pub const PREFER: usize = 3;
 const NODES_PER_TENANT: usize = 4;
 const TOGETHER: usize = 5;
@@ -35,11 +47,15 @@ const FOLLOW_WRITERS: usize = 6;
 pub const LIFTS_REQUIRE: usize = 7;
 /// The list of a pattern's segments. Empty for a prefix.
 const SEGMENTS: usize = 8;
+/// A `prefer` that is a list.
+const CHOICES: usize = 9;
+const SHARE: usize = 10;
 
 pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut paths, mut rules) = (Paths::default(), Vec::new());
     for rule in document::rules(section, MAX_RULES)? {
-        let [prefix, pattern, require, exclude, prefer, nodes, together, follow] = rule.fields(KEYS)?;
+        let [prefix, pattern, require, exclude, share, prefer, nodes, together, follow] =
+            rule.fields(KEYS)?;
         let (path, segments) = match (prefix, pattern) {
             (Some(prefix), None) => {
                 placeholders.check(prefix, "use `pattern` with * to match any segment");
@@ -63,17 +79,23 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
         })?;
         let required = selector::compile(require)?;
         let lifts_require = require.is_some() && List(&required).len() == 0;
-        rules.push(list::encode(&[
+        let compiled = list::encode(&[
             path,
             required,
             selector::compile(exclude)?,
-            selector::compile(prefer)?,
+            selector::compile(prefer.filter(|it| !it.is_list()))?,
             encode_number(nodes.into()),
             compile_flag(together)?,
             compile_flag(follow)?,
             vec![lifts_require.into()],
             segments,
-        ]));
+            fallback::compile(prefer.filter(|it| it.is_list()))?,
+            share::compile(share)?,
+        ]);
+        if let Some(share) = share {
+            check_share_size(share, Rule(List(&compiled)))?;
+        }
+        rules.push(compiled);
     }
     // In sorted order, a longer prefix overwrites the shorter ones that contain it.
     let prefixes = ranges::encode(&paths.prefixes, &|value, rule| *value = encode_number(rule));
@@ -110,6 +132,15 @@ impl Paths {
         self.patterns.insert(position, (path.clone(), rule));
         Ok(path)
     }
+}
+
+/// `share` counts towards the limit of `prefer`, because a placement lacks the fuel for a fourth full selector.
+fn check_share_size(share: Value, rule: Rule) -> Result<()> {
+    let mut selectors = vec![rule.selector(PREFER)];
+    selectors.extend(rule.choices().iter().map(List));
+    selectors.extend(rule.share().map(|share| share.labels));
+    let terms = selectors.into_iter().flat_map(List::iter);
+    selector::check_size(share, terms).map_err(|error| error + ", counting those of `prefer`")
 }
 
 fn compile_flag(value: Option<Value>) -> Result<Vec<u8>> {
@@ -179,6 +210,18 @@ impl<'a> Rule<'a> {
         List(self.0.get(field))
     }
 
+    pub fn choices(self) -> List<'a> {
+        List(self.0.get(CHOICES))
+    }
+
+    pub fn share(self) -> Option<Share<'a>> {
+        Share::decode(self.0.get(SHARE))
+    }
+
+    fn nodes_per_tenant(self) -> usize {
+        number(self.0.get(NODES_PER_TENANT))
+    }
+
     pub fn permits(self, node: &Candidate) -> bool {
         let require = self.selector(REQUIRE);
         selector::score(require, node) == require.len() && selector::score(self.selector(EXCLUDE), node) == 0
@@ -232,8 +275,16 @@ pub fn inputs(table: &[u8]) -> Inputs {
 }
 
 pub fn group<'a>(table: &[u8], name: &'a str) -> Option<&'a str> {
-    let mut path = prefix::normalize(name, MAX_PATH);
-    let rule = Rule::find(table, name, &path).filter(|rule| rule.has(TOGETHER))?;
+    let path = prefix::normalize(name, MAX_PATH);
+    group_under(Rule::find(table, name, &path)?, name, &path)
+}
+
+/// The group of a name that `rule` matches, and whose normalized start is `path`.
+fn group_under<'a>(rule: Rule, name: &'a str, path: &[u8]) -> Option<&'a str> {
+    if !rule.has(TOGETHER) {
+        return None;
+    }
+    let mut path = Cow::Borrowed(path);
     let (mut start, mut matched) = (0, rule.path().len());
     if rule.is_pattern() {
         // From its last slash, a pattern is a literal prefix of the rest of the name.
@@ -256,10 +307,22 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
     if rule.has_constraints() {
         nodes.retain(|node| rule.permits(node));
         if nodes.is_empty() {
-            return Verdict::refuse(match (subject.trigger, candidates) {
-                (Trigger::Check, [node]) => format!("{reason}: node {} does not match", node.id),
-                _ => format!("{reason}: no such node is available"),
-            });
+            return refuse(subject, candidates, &reason);
+        }
+    }
+
+    if let Some(share) = rule.share() {
+        if share.contains(&share_key(rule, &subject.name, &path)) {
+            reason += &format!(", in the {}", share.describe());
+            if !selector::narrow(&mut nodes, share.labels) {
+                reason += " (none available)";
+            }
+        } else {
+            reason += &format!(", needs a node outside the {}", share.describe());
+            nodes.retain(|node| !share.reserves(node));
+            if nodes.is_empty() {
+                return refuse(subject, candidates, &reason);
+            }
         }
     }
 
@@ -269,7 +332,16 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
         reason += &format!(", prefers {} ({best} of {} met)", selector::describe(prefer), prefer.len());
     }
 
-    let count = number(rule.0.get(NODES_PER_TENANT));
+    let choices = rule.choices();
+    if choices.len() > 0 {
+        let outcome = match fallback::keep_first(&mut nodes, choices) {
+            Some(index) => format!("choice {}", index + 1),
+            None => "none available".to_owned(),
+        };
+        reason += &format!(", prefers {} ({outcome})", fallback::describe(choices));
+    }
+
+    let count = rule.nodes_per_tenant();
     if count > 0 {
         let tenant = String::from_utf8_lossy(rule.tenant(&path));
         keep_shard(&mut nodes, hash(&tenant), count);
@@ -287,6 +359,21 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
         Some((node, why)) => Verdict::node(node, format!("{reason}: {why}")),
         None => lowest_ratio(subject, &nodes, reason),
     }
+}
+
+fn refuse(subject: &Subject, candidates: &[Candidate], reason: &str) -> Verdict {
+    Verdict::refuse(match (subject.trigger, candidates) {
+        (Trigger::Check, [node]) => format!("{reason}: node {} does not match", node.id),
+        _ => format!("{reason}: no such node is available"),
+    })
+}
+
+/// A share takes whole tenants or groups, because splitting them would break `nodes-per-tenant` or `together`.
+fn share_key<'a>(rule: Rule, name: &'a str, path: &'a [u8]) -> Cow<'a, str> {
+    if rule.nodes_per_tenant() > 0 {
+        return String::from_utf8_lossy(rule.tenant(path));
+    }
+    group_under(rule, name, path).unwrap_or(name).into()
 }
 
 /// Keeps the nodes with the highest score, and returns that score.

@@ -1,11 +1,14 @@
-//! `[[route]]` rules. Two maps give the rules that match a client and a path, as bit sets. The first rule in
-//! both applies, unless it has a pattern that the path does not match.
+//! `[[route]]` rules. Three maps give the rules that match a client, a path and an operation, as bit sets. The
+//! first rule in all of them applies, unless it has a pattern that the path does not match.
 
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::warnings::Placeholders;
-use crate::{network, pattern, prefix, ranges};
-use headwater_policy_sdk::v3::{Decision, NodeId, Ownership, Request, RequestFields, Status};
+use crate::{network, operations, pattern, prefix, ranges};
+use headwater_policy_sdk::v3::{Decision, NodeId, Operation, Ownership, Request, RequestFields, Status};
+
+const KEYS: [&str; 8] =
+    ["clients", "prefix", "pattern", "operations", "action", "address", "status", "reason"];
 
 // These bound the size of the table.
 const MAX_RULES: usize = 256;
@@ -23,6 +26,7 @@ const ACTIONS: usize = 2;
 const LONGEST_PREFIX: usize = 3;
 /// The encoded pattern of each rule. Empty for a rule without one.
 const PATTERNS: usize = 4;
+const OPERATIONS: usize = 5;
 
 // An action is one of these bytes, followed by an address name or a reason.
 const REDIRECT: u8 = 0;
@@ -33,15 +37,22 @@ const UNAVAILABLE: u8 = 4;
 
 pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut networks, mut prefixes, mut actions) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut network_count, mut longest, mut exhaustive) = (0, 0, false);
+    let (mut network_count, mut longest) = (0, 0);
+    let mut by_operation = operations::NAMES.map(|_| vec![0; MAX_RULES / 8]);
+    // Whether an earlier rule matches every request with this operation.
+    let mut exhausted = operations::NAMES.map(|_| false);
+    let mut exhaustive = false;
     let mut patterns: Vec<Vec<u8>> = Vec::new();
     for (index, rule) in document::rules(section, MAX_RULES)?.into_iter().enumerate() {
-        let [clients, prefix, pattern, action @ ..] =
-            rule.fields(["clients", "prefix", "pattern", "action", "address", "status", "reason"])?;
+        let [clients, prefix, pattern, operations, action @ ..] = rule.fields(KEYS)?;
         if exhaustive {
             return Err(
                 rule.error("unreachable rule: the previous one matches every request, so put that last")
             );
+        }
+        let selected = operations::parse(operations)?;
+        if selected.iter().all(|operation| exhausted[*operation]) {
+            return Err(rule.error("unreachable rule: earlier ones match every request with its operations"));
         }
         match clients {
             None => networks.push((ranges::all(), index)),
@@ -71,25 +82,33 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
             }
             (Some(_), Some(pattern)) => return Err(pattern.must("not be used with `prefix`")),
         };
-        exhaustive = clients.is_none() && pattern.is_none() && paths.start.len() <= 1;
+        let is_global = clients.is_none() && pattern.is_none() && paths.start.len() <= 1;
+        exhaustive = is_global && operations.is_none();
+        for operation in selected {
+            add(&mut by_operation[operation], index);
+            exhausted[operation] |= is_global;
+        }
         patterns.push(segments);
         longest = longest.max(paths.start.len());
         prefixes.push((paths, index));
         actions.push(compile_action(action)?);
     }
-    let add = |set: &mut Vec<u8>, rule: usize| {
-        if set.len() <= rule / 8 {
-            set.resize(rule / 8 + 1, 0);
-        }
-        set[rule / 8] |= 1 << (rule % 8);
-    };
     Ok(list::encode(&[
         ranges::encode(&networks, &add),
         ranges::encode(&prefixes, &add),
         list::encode(&actions),
         encode_number(longest),
         list::encode(&patterns),
+        list::encode(&by_operation),
     ]))
+}
+
+/// Adds a rule to a bit set.
+fn add(set: &mut Vec<u8>, rule: usize) {
+    if set.len() <= rule / 8 {
+        set.resize(rule / 8 + 1, 0);
+    }
+    set[rule / 8] |= 1 << (rule % 8);
 }
 
 fn compile_action([action, address, status, reason]: [Option<Value>; 4]) -> Result<Vec<u8>> {
@@ -150,8 +169,14 @@ pub fn request_fields(table: &[u8]) -> RequestFields {
     }
 }
 
-pub fn decide(table: &[u8], here: NodeId, ownership: Ownership, request: &Request) -> Decision {
-    let action = find_action(List(table), request).unwrap_or(&[REDIRECT]);
+pub fn decide(
+    table: &[u8],
+    here: NodeId,
+    operation: Operation,
+    ownership: Ownership,
+    request: &Request,
+) -> Decision {
+    let action = find_action(List(table), operation, request).unwrap_or(&[REDIRECT]);
     let text = || str::from_utf8(&action[1..]).unwrap_or_default().to_owned();
     match action {
         [REDIRECT] => Decision::to_owner(here, ownership, Decision::Redirect),
@@ -163,22 +188,23 @@ pub fn decide(table: &[u8], here: NodeId, ownership: Ownership, request: &Reques
     }
 }
 
-fn find_action<'a>(table: List<'a>, request: &Request) -> Option<&'a [u8]> {
+fn find_action<'a>(table: List<'a>, operation: Operation, request: &Request) -> Option<&'a [u8]> {
     let by_client = network::with_key(request.client, |key| ranges::get(table.get(CLIENTS), key));
     let path = prefix::normalize(&request.path, number(table.get(LONGEST_PREFIX)));
     let by_path = ranges::get(table.get(PATHS), &path);
+    let by_operation = List(table.get(OPERATIONS)).get(operations::index(operation));
     let mut name = None;
     for (index, (clients, paths)) in by_client.iter().zip(by_path).enumerate() {
-        let mut both = clients & paths;
-        while both != 0 {
-            let rule = index * 8 + both.trailing_zeros() as usize;
+        let mut matching = clients & paths & by_operation[index];
+        while matching != 0 {
+            let rule = index * 8 + matching.trailing_zeros() as usize;
             let segments = List(table.get(PATTERNS)).get(rule);
             let split = || pattern::split_name(&request.path);
             if segments.is_empty() || pattern::matches_name(List(segments), name.get_or_insert_with(split)) {
                 return Some(List(table.get(ACTIONS)).get(rule));
             }
             // Clears the lowest bit.
-            both &= both - 1;
+            matching &= matching - 1;
         }
     }
     None

@@ -10,19 +10,44 @@ const MAX_VALUES: usize = 32;
 
 pub fn compile(selector: Option<Value>) -> Result<Vec<u8>> {
     let Some(selector) = selector else { return Ok(list::encode(&[])) };
-    let (mut terms, mut values) = (Vec::new(), 0);
+    let mut terms = Vec::new();
     for label in selector.entries()? {
         let mut term = vec![label.key.into()];
         for value in label.one_or_more()? {
             term.push(value.string()?.into());
-            values += 1;
         }
         terms.push(list::encode(&term));
     }
-    if terms.len() > MAX_LABELS || values > MAX_VALUES {
+    check_size(selector, terms.iter().map(Vec::as_slice))?;
+    Ok(list::encode(&terms))
+}
+
+pub fn check_size<'a>(selector: Value, terms: impl Iterator<Item = &'a [u8]>) -> Result<()> {
+    let (mut labels, mut values) = (0, 0);
+    for term in terms {
+        labels += 1;
+        values += List(term).len() - 1;
+    }
+    if labels > MAX_LABELS || values > MAX_VALUES {
         return Err(selector.must(&format!("have at most {MAX_LABELS} labels and {MAX_VALUES} values")));
     }
-    Ok(list::encode(&terms))
+    Ok(())
+}
+
+/// Whether a node satisfies every term.
+pub fn matches(selector: List, node: &Candidate) -> bool {
+    score(selector, node) == selector.len()
+}
+
+/// Keeps only the matching nodes if there are any, and returns whether there are.
+pub fn narrow(nodes: &mut Vec<&Candidate>, selector: List) -> bool {
+    let mut matching = nodes.clone();
+    matching.retain(|node| matches(selector, node));
+    if matching.is_empty() {
+        return false;
+    }
+    *nodes = matching;
+    true
 }
 
 /// Counts the terms that a node satisfies.

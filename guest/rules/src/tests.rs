@@ -279,6 +279,120 @@ fn only_the_request_fields_in_use_are_selected() {
 }
 
 #[test]
+fn the_first_choice_that_a_permitted_node_matches_in_full_applies() {
+    let rules = rules(&place_rule(
+        "/",
+        "exclude.spot = 'yes'\nprefer = [{ zone = 'a', disk = 'ssd' }, { zone = ['b', 'c'] }, {}]",
+    ));
+    let (a, ssd) = (("zone", "a"), ("disk", "ssd"));
+    let nodes = [
+        node(1, 0, &[a, ssd, ("spot", "yes")]),
+        node(2, 1, &[]),
+        node(3, 2, &[a]),
+        node(4, 3, &[("zone", "c")]),
+        node(5, 4, &[a, ssd]),
+    ];
+    for (count, expected, outcome) in [(5, 5, "choice 1"), (4, 4, "choice 2"), (3, 2, "none available")] {
+        let verdict = place(&rules, "/a", &nodes[..count]);
+        assert_eq!(verdict.choice, Choice::Node(expected));
+        assert!(verdict.reason.contains(outcome), "{verdict:?}");
+    }
+}
+
+const CANARY: (&str, &str) = ("track", "canary");
+
+fn share(percent: &str) -> String {
+    format!("share = {{ percent = {percent}, labels.track = 'canary' }}\n")
+}
+
+/// The numbers below 10,000 that go to the canary when they replace `{n}` in `name`.
+fn on_canary(text: &str, name: &str) -> BTreeSet<u32> {
+    let (rules, nodes) = (rules(text), [node(1, 0, &[]), node(2, 0, &[CANARY])]);
+    let choice = |n: &u32| place(&rules, &name.replace("{n}", &n.to_string()), &nodes).choice;
+    (0..10_000).filter(|n| choice(n) == Choice::Node(2)).collect()
+}
+
+#[test]
+fn raising_a_share_only_adds_streams() {
+    let percents = ["0", "0.25", "0.5", "5", "50.000", "100"];
+    let shares = percents.map(|percent| on_canary(&place_rule("/", &share(percent)), "/s/{n}"));
+    assert!(shares.is_sorted_by(BTreeSet::is_subset));
+    // Exact, because a new version must select the same streams.
+    assert_eq!(shares.map(|it| it.len()), [0, 29, 55, 501, 4936, 10_000]);
+}
+
+#[test]
+fn a_share_takes_whole_groups_and_tenants() {
+    for (path, keys, first, second) in [
+        ("/r/", "together = true", "/r/{n}", "/r/{n}/chat"),
+        ("/t/*/r/", "together = true", "/t/a/r/{n}/a", "/t/a/r/{n}/b"),
+        ("/t/*/r/", "together = true\nnodes-per-tenant = 1", "/t/{n}/r/a", "/t/{n}/r/b"),
+    ] {
+        let text = place_rule(path, &(share("5") + keys));
+        let selected = on_canary(&text, first);
+        assert!(selected.len().abs_diff(500) < 100, "{text}");
+        assert_eq!(selected, on_canary(&text, second), "{text}");
+    }
+}
+
+#[test]
+fn a_share_applies_after_constraints_and_before_preferences() {
+    let nodes = [node(1, 0, &[CANARY]), node(2, 9, &[("zone", "a")])];
+    let choice =
+        |percent, keys, nodes| place(&rules(&place_rule("/", &(share(percent) + keys))), "/a", nodes).choice;
+    assert_eq!(choice("100", "prefer.zone = 'a'", &nodes), Choice::Node(1));
+    assert_eq!(choice("100", "require.zone = 'a'", &nodes), Choice::Node(2));
+    assert_eq!(choice("0", "prefer.track = 'canary'", &nodes), Choice::Node(2));
+    assert_eq!(choice("0", "", &nodes[..1]), Choice::Refuse);
+}
+
+#[test]
+fn warns_about_choices_and_shares_without_nodes() {
+    let nodes = [node(1, 0, &[CANARY, ("zone", "a")]), node(2, 0, &[("zone", "b")])];
+    let choices = "prefer = [{ zone = 'a' }, { zone = 'b' }]\n";
+    for (keys, expected) in [
+        (share("5") + choices, None),
+        (choices.replace("'b'", "'c'"), Some("prefers zone=c, which no available node has")),
+        (format!("{choices}exclude.zone = 'b'"), Some("prefers zone=b: no node matches")),
+        (share("5").replace("track", "trak"), Some("has a share for the label trak, which")),
+        (share("0.5") + "require.zone = 'b'", Some(" 0.5% share for track=canary: no node matches")),
+        (share("10") + "require.zone = 'a'", Some(" 10% share for track=canary: no other node")),
+        (share("0") + "require.zone = 'b'", None),
+        (share("100") + "require.zone = 'a'", None),
+        (share("5") + choices + "require.zone = 'c'", Some("its streams get 503")),
+    ] {
+        let warnings = rules(&place_rule("/", &keys)).warnings(&nodes);
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{keys}{warnings:?}");
+        assert!(expected.is_none_or(|it| warnings[0].contains(it)), "{keys}{warnings:?}");
+    }
+}
+
+#[test]
+fn a_route_matches_only_its_operations() {
+    use Operation::{Append, Create, Delete, Inspect, Read, Tail};
+    let all = [Create, Append, Read, Tail, Inspect, Delete];
+    let earlier = "[[route]]\nprefix = '/other/'\n".repeat(254);
+    let request = Request { path: "/a".into(), ..Request::default() };
+    for listed in all {
+        let name = format!("{listed:?}").to_lowercase();
+        let rules =
+            rules(&format!("{earlier}[[route]]\noperations = '{name}'\n[[route]]\naction = 'forward'"));
+        for operation in all {
+            let expected = if operation == listed { Decision::Redirect(2) } else { Decision::Forward(2) };
+            assert_eq!(rules.route(1, operation, Ownership::Opened(2), &request), expected, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_percentage_is_never_rounded_or_clamped() {
+    for percent in ["101", "100.01", "-1", "-0.5", "0.001", "'5%'", "nan", "inf", "1.0e0", "1.5e10"] {
+        let error = Rules::configure(&place_rule("/", &share(percent))).err().expect(percent);
+        assert!(error.starts_with("line 3: `percent` must be a number from 0 to 100"), "{error}");
+    }
+}
+
+#[test]
 fn errors_name_the_line_and_the_cause() {
     let place = |rest: &str| format!("[[place]]\nprefix = '/a'\n{rest}");
     let route = |rest: &str| format!("[[route]]\n{rest}");
@@ -295,6 +409,14 @@ fn errors_name_the_line_and_the_cause() {
         (place("require = { a.b = 'c' }"), "line 3: `a` must be a string, not a table; quote"),
         (place("prefer = { zone = [] }"), "line 3: `zone` must not be an empty list"),
         (place(&format!("prefer.zone = {:?}", ["a"; 33])), "line 3: `prefer` must have at most"),
+        (place("prefer = []"), "line 3: `prefer` must not be an empty list"),
+        (place("prefer = [{ a = 'b' },\n'c']"), "line 4: `prefer` must list tables"),
+        (place("prefer = [{}, { a = 'b' }]"), "line 3: `prefer` must have {} only as its last"),
+        (place(&"[[place.prefer]]\na = 'b'\n".repeat(9)), "line 3: `prefer` must have at most 8"),
+        (place(&format!("{}prefer.a = {:?}", share("5"), ["a"; 32])), "line 3: `share` must have at most"),
+        (place("share = 5"), "line 3: `share` must be a table, as in { percent = 5"),
+        (place("share.percent = 5"), "line 3: `share` must have `percent` and `labels`"),
+        (place("share = { percent = 5, labels = {} }"), "line 3: `labels` must have at least one"),
         (place("nodes-per-tenant = 0"), "line 3: `nodes-per-tenant` must be a number from 1"),
         (place("together = 'yes'"), "line 3: `together` must be true or false"),
         (place("pattern = '/*/a'"), "line 3: `pattern` must not be used with `prefix`"),
@@ -323,6 +445,9 @@ fn errors_name_the_line_and_the_cause() {
         (route("address = 'http://a'"), "line 2: `address` must be a name"),
         (route("status = 403"), "line 2: `status` must be used with action = \"reject\""),
         (route("action = 'reject'\nstatus = 404"), "line 3: `status` must be the number 403"),
+        (route("operations = []"), "line 2: `operations` must not be an empty list"),
+        (route("operations = ['read',\n'write']"), "line 3: unknown operation \"write\", expected"),
+        (route("operations = 'read'\n").repeat(2), "line 3: unreachable rule: earlier ones"),
         (route("").repeat(2), "line 2: unreachable rule"),
         (route("").repeat(257), "line 257: more than 256 [[route]] rules"),
     ] {

@@ -3,6 +3,7 @@
 use crate::document::Value;
 use crate::list::{self, List};
 use crate::place::{EXCLUDE, LIFTS_REQUIRE, PREFER, REQUIRE, Rule};
+use crate::share::Share;
 use crate::{pattern, selector};
 use headwater_policy_sdk::v3::Candidate;
 
@@ -73,11 +74,60 @@ fn check(rule: Rule, nodes: &[Candidate], labels: &Labels) -> Vec<String> {
         if unmet == Some(field) && terms.len() == 1 {
             continue;
         }
-        for label in terms.iter().flat_map(|term| labels.unknown(List(term))) {
-            warnings.push(format!("{} {verb} {label}, which no available node has", rule.name()));
+        warnings.extend(unknown_labels(rule, verb, terms, labels));
+    }
+    // A selector's combination of labels is checked only if no other warning explains why it matches nothing.
+    let has_nodes = unmet != Some(REQUIRE);
+    for choice in rule.choices().iter().map(List) {
+        let unknown = unknown_labels(rule, "prefers", choice, labels);
+        if has_nodes && unknown.is_empty() {
+            warnings.extend(unmet_choice(rule, choice, nodes));
         }
+        warnings.extend(unknown);
+    }
+    if let Some(share) = rule.share() {
+        let unknown = unknown_labels(rule, "has a share for", share.labels, labels);
+        if has_nodes {
+            warnings.extend(unmet_remainder(rule, share, nodes));
+        }
+        if has_nodes && unknown.is_empty() {
+            warnings.extend(unmet_share(rule, share, nodes));
+        }
+        warnings.extend(unknown);
     }
     warnings
+}
+
+fn unknown_labels(rule: Rule, verb: &str, terms: List, labels: &Labels) -> Vec<String> {
+    let unknown = terms.iter().flat_map(|term| labels.unknown(List(term)));
+    unknown.map(|label| format!("{} {verb} {label}, which no available node has", rule.name())).collect()
+}
+
+fn unmet_choice(rule: Rule, choice: List, nodes: &[Candidate]) -> Option<String> {
+    if nodes.iter().any(|node| selector::matches(choice, node) && rule.permits(node)) {
+        return None;
+    }
+    let (rule, choice) = (rule.describe(), selector::describe(choice));
+    Some(format!("{rule}, prefers {choice}: no node matches, so this choice has no effect"))
+}
+
+fn unmet_share(rule: Rule, share: Share, nodes: &[Candidate]) -> Option<String> {
+    if share.is_empty() || nodes.iter().any(|node| share.reserves(node) && rule.permits(node)) {
+        return None;
+    }
+    Some(format!("{}, {}: no node matches, so this has no effect", rule.describe(), share.describe()))
+}
+
+/// Warns if a share leaves no node for the streams outside it.
+fn unmet_remainder(rule: Rule, share: Share, nodes: &[Candidate]) -> Option<String> {
+    if share.is_full() || nodes.iter().any(|node| !share.reserves(node) && rule.permits(node)) {
+        return None;
+    }
+    Some(format!(
+        "{}, {}: no other node matches, so the other streams get 503",
+        rule.describe(),
+        share.describe()
+    ))
 }
 
 /// The selector that leaves the rule without a node, or that has no effect.
