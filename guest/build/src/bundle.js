@@ -49,6 +49,8 @@ const plugin = {
 
 export default {
   plugins: [plugin],
+  // These comments would contain the paths of dependencies, which vary between installations.
+  experimental: { attachDebugInfo: "none" },
   output: { dir: ".", sourcemap: "hidden" },
   // jco's own console would need an import, which a policy cannot have.
   transform: { inject: { console: [resolve("console.mjs"), "default"] } },

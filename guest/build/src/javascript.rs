@@ -1,7 +1,7 @@
 //! Builds a JavaScript or TypeScript policy with `jco`, which bundles it and embeds it in QuickJS.
 //!
 //! `entry.js` wraps the policy's exports. It is written to a scratch directory together with the WIT and
-//! the other scripts.
+//! the other scripts. `engine.cjs` makes the build reproducible.
 
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
@@ -13,11 +13,13 @@ const EXTENSIONS: [&str; 4] = ["js", "mjs", "ts", "mts"];
 const INSTALL_JCO: &str = "npm install --save-dev --save-exact @bytecodealliance/jco@1.42.0";
 const NEEDS_NODE: &str =
     "building a JavaScript policy needs Node.js ^20.19 or >=22.12, with npm (https://nodejs.org)";
-const SCRIPTS: [(&str, &str); 4] = [
+const SCRIPTS: [(&str, &str); 6] = [
     ("bundle.mjs", include_str!("bundle.js")),
     ("console.mjs", include_str!("console.js")),
+    ("engine.cjs", include_str!("engine.cjs")),
     ("stack.mjs", include_str!("stack.js")),
     ("unsupported.mjs", include_str!("unsupported.js")),
+    ("wasm.cjs", include_str!("wasm.cjs")),
 ];
 const ENTRY: &str = include_str!("entry.js");
 /// The import in `entry.js` that stands for the policy.
@@ -122,13 +124,19 @@ impl JavaScriptPolicy {
         let component = componentize(&jco, &root, &scratch, name);
         // `bundle.js` writes it, unless bundling fails.
         let unsupported = fs::read_to_string(scratch.join("unsupported.txt")).unwrap_or_default();
+        // `engine.cjs` writes it, if jco loads that script and has an engine that it recognizes.
+        let is_reproducible = scratch.join("engine.wasm").exists();
         let _ = fs::remove_dir_all(&scratch);
         let failed = format!("cannot build {}", self.module.display());
         ensure!(
             !self.strict || unsupported.is_empty(),
             "{failed}:\n{unsupported}\nTo build it anyway, set headwater.strict to false in package.json"
         );
-        Ok((component.context(failed)?, unsupported.lines().map(str::to_owned).collect()))
+        let mut warnings = Vec::from_iter(unsupported.lines().map(str::to_owned));
+        if !is_reproducible {
+            warnings.push(format!("with this jco, every build has a new digest: run `{INSTALL_JCO}`"));
+        }
+        Ok((component.context(failed)?, warnings))
     }
 }
 
@@ -172,6 +180,7 @@ fn componentize(jco: &Path, root: &Path, scratch: &Path, module: &str) -> Result
         .args(["componentize", "entry.ts", "--wit", "wit", "--out", "policy.wasm", "--backend", "qjs"])
         .args(["--backend-qjs-stub-wasi", "--backend-qjs-disable-async", "--bundle-config", "bundle.mjs"])
         .env("HEADWATER_POLICY_ROOT", root)
+        .env("JCO_QJS_BINDING_PATH", scratch.join("engine.cjs"))
         .current_dir(scratch))?;
     Ok(fs::read(scratch.join("policy.wasm"))?)
 }
