@@ -255,14 +255,32 @@ function lowerDecision(decision: Decision) {
   return name === undefined ? { tag: "redirect", val: node } : { tag: "redirect-to", val: { node, name } }
 }
 
-// The configuration travels as UTF-16, because TextDecoder would be a large polyfill.
+// Every placement decodes the configuration, so native functions must do that work. QuickJS has no TextDecoder, and
+// its fastest way from bytes to a string is atob, which is limited to Latin-1. The last byte names the encoding.
+const UTF_16 = 0
+const LATIN_1 = 1
+
+type Base64Bytes = Uint8Array & { toBase64: () => string }
+
 function encode(text: string): Uint8Array {
-  return new Uint8Array(Uint16Array.from({ length: text.length }, (_, i) => text.charCodeAt(i)).buffer)
+  const units = Uint16Array.from({ length: text.length }, (_, i) => text.charCodeAt(i))
+  // Both encodings have this size, because the fuel limit of `load` grows with it.
+  const data = new Uint8Array(units.byteLength + 1)
+  // Unit tests may run on a version of Node without toBase64.
+  const encoding = "toBase64" in Uint8Array.prototype && !/[\u0100-\uffff]/.test(text) ? LATIN_1 : UTF_16
+  data.set(encoding === LATIN_1 ? units : new Uint8Array(units.buffer))
+  data[units.byteLength] = encoding
+  return data
 }
 
 function decode(data: Uint8Array): string {
-  const units = new Uint16Array(data.buffer, data.byteOffset, data.length / 2)
+  const length = (data.length - 1) / 2
+  if (data.at(-1) === LATIN_1) return globalThis.atob((data.subarray(0, length) as Base64Bytes).toBase64())
+  const units = new Uint16Array(data.buffer, data.byteOffset, length)
   let text = ""
-  for (let i = 0; i < units.length; i += 1024) text += String.fromCharCode(...units.subarray(i, i + 1024))
+  for (let i = 0; i < length; i += 1024) {
+    // Spread syntax would use an iterator, which takes four times the fuel.
+    text += Reflect.apply(String.fromCharCode, undefined, units.subarray(i, i + 1024)) as string
+  }
   return text
 }
