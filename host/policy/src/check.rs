@@ -8,6 +8,7 @@ use crate::bindings::{self, v2, v3};
 use crate::code::{Budget, Code, CompileError, compile};
 use crate::config::{self, ConfigError};
 use crate::console::Console;
+use crate::cost::{self, Cost};
 use crate::counters::Cause;
 use crate::engine::{self, Limits, MAX_COMPONENT_BYTES, cause_of, is_host_error};
 use crate::fault::{Fault, check_exception};
@@ -15,6 +16,7 @@ use crate::fuel::FuelBudget;
 use crate::metering::escaped;
 use crate::program::{Instance, Linked};
 use crate::validation::{self, FuelUsed};
+use headwater_env::Clock;
 use headwater_metadata::Needs;
 use headwater_metadata::decision::Config;
 use std::sync::Arc;
@@ -161,6 +163,29 @@ pub fn check_with_console(
     console: Arc<Console>,
 ) -> Result<Checked, CheckError> {
     validate(component, &compile_pushed(component)?, config, nodes, Some(console), &|| true)
+}
+
+/// Like [`check_with_console`], and measures a placement, unless the policy lacks its configuration.
+pub fn check_with_cost(
+    component: &[u8],
+    config: Option<&Config>,
+    nodes: usize,
+    console: Option<Arc<Console>>,
+    clock: &dyn Clock,
+) -> Result<(Checked, Option<Cost>), CheckError> {
+    let code = compile_pushed(component)?;
+    let checked = validate(component, &code, config, nodes, console, &|| true)?;
+    if checked.missing_config.is_some() {
+        return Ok((checked, None));
+    }
+    let linked = load(&code, FuelBudget::of(component)?, Limits::STANDARD)?;
+    let program = linked.configure(config.unwrap_or(&Config::default()))?;
+    let cost = cost::measure(&program, nodes, checked.report.description.needs, clock);
+    let cost = cost.map_err(|fault| match fault.cause {
+        Cause::Host => CheckError::Host(fault.to_string()),
+        _ => CheckError::Battery(format!("placing a new stream: {fault}")),
+    })?;
+    Ok((checked, Some(cost)))
 }
 
 /// The first step of [`check`]: compiles the component.

@@ -15,6 +15,7 @@
 //! - `context.rs`: the optional interface for traffic, groups and warnings
 //! - `shadow.rs`: evaluates a candidate policy without effect
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
+//! - `cost.rs`: the cost of a placement, for `policy check`
 //! - `counters.rs`, `history.rs`: metrics, and the export of recent placements
 //! - `trial.rs`, `scenario/`, `simulate/`: run a policy without a cluster
 
@@ -25,6 +26,7 @@ mod compat;
 mod config;
 mod console;
 mod context;
+mod cost;
 mod counters;
 mod decisions;
 mod engine;
@@ -66,8 +68,9 @@ pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
 
 #[doc(hidden)]
 pub use {
-    check::{Checked, check_configured, check_with_console},
+    check::{Checked, check_configured, check_with_console, check_with_cost},
     console::Console,
+    cost::Cost,
     decisions::ExportedDecision,
     failures::Failure,
     fuel::FuelBudget,

@@ -164,18 +164,29 @@ impl Program {
         &self.prepared.headers
     }
 
+    pub(crate) fn load_allowance(&self) -> Allowance {
+        self.prepared.load_allowance(self.linked.budget)
+    }
+
     /// Creates an instance and loads the configuration, which has its own fuel.
     pub(crate) fn instantiate(&self, store: &mut Store<Guest>) -> Result<Instance, Fault> {
+        self.instantiate_metered(store).map(|(instance, _)| instance)
+    }
+
+    /// Like [`Program::instantiate`], and also returns the fuel that loading used.
+    pub(crate) fn instantiate_metered(&self, store: &mut Store<Guest>) -> Result<(Instance, u64), Fault> {
         let instance = self.linked.instantiate(store).map_err(|error| Fault::new(store, &error))?;
+        let mut load_fuel = 0;
         if let Instance::V3(policy) = &instance {
             let remaining = store.get_fuel().expect("the engine meters fuel");
             let allowance = store.data().allowance;
-            Guest::refuel(store, self.prepared.load_allowance(self.linked.budget));
+            Guest::refuel(store, self.load_allowance());
             let result = policy.headwater_policy_configuration().call_load(&mut *store, &self.prepared.data);
             check_call(store, result)?;
+            load_fuel = self.load_allowance().fuel.saturating_sub(store.get_fuel().unwrap_or(0));
             store.data_mut().allowance = allowance;
             store.set_fuel(remaining).expect("the engine meters fuel");
         }
-        Ok(instance)
+        Ok((instance, load_fuel))
     }
 }

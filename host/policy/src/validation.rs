@@ -98,7 +98,7 @@ fn group(strict: &Program, standard: &Program, name: &str) -> Result<Option<Arc<
 }
 
 /// Generates the optional inputs. Rates are zero, varied or huge, and one node is not a candidate.
-fn context_of(
+pub(crate) fn context_of(
     inputs: Inputs,
     group: Option<Arc<str>>,
     candidates: &[Candidate],
@@ -152,7 +152,7 @@ fn check_error(call: &str, fault: &Fault) -> CheckFailure {
 }
 
 /// Generates a cluster of this size. Ids have gaps. Slots and counts are varied, equal or at their maximum.
-fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
+pub(crate) fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Candidate>) {
     let label = |i: u64| match needs.labels {
         true => BTreeMap::from([
             ("zone".to_owned(), ["a", "b", "c"][i as usize % 3].to_owned()),

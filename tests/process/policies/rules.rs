@@ -20,6 +20,10 @@ fn check(rule: &str) -> Vec<String> {
         printed.lines().filter_map(|line| line.strip_prefix("warning: ")).map(str::to_owned).collect();
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["warnings"], Value::from(warnings.clone()));
+    let used = |call: &str| report[call]["used"].as_u64().expect("an amount of fuel");
+    assert!(used("load_fuel") > 0, "{report}");
+    assert_eq!(report["total_place_fuel"], used("place_fuel") + used("load_fuel"));
+    assert!(report["placements_per_second"].is_u64(), "{report}");
     warnings
 }
 

@@ -1,9 +1,11 @@
 //! Builds policies with `jco`. Compiling one takes seconds, so a single component serves all cases.
 
 use anyhow::{Context, Result, ensure};
+use headwater_env::Env;
 use headwater_harness::{placed_stream, run};
+use headwater_metadata::decision::Config;
 use headwater_policy::scenario::Suite;
-use headwater_policy::{Loaded, check};
+use headwater_policy::{Loaded, check, check_with_cost};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,6 +53,11 @@ place = [
   { name = "nested", stream = "/nested", expect = "any" },
 ]
 route = [{ name = "route", here = 9, operation = "tail", ownership = "unplaced", expect = "any" }]
+"#;
+
+const IN_ZONE: &str = r#"
+nodes = [{ id = 1 }, { id = 2, labels = { zone = "ZONE" } }]
+place = [{ name = "in the zone", stream = "/rooms/a/chat", expect = 2 }]
 "#;
 
 const UNSUPPORTED: &str = r#"
@@ -120,6 +127,38 @@ fn check_offline(project: &Path) -> Result<()> {
     let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
     let outcomes = suite.run(&Loaded::new(&component)?.trial(&suite.config())?)?;
     ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
+    check_loading(&component)
+}
+
+/// Both of the SDK's encodings preserve the text, and padding costs little fuel.
+fn check_loading(component: &[u8]) -> Result<()> {
+    const PADDING: u64 = 48_000;
+    let padded = |zone: &str| {
+        Config::new(format!(r#"{{ {}"zone": "{zone}" }}"#, " ".repeat(PADDING as usize)).as_str())
+    };
+    let policy = Loaded::new(component)?;
+    for zone in ["zürich", "東京🗼"] {
+        let suite = Suite::parse(&IN_ZONE.replace("ZONE", zone))?;
+        let outcomes = suite.run(&policy.trial(&padded(zone))?)?;
+        ensure!(outcomes[0].passed(), "{outcomes:?}");
+    }
+    let (_, cost) = check_with_cost(component, Some(&padded("eu")), 1, None, &*Env::real().clock)?;
+    let per_byte = cost.context("no cost was measured")?.load_fuel / PADDING;
+    ensure!((1..200).contains(&per_byte), "loading takes {per_byte} fuel per byte");
+    Ok(())
+}
+
+/// Builds a copy of the project at another depth, with its dependencies in a parent directory.
+fn rebuild_elsewhere(project: &Path) -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    std::os::unix::fs::symlink(NODE_MODULES, temporary.path().join("node_modules"))?;
+    let parent = temporary.path().join("another checkout");
+    fs::create_dir(&parent)?;
+    let copy = new_project(&parent)?;
+    fs::copy(project.join("src/policy.ts"), copy.join("src/policy.ts"))?;
+    let report = output(build(&copy).env("TZ", "Asia/Tokyo"), 0)?;
+    let digest = headwater_policy::digest_of(&fs::read(project.join("rooms.wasm"))?).to_string();
+    ensure!(report.contains(&digest), "the first build was {digest}, but the second is {report}");
     Ok(())
 }
 
@@ -135,7 +174,9 @@ fn the_template_builds_and_places_streams() -> Result<()> {
     output(&mut build(&project), 0)?;
     std::thread::scope(|scope| {
         let offline = scope.spawn(|| check_offline(&project));
+        let rebuild = scope.spawn(|| rebuild_elsewhere(&project));
         run(decide_on_nodes(&project));
+        rebuild.join().ok().context("the second build panicked")??;
         offline.join().ok().context("the offline checks panicked")?
     })?;
     debug_offline(&project)

@@ -3,15 +3,24 @@
 use super::files::console;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
+use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
 use headwater_policy::{Checked, FuelBudget, Trial, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
-pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: bool) -> anyhow::Result<Exit> {
-    let Checked { report, needs_request, headers, missing_config, .. } =
-        headwater_policy::check_with_console(component, config, nodes, console(""))?;
+pub fn run(
+    component: &[u8],
+    config: Option<&Config>,
+    nodes: usize,
+    env: &Env,
+    as_json: bool,
+) -> anyhow::Result<Exit> {
+    let (checked, cost) =
+        headwater_policy::check_with_cost(component, config, nodes, Some(console("")), &*env.clock)?;
+    let Checked { report, needs_request, headers, missing_config, .. } = checked;
+    let total_fuel = report.place_fuel + cost.map_or(0, |cost| cost.load_fuel);
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
     let budget = FuelBudget::of(component)?;
@@ -33,6 +42,9 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
             "exports": report.exports,
             "size": report.size,
             "place_fuel": { "used": report.place_fuel, "limit": place_limit },
+            "load_fuel": cost.map(|cost| json!({ "used": cost.load_fuel, "limit": cost.load_limit })),
+            "total_place_fuel": total_fuel,
+            "placements_per_second": cost.map(|cost| cost.placements_per_second()),
             "route_fuel": { "used": report.route_fuel, "limit": route_limit },
             "fuel_budget": budget.scale(1),
         }));
@@ -59,6 +71,11 @@ pub fn run(component: &[u8], config: Option<&Config>, nodes: usize, as_json: boo
         return Ok(Exit::Done);
     }
     out!("place        {} fuel of {place_limit}", report.place_fuel);
+    if let Some(cost) = cost {
+        out!("load         {} fuel of {}, before each placement", cost.load_fuel, cost.load_limit);
+        out!("total        {total_fuel} fuel per placement");
+        out!("rate         up to {} placements per second on this CPU", cost.placements_per_second());
+    }
     out!("route        {} fuel of {route_limit}", report.route_fuel);
     out!("no imports; deterministic across fresh instances and two engines");
     Ok(Exit::Done)

@@ -54,7 +54,7 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
                 headwater_policy::all_is_metered(&component)?;
             }
             let config = config.map(|file| files::read_config(env, Some(&file))).transpose()?;
-            check::run(&component, config.as_ref(), nodes, as_json)
+            check::run(&component, config.as_ref(), nodes, env, as_json)
         }
         OfflineCommand::Test(test) => test::run(&test, env, as_json),
         OfflineCommand::Simulate(simulate) => simulate::run(&simulate, env, as_json),
