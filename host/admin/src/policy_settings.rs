@@ -24,8 +24,7 @@ pub fn requested(
         return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
     // An update must not lift constraints just because the request did not repeat them.
-    let is_update = policy_name(view, policy) == policy_name(view, view.active_policy().policy);
-    let defaults = if is_update { view.policy_settings().clone() } else { Settings::default() };
+    let defaults = if is_update(view, policy) { view.policy_settings().clone() } else { Settings::default() };
     let on_failure = match on_failure {
         Some(FailureMode::Fallback) => OnFailure::Fallback,
         Some(FailureMode::Refuse) => OnFailure::Refuse,
@@ -40,6 +39,17 @@ pub fn requested(
         require_finalized(view, "a policy configuration or `--on-failure refuse`")?;
     }
     Ok(settings)
+}
+
+/// Combines the requested `rollback_after` with its default.
+pub fn fault_limit(view: &View, policy: Digest, settings: &Settings, requested: Option<u32>) -> Option<u32> {
+    let is_inherited = is_update(view, policy) && settings.on_failure == OnFailure::Fallback;
+    let active = view.policy(view.active_policy().policy).filter(|_| is_inherited);
+    requested.or_else(|| active?.fault_limit).filter(|faults| *faults > 0)
+}
+
+fn is_update(view: &View, policy: Digest) -> bool {
+    policy_name(view, policy) == policy_name(view, view.active_policy().policy)
 }
 
 /// Fails while the cluster may contain nodes that do not support `feature`.

@@ -5,7 +5,6 @@ use crate::schema::{self, WithoutEffect};
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::num::NonZeroU32;
 use std::str::FromStr;
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
@@ -127,7 +126,7 @@ pub struct Policy {
     /// Why it cannot run in this node's version.
     #[schema(required)]
     pub broken: Option<String>,
-    /// Number of its decisions on this node that fell back to the built-in rule.
+    /// Number of its failed calls on the node that has counted the most.
     pub faults: u64,
     /// Faults per minute on any one node that trigger a rollback.
     #[schema(required, minimum = 1)]
@@ -226,6 +225,9 @@ pub struct PushedPolicy {
     pub summary: String,
     /// Size of the component in bytes.
     pub size: u64,
+    /// The digests of older versions with this name that were removed to make room.
+    #[serde(default)]
+    pub removed: Vec<String>,
 }
 
 /// Activates a policy.
@@ -234,10 +236,10 @@ pub struct PushedPolicy {
 pub struct ActivateRequest {
     /// A digest, digest prefix or name.
     pub digest: String,
-    /// Roll back after this many faults within a minute on any one node. By default, never.
+    /// Roll back after this many faults within a minute on any one node, or never if it is 0. By default the limit
+    /// of the active policy if it has the same name and the failure mode is `fallback`, else 0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u32>, minimum = 1)]
-    pub rollback_after: Option<NonZeroU32>,
+    pub rollback_after: Option<u32>,
     /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,

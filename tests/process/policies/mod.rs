@@ -8,6 +8,7 @@ mod load;
 mod locality;
 mod mistakes;
 mod newcomer;
+mod pipeline;
 mod placing;
 mod rollback;
 mod routing;

@@ -299,7 +299,7 @@ fn concurrent_activation_keeps_its_fault_limit() {
         cluster.fail_point(1, point, "pause");
         let meanwhile = async {
             until(|| cluster.hits(1, point) > 0).await;
-            activate("least-ratio", None).await;
+            activate("least-ratio", Some(0)).await;
             assert_eq!(limit(), None);
             cluster.fail_point(1, point, "off");
         };

@@ -67,10 +67,21 @@ fn settings_are_replicated_kept_and_rolled_back() {
             assert_eq!(cluster.request(node, Method::GET, "/echo", "").await.status, 403);
         }
 
-        activate(&cluster, json!({ "on_failure": "fallback", "rollback_after": 5 })).await;
-        assert_eq!(cluster.parts(1).metadata.view().policy_by_name("probe").unwrap().fault_limit, Some(5));
+        let fault_limit = |name| cluster.parts(1).metadata.view().policy_by_name(name).unwrap().fault_limit;
+        for (request, expected) in [
+            (json!({ "on_failure": "fallback", "rollback_after": 5 }), Some(5)),
+            (json!({ "config": "refuse /none" }), Some(5)),
+            (json!({ "on_failure": "refuse" }), None),
+            (json!({ "on_failure": "fallback", "rollback_after": 5 }), Some(5)),
+            (json!({ "rollback_after": 0 }), None),
+            (json!({ "rollback_after": 7 }), Some(7)),
+        ] {
+            activate(&cluster, request.clone()).await;
+            assert_eq!(fault_limit("probe"), expected, "{request}");
+        }
         let other = post(&cluster, "activate", json!({ "digest": "least-ratio" }), 200).await;
         assert_eq!(other["settings"]["config"], "", "another policy inherits nothing");
+        assert_eq!(fault_limit("least-ratio"), None);
     });
 }
 

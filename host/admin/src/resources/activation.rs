@@ -14,7 +14,6 @@ use headwater_metadata::decision::{OnFailure, Settings};
 use headwater_metadata::version::V17;
 use headwater_metadata::{Command, Digest, View};
 use headwater_node_api::policies::{self, ActivateRequest, ActivePolicy, RollbackRequest};
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// Applies to each step of an activation: snapshots, compilation and the local switch.
@@ -44,7 +43,7 @@ pub async fn activate(
     let policy = resolve(&view, &request.digest)?;
     let mut settings =
         policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
-    let faults = request.rollback_after.map(NonZeroU32::get);
+    let faults = policy_settings::fault_limit(&view, policy, &settings, request.rollback_after);
     if faults.is_some() && policy == Digest::BUILTIN {
         return Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"));
     }

@@ -4,6 +4,7 @@ use crate::body::{Json, RawBody};
 use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::policy_room::{Upload, make_room};
 use crate::policy_status::without_effect;
 use crate::state::RouterState;
 use crate::{AdminState, Problem, policy_settings};
@@ -38,7 +39,12 @@ static VALIDATION_LOCK: Mutex<()> = Mutex::const_new(());
     responses((status = 200, body = PolicyList, description = "All policies.")),
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
-    let compiled = state.peers.ready_policies().await;
+    let (compiled, faults) = tokio::join!(biased; state.peers.ready_policies(), state.peers.policy_faults());
+    // Only one node sees a fault in a drain. A sum would count a failed placement once for every node.
+    let most_faults = |policy: Digest| {
+        let counts = faults.values().flatten().filter_map(|counts| counts.get(&policy).copied());
+        counts.fold(state.policies.faults(policy), u64::max)
+    };
     let view = state.metadata.view();
     let nodes = |policy: Digest, is_ready: bool| {
         let responses = compiled.iter().filter_map(|(node, result)| Some((node.0, result.as_ref().ok()?)));
@@ -54,7 +60,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
         ready_on: nodes(policy.digest, true),
         pending_on: nodes(policy.digest, false),
         broken: state.policies.broken(policy.digest).map(|error| error.to_string()),
-        faults: state.policies.faults(policy.digest),
+        faults: most_faults(policy.digest),
         rollback_after: policy.fault_limit,
     });
     let active = view.active_policy();
@@ -98,6 +104,8 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
 }
 
 /// Push a policy
+///
+/// If there is no room, it removes the oldest versions with this name that are not in use.
 #[utoipa::path(
     put,
     path = "/admin/policies/{policy}",
@@ -141,6 +149,7 @@ pub async fn store(
             "`{name}` is the built-in policy: push this one under another name"
         )));
     }
+    let removed = make_room(state, Upload { name: &name, digest, bytes: component.len() }).await?;
     let command = Command::PutPolicy {
         name: name.as_str().into(),
         version: description.version.as_str().into(),
@@ -155,6 +164,7 @@ pub async fn store(
         version: description.version,
         summary: description.summary,
         size: size as u64,
+        removed,
     };
     Ok((StatusCode::CREATED, Json(pushed)))
 }
@@ -271,14 +281,19 @@ impl FromRequestParts<RouterState> for PolicyName {
 
     async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
         let PathParam(name) = PathParam::from_request_parts(parts, state).await?;
-        if !is_valid_name(&name) {
-            return Err(Problem::bad(format!(
-                "invalid policy name `{name}`: use up to 64 letters, digits, dots, dashes and underscores, \
-                 starting with a letter or digit; digests and `native` are reserved"
-            )));
-        }
+        check_policy_name(&name).map_err(Problem::bad)?;
         Ok(Self(name))
     }
+}
+
+/// Checks the name under which a policy is to be stored.
+pub fn check_policy_name(name: &str) -> Result<(), String> {
+    is_valid_name(name).then_some(()).ok_or_else(|| {
+        format!(
+            "invalid policy name `{name}`: use up to 64 letters, digits, dots, dashes and underscores, starting \
+             with a letter or digit; digests and `native` are reserved"
+        )
+    })
 }
 
 fn is_valid_name(name: &str) -> bool {

@@ -14,7 +14,6 @@ use headwater_node_api::values::show_duration;
 use http::{Method, StatusCode};
 use serde_json::Value;
 use std::io::{IsTerminal, stdin, stdout};
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -33,9 +32,10 @@ pub struct ActivateArgs {
     /// active setting if the active policy has the same name, else to `fallback`.
     #[arg(long, value_name = "fallback|refuse")]
     on_failure: Option<FailureMode>,
-    /// Roll back automatically after this many faults within a minute on any one node.
+    /// Roll back automatically after this many faults within a minute on any one node, or never if it is 0.
+    /// Defaults to the active limit if the active policy has the same name and the failure mode is `fallback`.
     #[arg(long, value_name = "FAULTS")]
-    rollback_after: Option<NonZeroU32>,
+    rollback_after: Option<u32>,
     /// For this long, roll back if the policy refuses or fails to place a stream that the previous one would have
     /// placed. From 1s to 1d.
     #[arg(long, value_name = "TIME", value_parser = policies::probation)]

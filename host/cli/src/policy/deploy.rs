@@ -23,7 +23,10 @@ pub async fn push(
     client.get("/health").await?;
     let path = format!("{}?{}", paths::admin_policy(name), PushQuery { trusted });
     let body = client.timeout(PUSH_TIMEOUT).call(Method::PUT, &path, component.into()).await?;
-    let PushedPolicy { digest, version, .. } = decode(&body)?;
+    let PushedPolicy { digest, version, removed, .. } = decode(&body)?;
+    for old in removed.iter().filter(|_| !as_json) {
+        note!("removed {}, the oldest unused version of {name}, to make room", short_digest(old));
+    }
     let message = format!(
         "pushed {name} {version} ({}); activate it with `headwater policy activate {name} --check`",
         short_digest(&digest)

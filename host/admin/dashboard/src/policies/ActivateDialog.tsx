@@ -20,13 +20,15 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
   const [onFailure, setOnFailure] = useState<FailureMode>(
     inheritsSettings(list, entry) ? list.settings.on_failure : "fallback",
   )
-  const [limit, setLimit] = useState(String(entry.stored?.rollback_after ?? ""))
+  const active = list.policies.find((policy) => policy.digest === list.active)
+  const limited = inheritsSettings(list, entry) ? active : entry.stored
+  const [limit, setLimit] = useState(String(limited?.rollback_after ?? ""))
   const canFail = digest !== NATIVE
   const [probation, setProbation] = useState("")
   const { rehearsal, error } = useRehearsal(digest, config, onFailure)
   const isForced = canFail && (rehearsal?.passed === false || error !== undefined)
   const confirm = async () => {
-    const rollback_after = onFailure === "fallback" && limit ? Number(limit) : undefined
+    const rollback_after = onFailure === "fallback" && limit ? Number(limit) : 0
     await change("POST", "policies/activate", {
       digest,
       config,
