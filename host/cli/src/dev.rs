@@ -64,6 +64,8 @@ pub struct DevArgs {
     /// When the cluster is ready, print its URLs as one line of JSON instead of the instructions.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    policy: headwater_node_server::PolicyFlags,
     /// Extra `serve` flags for every node, for example `-- --long-poll 10s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
@@ -93,6 +95,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     // Not the absolute path, which may be too long for a socket.
     let control = Control::listen(&env, &dir).await;
     let flags = if serve.is_empty() { "" } else { " and the same flags after `--`" };
+    let serve = [args.policy.to_args()?, serve].concat();
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         biased;

@@ -60,6 +60,15 @@ serviceMonitor:
   # Replaces the default, which trusts the key ca.crt of the TLS Secret.
   tlsConfig: {}
 
+# The policy of a new cluster. Later changes have no effect: use `headwater policy activate` for those.
+initialPolicy:
+  # builtin:NAME, or the path of a component in your image or in one of extraVolumeMounts.
+  component: ""
+  # The text of its configuration, for example from `--set-file initialPolicy.config=rules.toml`.
+  config: ""
+  # fallback or refuse.
+  onFailure: fallback
+
 # Further flags of `headwater serve`, and environment variables in the format of a container's `env`.
 extraArgs: []
 extraEnv: []

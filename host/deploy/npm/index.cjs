@@ -17,6 +17,22 @@ const DEV = ["dev", "--nodes", "1", "--port", "0", "--temporary", "--exit-with-s
 const START_TIMEOUT_SECONDS = 60
 const MAX_LOG_LENGTH = 65_536
 
+/**
+ * @param {import("./index.d.cts").PolicyOptions | undefined} policy
+ * @returns {string[]}
+ */
+function policyFlags(policy) {
+  if (policy === undefined) return []
+  const { component, configFile, onFailure, ...unknown } = policy
+  if (!component || Object.keys(unknown).length > 0) {
+    throw new TypeError("policy must be an object with component, and optionally configFile and onFailure")
+  }
+  const flags = [`--initial-policy=${component}`]
+  if (configFile) flags.push(`--initial-policy-config=${configFile}`)
+  if (onFailure) flags.push(`--initial-policy-on-failure=${onFailure}`)
+  return flags
+}
+
 /** A running `headwater dev`. */
 class Dev {
   log = ""
@@ -83,12 +99,12 @@ function environment() {
 }
 
 /** @type {typeof import("./index.d.cts").startServer} */
-exports.startServer = async function startServer({ flags = [] } = {}) {
+exports.startServer = async function startServer({ flags = [], policy } = {}) {
   /** @type {Dev | undefined} */
   let started
   try {
     if (!Array.isArray(flags)) throw new TypeError('flags must be an array, such as ["--long-poll", "1s"]')
-    const dev = (started = new Dev(flags))
+    const dev = (started = new Dev([...policyFlags(policy), ...flags]))
     const { url, admin_url: adminUrl } = await dev.ready()
     dev.setHandles("unref")
     const stop = () => dev.stop()

@@ -3,6 +3,17 @@
 export interface ServerOptions {
   /** Extra flags of `headwater serve`, such as `["--long-poll", "1s"]`. */
   flags?: readonly string[]
+  /** The policy that is active from the first request. */
+  policy?: PolicyOptions
+}
+
+export interface PolicyOptions {
+  /** The path of a component, or a shipped policy such as `"builtin:rules"`. */
+  component: string
+  /** The path of its configuration. */
+  configFile?: string
+  /** What happens when the policy fails. The default is `"fallback"`. */
+  onFailure?: "fallback" | "refuse"
 }
 
 export interface Server extends AsyncDisposable {

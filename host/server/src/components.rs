@@ -5,7 +5,7 @@ use crate::session::Registration;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
-use headwater_metadata::{Command, Digest, LockIdentity, NodeId, NodeInfo, Session, View};
+use headwater_metadata::{LockIdentity, NodeId, NodeInfo, Session, View};
 use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources};
 use headwater_node_api::Phase;
 use headwater_node_control::{Controller, Movement, Rebalance};
@@ -157,35 +157,6 @@ impl Components {
                 flags = ?labels, cluster = ?node.labels,
                 "ignoring --label: it applies only at first registration; use `headwater label`"
             );
-        }
-    }
-
-    /// Installs the built-in policy in a new cluster.
-    pub async fn install_builtin_policy(&self) {
-        let view = self.metadata.view();
-        if view.audit().next().is_some() || view.active_policy().policy != Digest::BUILTIN {
-            return;
-        }
-        let (digest, component) = headwater_policy::builtin();
-        let checked = self.env.spawn_blocking(move || headwater_policy::check(component, 3)).await;
-        let Ok(Ok(report)) = checked else {
-            tracing::error!("built-in policy failed validation; using the native rule");
-            return;
-        };
-        let put = Command::PutPolicy {
-            name: report.description.name.as_str().into(),
-            version: report.description.version.as_str().into(),
-            needs: report.description.needs,
-            component: component.into(),
-        };
-        headwater_env::fail_point!(&format!("policy.embed.{}", self.node));
-        // An operator may have been faster.
-        let activate = Command::ActivatePolicy { policy: digest, after: Some(view.active_policy().index) };
-        for command in [put, activate] {
-            if let Err(why) = self.metadata.propose(command).await {
-                tracing::warn!(%why, "failed to activate the built-in policy; using the native rule");
-                return;
-            }
         }
     }
 }

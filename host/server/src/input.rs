@@ -2,6 +2,8 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use headwater_env::Env;
+use headwater_metadata::decision::{Config, MAX_CONFIG};
+use headwater_policy::shipped;
 use headwater_store::{Store, redact};
 use std::path::{Component, Path};
 use url::Url;
@@ -24,6 +26,35 @@ pub(crate) fn read_text_with_bom(env: &Env, file: &Path) -> Result<String> {
 
 fn utf16(units: &[[u8; 2]], decode: fn([u8; 2]) -> u16) -> Result<String> {
     Ok(char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>()?)
+}
+
+/// Reads a component. The path `builtin` selects the default policy, and `builtin:NAME` a shipped one.
+pub fn read_component(env: &Env, file: &Path) -> Result<Vec<u8>> {
+    if file == Path::new("builtin") {
+        return Ok(headwater_policy::builtin().1.to_vec());
+    }
+    let Some(name) = file.to_str().and_then(|path| path.strip_prefix("builtin:")) else {
+        return env.disk.read(file).with_context(|| format!("cannot read {}", file.display()));
+    };
+    shipped::get(name).map(<[u8]>::to_vec).with_context(|| {
+        format!(
+            "unknown shipped policy {name:?}: expected one of {}",
+            Vec::from_iter(shipped::names()).join(", ")
+        )
+    })
+}
+
+/// Reads a configuration. Without a file it is empty.
+pub fn read_config(env: &Env, file: Option<&Path>) -> Result<Config> {
+    let Some(file) = file else { return Ok(Config::default()) };
+    let text = read_text(env, file)?;
+    ensure!(
+        text.len() <= MAX_CONFIG,
+        "configuration {} has {} bytes, but the limit is {MAX_CONFIG}",
+        file.display(),
+        text.len()
+    );
+    Ok(Config::new(&text))
 }
 
 /// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and hides the ignored query of a bucket.

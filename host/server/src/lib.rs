@@ -11,6 +11,7 @@ mod callbacks;
 pub mod compat;
 mod components;
 pub mod config;
+mod initial_policy;
 pub mod input;
 mod memory;
 mod peer_rtt;
@@ -29,6 +30,7 @@ mod wal_store;
 
 pub use bootstrap::BootstrapError;
 pub use headwater_node_control::used_memory;
+pub use initial_policy::PolicyFlags;
 pub use memory::MemoryLimit;
 pub use removal::exit_if_removed;
 pub use session::SessionError;
@@ -96,7 +98,7 @@ pub struct Node {
     parts: Arc<Components>,
     client: Arc<dyn Listener>,
     epoch: Epoch,
-    bootstrapped: bool,
+    initial_policy: initial_policy::InitialPolicy,
     tasks: JoinSet<()>,
     traces: Option<Exporter>,
     /// Filled by [`Node::parts`].
@@ -137,8 +139,8 @@ impl Node {
 
     async fn serve(self, stopped: oneshot::Receiver<()>) -> Result<Exit, NodeError> {
         let stop = async { stopped.await.unwrap_or_default() };
-        let Node { parts, client, epoch, bootstrapped, mut tasks, traces, released: _ } = self;
-        let serving = Box::pin(serving::serve(&parts, client, epoch, bootstrapped, stop));
+        let Node { parts, client, epoch, initial_policy, mut tasks, traces, released: _ } = self;
+        let serving = Box::pin(serving::serve(&parts, client, epoch, initial_policy, stop));
         let ended = tokio::select! {
             biased;
             ended = removal::exit_when_removed(&parts, serving) => ended,

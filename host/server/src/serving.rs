@@ -6,6 +6,7 @@
 use super::addresses::advertise;
 use super::session::register;
 use super::{Components, NodeError, Phase, archive, policy_sync, store_check, wal_store};
+use crate::initial_policy::InitialPolicy;
 use headwater_env::Listener;
 use headwater_env::task::critical;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
@@ -95,7 +96,7 @@ pub async fn serve(
     parts: &Arc<Components>,
     client: Arc<dyn Listener>,
     mut epoch: Epoch,
-    bootstrapped: bool,
+    mut initial_policy: InitialPolicy,
     stop: impl Future<Output = ()>,
 ) -> Result<Exit, NodeError> {
     let mut stop = pin!(stop);
@@ -109,6 +110,12 @@ pub async fn serve(
         parts.phase.send_replace(Phase::Registering);
         let session = start_session(parts, epoch, continues, stop.as_mut()).await?;
         let Some((session, may_serve)) = session else { return Ok(Exit::Done) };
+        let may_serve = may_serve
+            && tokio::select! {
+                biased;
+                has_policy = initial_policy.establish(parts, session) => has_policy?,
+                () = stop.as_mut() => return Ok(Exit::Done),
+            };
         if !may_serve {
             let why = *parts.metadata.session_end().borrow();
             if let Some(exit) = exit_code(parts, End::Over(why), session)? {
@@ -120,9 +127,6 @@ pub async fn serve(
         parts.warn_of_ignored_flags();
         // Before the node is ready, because the operator may then remove the old secret.
         parts.subscriptions.reseal_key().await;
-        if bootstrapped {
-            parts.install_builtin_policy().await;
-        }
         let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
         tasks.spawn(advertise(parts.env.clone(), parts.metadata.under(session), named_addresses.clone()));
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {

@@ -3,6 +3,7 @@
 use crate::callbacks::NodeCallbacks;
 use crate::components::Components;
 use crate::config::ConfigError;
+use crate::initial_policy::InitialPolicy;
 use crate::memory::{self, MemoryLimit};
 use crate::peer_service::LocalService;
 use crate::settings::Settings;
@@ -62,7 +63,10 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
     let mut startup = Startup { settings, env, peer_env, credentials, tasks: JoinSet::new() };
 
     let listeners = startup.open_listeners().await?;
+    let mut initial_policy =
+        InitialPolicy::prepare(&startup.env, &startup.settings.policy, !dir.has_log()).await?;
     let storage = startup.open_storage(&mut dir, stores).await?;
+    initial_policy.is_founder = dir.is_founder();
     let member = startup.start_raft(dir, &storage, epoch).await?;
     let epoch = session::first_epoch(epoch, &member.metadata);
     let nonce = startup.env.entropy.u128();
@@ -99,8 +103,15 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
     headwater_node_peer::register(&member.transport, Arc::new(service), member.watermarks);
     tasks.spawn(critical("diagnosis", admin_state.diagnosis.clone().monitor()));
     admin_state.attach_to(&listeners.admin);
-    let (client, bootstrapped) = (listeners.client, member.bootstrapped);
-    Ok(Node { parts, client, epoch, bootstrapped, tasks, traces, released: OnceLock::new() })
+    Ok(Node {
+        parts,
+        client: listeners.client,
+        epoch,
+        initial_policy,
+        tasks,
+        traces,
+        released: OnceLock::new(),
+    })
 }
 
 /// The contents of the secret, token and certificate files.
@@ -176,8 +187,6 @@ struct Member {
     watermarks: Arc<Watermarks>,
     movement: Arc<Movement>,
     lock: LockIdentity,
-    /// Whether this node founded the cluster.
-    bootstrapped: bool,
 }
 
 impl Startup {
@@ -262,7 +271,7 @@ impl Startup {
             env: env.clone(),
             compiled: Arc::default(),
         });
-        let (lock, bootstrapped) = (dir.lock(), dir.is_founder());
+        let lock = dir.lock();
         dir.set_cache_bytes(settings.process.memory_limit.budget().metadata_cache() as usize);
         let archive = storage.archive.clone();
         dir.set_archive(Arc::new(move |sink| {
@@ -292,17 +301,7 @@ impl Startup {
             settings.node_id(),
         );
         tasks.spawn(critical("policy-sync", follow));
-        Ok(Member {
-            metadata,
-            transport,
-            peer_address,
-            policies,
-            streams,
-            watermarks,
-            movement,
-            lock,
-            bootstrapped,
-        })
+        Ok(Member { metadata, transport, peer_address, policies, streams, watermarks, movement, lock })
     }
 
     fn subscriptions(&self, member: &Member, address: String) -> Subscriptions {

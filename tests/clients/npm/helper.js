@@ -52,6 +52,9 @@ async function serversAreSeparate() {
 async function aFailedStartIsExplained() {
   await assert.rejects(startServer({ flags: ["--unknown"] }), /cannot start Headwater: it exited with 1.*--unknown/s)
   await assert.rejects(startServer({ flags: "--long-poll 1s" }), /flags must be an array/)
+  await assert.rejects(startServer({ policy: { component: "builtin:rules", config: "x" } }), /optionally configFile/)
+  const policy = { component: "builtin:rules", configFile: "absent.toml", onFailure: "refuse" }
+  await assert.rejects(startServer({ policy }), /--initial-policy: cannot read absent.toml/)
   assert.deepEqual(leftovers(), [])
 }
 

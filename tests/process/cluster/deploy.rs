@@ -213,7 +213,14 @@ fn the_helm_chart_takes_options_and_rejects_mistakes() {
         for text in ["ServiceMonitor", "--admin-read-token-file=", "path: admin-read-token"] {
             ensure!(monitored.contains(text) && !open.contains(text), "{text}");
         }
+        let with_policy =
+            render(&["initialPolicy.component=builtin:rules,initialPolicy.config=a: \"b\""]).await?;
+        ensure!(parse_yaml(&with_policy).await?.iter().any(|it| it["data"]["config"] == "a: \"b\""));
+        for text in ["--initial-policy=builtin:rules", "--initial-policy-config=", "name: initial-policy"] {
+            ensure!(with_policy.contains(text) && !open.contains(text), "{text}");
+        }
         for (value, expected) in [
+            ("initialPolicy.config=x", "needs initialPolicy.component"),
             ("store.url=", "set store.url"),
             ("store.url=file:///a", "url"),
             ("tls.enable=false", "enable"),

@@ -31,6 +31,7 @@ mod half_working;
 mod helpers;
 mod history;
 mod in_flight;
+mod initial_policy;
 mod memory;
 mod metadata_disk;
 mod no_quorum;

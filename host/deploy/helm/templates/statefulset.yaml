@@ -2,6 +2,7 @@
 {{- /* With --reuse-values, the values of an older chart lack these. */}}
 {{- $walStore := .Values.walStore | default dict }}
 {{- $postgres := .Values.postgres | default dict }}
+{{- $policy := .Values.initialPolicy | default dict }}
 {{- range $name, $url := dict "store" .Values.store.url "walStore" ($walStore.url | default "") }}
 {{- if hasPrefix "postgres" $url }}
 {{- if regexMatch "(?i)://.*:.*@|password=" $url }}
@@ -120,6 +121,13 @@ spec:
             {{- if eq (include "headwater.zoneSource" .) "chart" }}
             - --label=zone=$(POD_ZONE)
             {{- end }}
+            {{- with $policy.component }}
+            - {{ print "--initial-policy=" . | quote }}
+            - --initial-policy-on-failure={{ $policy.onFailure | default "fallback" }}
+            {{- end }}
+            {{- if $policy.config }}
+            - --initial-policy-config=/etc/headwater/initial-policy/config
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
@@ -203,6 +211,9 @@ spec:
             {{- if $postgres.caSecretName }}
             - { name: postgres-ca, mountPath: /etc/headwater/postgres-ca, readOnly: true }
             {{- end }}
+            {{- if $policy.config }}
+            - { name: initial-policy, mountPath: /etc/headwater/initial-policy, readOnly: true }
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -223,6 +234,10 @@ spec:
         {{- end }}
         {{- with $postgres.caSecretName }}
         {{- include "headwater.secretVolume" (list "postgres-ca" . "ca.crt") | nindent 8 }}
+        {{- end }}
+        {{- if $policy.config }}
+        - name: initial-policy
+          configMap: { name: {{ include "headwater.name" . }}-initial-policy }
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

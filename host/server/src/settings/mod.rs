@@ -57,6 +57,9 @@ pub struct Settings {
     #[command(flatten, next_help_heading = "Cluster and failover")]
     #[serde(flatten)]
     pub cluster: ClusterFlags,
+    #[command(flatten, next_help_heading = "Initial policy")]
+    #[serde(flatten)]
+    pub(crate) policy: crate::PolicyFlags,
     #[command(flatten, next_help_heading = "TLS")]
     #[serde(flatten)]
     pub(crate) tls: TlsFlags,

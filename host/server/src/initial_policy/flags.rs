@@ -1,0 +1,88 @@
+//! The flags that choose a new cluster's policy, and the validation of their files.
+
+use crate::input::{read_component, read_config};
+use anyhow::{Context, Result, anyhow, ensure};
+use bytes::Bytes;
+use clap::Args;
+use headwater_env::Env;
+use headwater_metadata::decision::{OnFailure, Settings};
+use headwater_metadata::{Command, Digest};
+use headwater_node_admin::check_policy_name;
+use headwater_node_api::policies::FailureMode;
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+
+/// The cluster size for which a policy is validated.
+const NODES: usize = 3;
+
+/// The policy with which a new cluster starts.
+#[derive(Args, Clone, Debug, Serialize)]
+pub struct PolicyFlags {
+    /// Policy that a new cluster activates before it serves: a component file, or builtin:NAME. An existing cluster
+    /// keeps its policy.
+    #[arg(long, env = "HEADWATER_INITIAL_POLICY", value_name = "FILE")]
+    pub(super) initial_policy: Option<PathBuf>,
+    /// Configuration file of the initial policy.
+    #[arg(long, env = "HEADWATER_INITIAL_POLICY_CONFIG", value_name = "FILE", requires = "initial_policy")]
+    initial_policy_config: Option<PathBuf>,
+    /// Whether the native rule decides or the stream is refused when the initial policy fails [default: fallback].
+    #[arg(
+        long,
+        env = "HEADWATER_INITIAL_POLICY_ON_FAILURE",
+        value_name = "fallback|refuse",
+        requires = "initial_policy"
+    )]
+    initial_policy_on_failure: Option<FailureMode>,
+    /// Name under which the initial policy is stored. Defaults to the name that it declares.
+    #[arg(long, env = "HEADWATER_INITIAL_POLICY_NAME", value_name = "NAME", requires = "initial_policy")]
+    initial_policy_name: Option<String>,
+}
+
+/// A validated policy.
+#[derive(Clone)]
+pub(super) struct Validated {
+    pub put: Command,
+    pub digest: Digest,
+    pub settings: Settings,
+}
+
+impl PolicyFlags {
+    /// The same flags as arguments for another process.
+    pub fn to_args(&self) -> serde_json::Result<Vec<String>> {
+        let flags = serde_json::to_value(self)?;
+        let values = flags.as_object().into_iter().flatten();
+        Ok(values
+            .filter_map(|(name, it)| Some(format!("--{}={}", name.replace('_', "-"), it.as_str()?)))
+            .collect())
+    }
+
+    /// Validates the policy as a push and an activation would. Without flags, that is the default policy. Blocks.
+    pub(super) fn validate(&self, env: &Env) -> Result<Validated> {
+        let file = self.initial_policy.as_deref().unwrap_or(Path::new("builtin"));
+        let component = Bytes::from(read_component(env, file)?);
+        let config = read_config(env, self.initial_policy_config.as_deref())?;
+        let checked = headwater_policy::all_is_metered(&component)
+            .and_then(|()| headwater_policy::check_configured(&component, Some(&config), NODES));
+        let checked = checked.with_context(|| match &self.initial_policy_config {
+            Some(config) => format!("{} with {}", file.display(), config.display()),
+            None => file.display().to_string(),
+        })?;
+        let (description, digest) = (checked.report.description, headwater_policy::digest_of(&component));
+        let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
+        check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;
+        ensure!(
+            name != "least-ratio" || digest == headwater_policy::builtin().0,
+            "`{name}` is the built-in policy; set --initial-policy-name"
+        );
+        let on_failure = match self.initial_policy_on_failure.unwrap_or_default() {
+            FailureMode::Fallback => OnFailure::Fallback,
+            FailureMode::Refuse => OnFailure::Refuse,
+        };
+        let version = description.version.as_str().into();
+        Ok(Validated {
+            put: Command::PutPolicy { name: name.into(), version, needs: description.needs, component },
+            digest,
+            settings: Settings { config, on_failure, can_refuse: checked.configurable },
+        })
+    }
+}
