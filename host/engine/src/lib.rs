@@ -349,7 +349,10 @@ impl Drop for Shared {
     fn drop(&mut self) {
         // A view can outlive its node, so redb must not write as it closes. Every commit is complete without that.
         self.condition.is_closed.store(true, Relaxed);
-        if let (Place::Temporary(path), Some(_)) = (self.place.get_mut(), self.opened.get_mut().take()) {
+        let Some(opened) = self.opened.get_mut().take() else { return };
+        // It still reads, and a panic on damaged contents must not keep a start from repairing them.
+        let _ = catch_unwind(AssertUnwindSafe(move || drop(opened)));
+        if let Place::Temporary(path) = self.place.get_mut() {
             // The next start removes it otherwise.
             let _ = self.env.disk.remove(path);
         }

@@ -7,9 +7,9 @@
 use crate::Stats;
 use headwater_env::{DiskFile, add, count};
 use parking_lot::Mutex;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{fmt, io};
 
 const PAGE: u64 = 4_096;
 const CHECKSUM: u64 = 4;
@@ -18,6 +18,8 @@ const GROUP_PAGES: u64 = PAGE / CHECKSUM;
 const HEADER_BYTES: usize = 1_020;
 const HEADER_OFFSETS: [u64; 2] = [0, PAGE];
 const GROUPS_OFFSET: u64 = 2 * PAGE;
+/// Covers all of a file of 1 GiB, in 2 MiB of memory.
+const REMEMBERED_PAGES: u64 = 1 << 18;
 
 /// What the engine shares with the file that it has handed to redb.
 #[derive(Debug, Default)]
@@ -32,6 +34,7 @@ pub(crate) struct Condition {
 pub(crate) struct Pages {
     file: Arc<dyn DiskFile>,
     header: Mutex<Header>,
+    written: Mutex<Written>,
     condition: Arc<Condition>,
     stats: Arc<Stats>,
 }
@@ -42,8 +45,39 @@ struct Header {
     is_changed: bool,
 }
 
+type Checksum = [u8; CHECKSUM as usize];
+
+/// The checksums of the pages that were written last. A disk can lose the write of a page and that of its checksum,
+/// and redb may abort the process on the old contents.
+#[derive(Default)]
+struct Written(Vec<(u32, Checksum)>);
+
+impl Written {
+    /// A page's slot, and a tag that tells it from the other pages of that slot and from an empty one.
+    fn locate(page: u64) -> (usize, u32) {
+        ((page % REMEMBERED_PAGES) as usize, (page / REMEMBERED_PAGES) as u32 + 1)
+    }
+
+    fn insert(&mut self, page: u64, checksum: Checksum) {
+        let (slot, tag) = Written::locate(page);
+        self.0.resize(self.0.len().max((slot + 1).next_power_of_two()), Default::default());
+        self.0[slot] = (tag, checksum);
+    }
+
+    fn contradicts(&self, page: u64, stored: Checksum) -> bool {
+        let (slot, wanted) = Written::locate(page);
+        self.0.get(slot).is_some_and(|(tag, written)| *tag == wanted && *written != stored)
+    }
+}
+
+impl fmt::Debug for Written {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Written").finish_non_exhaustive()
+    }
+}
+
 /// Covers the page's number, so that a write to the wrong place is noticed.
-fn checksum(page: u64, bytes: &[u8]) -> [u8; CHECKSUM as usize] {
+fn checksum(page: u64, bytes: &[u8]) -> Checksum {
     (crc_fast::crc32_iscsi(bytes) ^ page as u32).to_le_bytes()
 }
 
@@ -76,7 +110,7 @@ impl Pages {
     /// Takes an empty file.
     pub(crate) fn create(file: Arc<dyn DiskFile>, condition: Arc<Condition>, stats: Arc<Stats>) -> Pages {
         let header = Mutex::new(Header { bytes: [0; HEADER_BYTES], is_changed: false });
-        Pages { file, header, condition, stats }
+        Pages { file, header, written: Mutex::default(), condition, stats }
     }
 
     pub(crate) fn open(
@@ -110,6 +144,9 @@ impl Pages {
             {
                 if checksum(page, bytes) != *stored {
                     return Err(io::Error::other(format!("checksum mismatch in page {page}")));
+                }
+                if self.written.lock().contradicts(page, *stored) {
+                    return Err(io::Error::other(format!("the disk has lost a write of page {page}")));
                 }
             }
         }
@@ -175,12 +212,35 @@ impl redb::StorageBackend for Pages {
         }
         for (first, range) in parts(offset, data.len())? {
             let (bytes, (at, checksums_at)) = (&data[range], locate(first));
-            let checksums =
-                (first..).zip(bytes.chunks(PAGE as usize)).flat_map(|(page, bytes)| checksum(page, bytes));
+            let pages = (first..).zip(bytes.chunks(PAGE as usize));
+            let checksums = Vec::from_iter(pages.map(|(page, bytes)| checksum(page, bytes)));
             self.file.write_at(at, bytes)?;
-            self.file.write_at(checksums_at, &Vec::from_iter(checksums))?;
+            self.file.write_at(checksums_at, checksums.as_flattened())?;
+            let mut written = self.written.lock();
+            (first..).zip(checksums).for_each(|(page, checksum)| written.insert(page, checksum));
         }
         add(&self.stats.written_bytes, data.len() as u64);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headwater_env::sim::World;
+    use redb::StorageBackend;
+
+    #[tokio::test]
+    async fn a_page_whose_write_was_lost_with_its_checksum_is_not_returned() {
+        let world = World::new(1);
+        let file = world.env("n1").disk.open("/engine".as_ref(), true).unwrap();
+        let (pages, mut page) =
+            (Pages::create(file.into(), Arc::default(), Arc::default()), [1; PAGE as usize]);
+        pages.write(PAGE, &page).unwrap();
+        pages.read(PAGE, &mut page).unwrap();
+        world.disk("n1").lose_writes("engine", [true, true]);
+        pages.write(PAGE, &[2; PAGE as usize]).unwrap();
+        assert!(pages.read(PAGE, &mut page).unwrap_err().to_string().contains("lost a write"));
+        assert!(pages.condition.is_damaged.load(Relaxed));
     }
 }

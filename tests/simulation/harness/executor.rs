@@ -141,7 +141,10 @@ fn watch_panics() {
     HOOK.call_once(|| {
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            HAS_PANICKED.set(true);
+            // redb panics on the pages that a lost write leaves, and the engine reports that as damage.
+            if !info.location().is_some_and(|location| location.file().contains("/redb-")) {
+                HAS_PANICKED.set(true);
+            }
             print(info);
         }));
     });

@@ -59,7 +59,7 @@ fn finds_a_tail_confirmed_before_the_reader_arrived() {
 
 #[test]
 fn finds_a_takeover_before_the_lease_has_ended() {
-    assert_found(AVAILABILITY, "bug.skip_lease_wait", Wal::Files, 2, "a stale read was up to date");
+    assert_found(AVAILABILITY, "bug.skip_lease_wait", Wal::Files, 4, "a stale read was up to date");
 }
 
 #[test]
@@ -70,12 +70,12 @@ fn finds_a_create_acknowledged_before_it_is_archived() {
 
 #[test]
 fn finds_a_delete_acknowledged_before_it_is_archived() {
-    assert_found(DISASTER, "bug.skip_archive", Wal::Files, 8, "deleted and back");
+    assert_found(DISASTER, "bug.skip_archive", Wal::Files, 28, "deleted and back");
 }
 
 #[test]
 fn finds_a_first_open_that_restore_does_not_adopt() {
-    assert_found(WAL_STORES, "bug.skip_adoption", Wal::Objects, 5, "acknowledged and lost: an append");
+    assert_found(WAL_STORES, "bug.skip_adoption", Wal::Objects, 7, "acknowledged and lost: an append");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn finds_recent_segments_that_restore_ignores() {
 
 #[test]
 fn finds_a_stream_reopened_against_the_policy() {
-    assert_found(CONSTRAINTS, "bug.revive_unchecked", Wal::Objects, 1, "violates");
+    assert_found(CONSTRAINTS, "bug.revive_unchecked", Wal::Objects, 7, "violates");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{NODES, Simulation};
 use crate::harness::{client_url, machine};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -35,13 +35,18 @@ impl Simulation {
         Ok(())
     }
 
+    fn engines(&self, node: u64) -> Vec<PathBuf> {
+        let mut files = self.cluster.world.disk(&machine(node)).files();
+        files.retain(|path| {
+            path.starts_with("/data/snapshots") && path.extension().is_some_and(|it| it == "redb")
+        });
+        files
+    }
+
     /// Flips a bit in each page of the node's engine.
     fn flip_bits(&mut self, node: u64) {
         let disk = self.cluster.world.disk(&machine(node));
-        let is_engine = |path: &PathBuf| {
-            path.starts_with("/data/snapshots") && path.extension().is_some_and(|it| it == "redb")
-        };
-        for path in disk.files().into_iter().filter(is_engine) {
+        for path in self.engines(node) {
             disk.damage(&path, |bytes| {
                 for page in bytes.chunks_exact_mut(4_096) {
                     page[self.random.below(4_096) as usize] ^= 1 << self.random.below(8);
@@ -57,13 +62,18 @@ impl Simulation {
         for batch in 0..3 {
             created.extend(self.create_batch(other, batch).await);
         }
-        let one_in = 2 + self.random.below(8);
+        let one_in = 4 << self.random.below(4);
         // The engine writes a page and then its checksum.
         let is_lost = Vec::from_iter((0..100).flat_map(|_| [self.random.below(one_in) == 0; 2]));
-        self.cluster.world.disk(&machine(node)).lose_writes(".redb", is_lost);
+        let engine = self.engines(node).pop().context("no engine")?;
+        self.cluster.world.disk(&machine(node)).lose_writes(&engine.to_string_lossy(), is_lost);
         let mut stops = 0;
         for batch in 3..6 {
             created.extend(self.create_batch(other, batch).await);
+            // A new process does not know what its pages should contain.
+            if batch == 3 && self.seed.is_multiple_of(3) {
+                self.cluster.discard(node);
+            }
             stops += u32::from(self.restart_if_stopped(node).await?);
         }
         // Whatever is still undetected must not stop the node during the final checks.
