@@ -81,7 +81,11 @@ impl PeerService for LocalService {
     }
 
     fn policy_failures(&self) -> Vec<Failure> {
-        [self.policies.failures(), self.policies.dry_run_failures()].concat()
+        let (real, mut predicted) = (self.policies.failures(), self.policies.dry_run_failures());
+        // A failure that has since happened is listed once.
+        predicted
+            .retain(|dry| !real.iter().any(|it| it.policy == dry.policy && dry.input.ends_with(&it.input)));
+        [real, predicted].concat()
     }
 
     fn policy_faults(&self) -> BTreeMap<Digest, u64> {
