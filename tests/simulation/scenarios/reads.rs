@@ -12,6 +12,7 @@ const MIB: usize = 1 << 20;
 #[test]
 fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
     scenario(async |cluster| {
+        cluster.flags = vec!["--memory-limit", "128MiB"];
         cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
         cluster.open_stream_on(1, "/a").await?;
         let mut expected = b"first,".to_vec();
@@ -33,7 +34,7 @@ fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
         // Longer than the request deadline.
         sleep_ms(15_000).await;
         let buffered = fetched() - before;
-        // The window of 4 MiB doubles once, before the transport's buffers are full.
+        // The transport's buffers take the first chunk, so only the memory for reads limits the owner's window.
         ensure!((1..10 * MIB as u64).contains(&buffered), "fetched {buffered} bytes for a stalled reader");
 
         cluster.move_stream("/a", 1).await?;
