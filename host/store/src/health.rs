@@ -200,6 +200,9 @@ impl TestWrite {
             }
         };
         let response = store.env().timeout(STALL, write).await;
+        if matches!(response, Some(Ok(_))) {
+            store.throttle().resume_writes();
+        }
         TestWrite { started, response }
     }
 }
@@ -245,7 +248,11 @@ impl Drop for TestObject {
 /// Garbage collection deletes what these attempts leave.
 async fn delete_test_object(store: Store, path: Path) {
     for _ in 0..TEST_ATTEMPTS {
-        let deleted = store.env().timeout(STALL, store.objects().delete(&path)).await;
+        let delete = async {
+            store.wait_for_throttle(Method::Delete).await;
+            store.objects().delete(&path).await
+        };
+        let deleted = store.env().timeout(STALL, delete).await;
         if matches!(deleted, Some(Ok(()) | Err(Error::NotFound { .. }))) {
             return;
         }
@@ -316,6 +323,17 @@ mod tests {
         assert_eq!(time_write(&store).await, Some(ms(50)));
         store.env().clock.sleep(ms(10)).await;
         assert_eq!(store.list(layout::probes()).await.unwrap(), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_test_write_that_takes_the_turn_of_a_probe_ends_the_delay() {
+        let store = Store::from_object_store(Arc::new(InMemory::new()), Kind::S3, World::new(1).env("n1"));
+        store.throttle().record_refusal(Some(Duration::from_secs(60)));
+        (0..3).for_each(|_| store.record_failure(Method::Put, None));
+        store.delete_once(&"a".into()).await.unwrap();
+        time_write(&store).await.unwrap();
+        store.create_object(&"b".into(), "x".into()).await.unwrap();
+        assert_eq!(store.counters().snapshot().held_ms, 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@
 use crate::stats::Method;
 use headwater_env::Env;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,31 +28,27 @@ struct State {
     refusals: Option<Range<Duration>>,
     /// For each of the latest reads and writes, when it failed.
     outcomes: VecDeque<Option<Duration>>,
-    reads: Direction,
-    writes: Direction,
-}
-
-/// Stores limit reads and writes separately.
-#[derive(Debug, Default)]
-struct Direction {
-    consecutive_failures: usize,
-    next_probe: Duration,
+    /// Consecutive failures. Stores limit reads and writes separately.
+    failed_reads: usize,
+    failed_writes: usize,
+    /// By method, so that no listing or delete takes the turn of a request whose success would end the delay.
+    next_probes: BTreeMap<Method, Duration>,
 }
 
 impl State {
-    fn direction(&mut self, method: Method) -> &mut Direction {
+    fn consecutive_failures(&mut self, method: Method) -> &mut usize {
         match method {
-            Method::Get | Method::List => &mut self.reads,
-            Method::Put | Method::Delete => &mut self.writes,
+            Method::Get | Method::List => &mut self.failed_reads,
+            Method::Put | Method::Delete => &mut self.failed_writes,
         }
     }
 
     /// Whether a request may be sent now.
     fn admit(&mut self, method: Method, now: Duration) -> bool {
-        if now >= self.retry_at || self.direction(method).consecutive_failures < FAILURES {
+        if now >= self.retry_at || *self.consecutive_failures(method) < FAILURES {
             return true;
         }
-        let next_probe = &mut self.direction(method).next_probe;
+        let next_probe = self.next_probes.entry(method).or_default();
         let is_probe = now >= *next_probe;
         if is_probe {
             *next_probe = now + PROBE_INTERVAL;
@@ -121,9 +117,14 @@ impl Throttle {
         self.record(method, None);
     }
 
+    /// Ends the delay of writes, after the success of one that is not recorded.
+    pub(crate) fn resume_writes(&self) {
+        self.state.lock().failed_writes = 0;
+    }
+
     fn record(&self, method: Method, failed_at: Option<Duration>) {
         let mut state = self.state.lock();
-        let failures = &mut state.direction(method).consecutive_failures;
+        let failures = state.consecutive_failures(method);
         *failures = if failed_at.is_some() { *failures + 1 } else { 0 };
         let outcomes = &mut state.outcomes;
         if outcomes.len() == REQUESTS {
