@@ -230,8 +230,8 @@ mod tests {
     use headwater_env::sim::World;
     use redb::StorageBackend;
 
-    #[tokio::test]
-    async fn a_page_whose_write_was_lost_with_its_checksum_is_not_returned() {
+    #[test]
+    fn a_page_whose_write_was_lost_with_its_checksum_is_not_returned() {
         let world = World::new(1);
         let file = world.env("n1").disk.open("/engine".as_ref(), true).unwrap();
         let (pages, mut page) =

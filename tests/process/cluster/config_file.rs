@@ -62,7 +62,8 @@ fn the_file_accepts_what_dump_config_prints() -> Result<()> {
          --admin-token-file a --admin-read-token-file r --cluster-secret-file s --secondary-secret-file o \
          --tls-cert c --tls-key k --peer-tls-cert c --peer-tls-key k --peer-tls-ca ca --peer-tls require \
          --auth required --public-prefix /a%20b/ --jwks https://app/keys --jwt-issuer i --jwt-audience a \
-         --jwt-scope-claim roles --token-request-rate 5 --token-byte-rate 1MiB --otlp-endpoint http://c:4318",
+         --jwt-scope-claim roles --token-request-rate 5 --token-byte-rate 1MiB --otlp-endpoint http://c:4318 \
+         --initial-policy p --initial-policy-config c --initial-policy-name n --initial-policy-on-failure refuse",
     )?;
     let unset = Vec::from_iter(config.as_object().into_iter().flatten().filter(|(_, value)| value.is_null()));
     ensure!(unset.is_empty(), "add these settings to the test: {unset:?}");

@@ -165,7 +165,7 @@ fn defaults_are_set_listed_and_removed() {
         let cluster = headwater_harness::cluster!().nodes(1).start().await?;
         let node = cluster.node(1);
         node.command(&["defaults", "set", "/a/", "--ttl", "7d", "--retain-bytes", "1GiB"]).await?;
-        node.command(&["defaults", "set", "/a/kept/", "--forever"]).await?;
+        node.command(&["defaults", "set", "/a/kept/", "--forever", "--open-on-create"]).await?;
         for mistake in [&["set", "/a/"][..], &["set", "/a/", "--ttl", "0s"][..], &["remove", "/a"][..]] {
             let output = node.try_command(&[&["defaults"][..], mistake].concat()).await?;
             ensure!(!output.status.success(), "{mistake:?} succeeded");
@@ -178,7 +178,9 @@ fn defaults_are_set_listed_and_removed() {
 
         node.command(&["defaults", "remove", "/a/"]).await?;
         let listed: Value = serde_json::from_str(&node.command(&["defaults", "list", "--json"]).await?)?;
-        let kept = json!({ "prefix": "/a/kept/", "ttl": null, "retain_age": null, "retain_bytes": null });
+        let kept = json!({
+            "prefix": "/a/kept/", "ttl": null, "retain_age": null, "retain_bytes": null, "open_on_create": true,
+        });
         assert_eq!(listed, json!({ "defaults": [kept] }));
         Ok(())
     });
