@@ -13,7 +13,7 @@ use crate::spelling;
 use crate::upload::Upload;
 use headwater_env::{add, boxed, count};
 use headwater_metadata::version::{V15, V16};
-use headwater_metadata::{NodeId, StreamId, View};
+use headwater_metadata::{Effective, NodeId, StreamId, View};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
@@ -51,9 +51,7 @@ impl Router<'_> {
             );
             return Err(Problem::unavailable(detail, RETRY_AFTER));
         }
-        let (env, peers) = (&self.shared.env, self.shared.peers.as_ref());
-        let announced = self.shared.watermarks.tell(env, peers, owner, index).await;
-        add(&counters.told_first, u64::from(announced));
+        self.announce(index, stream, owner).await;
         let length = self.upload.announced_length();
         let policy = self.placed_by.or(route.policy);
         let view = self.shared.log.view();
@@ -90,6 +88,33 @@ impl Router<'_> {
         self.count_sent(stream, owner, length);
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// Keeps a stale view on `owner` from sending the request back.
+    fn announce(
+        &self,
+        index: u64,
+        stream: Option<StreamId>,
+        owner: NodeId,
+    ) -> impl Future<Output = ()> + use<> {
+        let (shared, view) = (self.shared.clone(), self.shared.log.view());
+        let needs_owner = matches!(self.request.operation, Operation::Append | Operation::Tail);
+        let stream = stream.filter(|_| needs_owner).and_then(|id| view.stream(id));
+        let state =
+            stream.filter(|it| view.history(it.id).len() == 1).map(|it| (it.epoch.0, view.effective(it)));
+        let tell = async move {
+            let announced = shared.watermarks.tell(&shared.env, shared.peers.as_ref(), owner, index).await;
+            add(&shared.counters.told_first, u64::from(announced));
+        };
+        async move {
+            match state {
+                // It had applied the placement before it opened the stream.
+                Some((1, Effective::Opened(session))) if session.node == owner => {}
+                // It knows no other owner, unless the name was in use before. So the first token need not wait.
+                Some((0, Effective::Placed(node))) if node == owner => drop(tokio::spawn(tell)),
+                _ => tell.await,
+            }
+        }
     }
 
     /// The owner counts what it serves, but only this node knows that the client came here.

@@ -1,7 +1,7 @@
 //! The Raft state machine: applies entries, publishes views, and builds and installs snapshots.
 //!
 //! Apply is pure (`headwater_metadata`); a restart opens the snapshot and replays the log. Entries that call a policy
-//! run off the async workers, and a read of the engine that has to wait hands its worker's other tasks on.
+//! mostly run off the async workers, and a read of the engine that has to wait hands its worker's other tasks on.
 
 pub(crate) mod cache;
 mod creations;
@@ -27,7 +27,7 @@ use futures_util::{Stream, StreamExt};
 use headwater_env::{Env, add, count};
 use headwater_metadata::snapshot::{DecodeError, LoadError};
 use headwater_metadata::storage::Flushed;
-use headwater_metadata::{self as metadata, Command, Outcome, Placement, State};
+use headwater_metadata::{self as metadata, Command, Digest, Outcome, Placement, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
@@ -77,6 +77,8 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     /// Time spent in policies since the last snapshot request; `None` if none was called.
     placing: Option<Duration>,
+    /// The activation under which the default policy has last placed a stream here, so that it is compiled.
+    warm_activation: Option<u64>,
 }
 
 /// Policy time that triggers a snapshot, because a restart repeats all calls since the last one.
@@ -125,6 +127,7 @@ impl StateMachine {
             last_applied: meta.last_log_id,
             membership: meta.last_membership,
             placing: None,
+            warm_activation: None,
         })
     }
 
@@ -200,6 +203,7 @@ impl StateMachine {
             }
         }
         let began = self.env.clock.monotonic();
+        let is_quick = self.is_quick_placement(&entry);
         let mut state = self.state.clone();
         let placement = self.placement.clone();
         #[cfg(feature = "faults")]
@@ -213,7 +217,7 @@ impl StateMachine {
         };
         let result = match policy_engine {
             Some(_) => {
-                let result = self.env.blocking(work).await;
+                let result = if is_quick { work() } else { self.env.blocking(work).await };
                 let took = self.env.clock.monotonic().saturating_sub(began);
                 add(&self.counters.placing_micros, took.as_micros() as u64);
                 self.placing = Some(self.placing.unwrap_or_default() + took);
@@ -237,9 +241,20 @@ impl StateMachine {
         }
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
         self.state = state;
+        if policy_engine.is_some() {
+            let mut decided = self.state.decided_after(index - 1).map(|(_, event)| event);
+            self.warm_activation =
+                decided.find(|it| it.decision.by == Digest::LEAST_RATIO).map(|it| it.activation);
+        }
         self.keep_replay_short(index, replaced);
         count(&self.counters.entries_applied);
         Ok(outcomes)
+    }
+
+    /// One call of the default policy takes less time than a change of threads.
+    fn is_quick_placement(&self, entry: &metadata::Entry) -> bool {
+        matches!(entry, metadata::Entry::Batch(batch) if batch.commands.len() == 1)
+            && self.warm_activation == Some(self.state.active_policy().index)
     }
 
     /// Requests a snapshot after slow placements, or when a policy that was called is replaced. A restart
