@@ -84,5 +84,12 @@ mod tests {
         assert_eq!(removed(new, 6), digests[4..]);
         assert_eq!(removed(new, 7), []);
         assert_eq!(removed(digests[5], 2), []);
+
+        // Apply has the same limit.
+        for (bytes, fits) in [(MIB + 1, false), (MIB, true)] {
+            let (name, component) = ("mine".into(), vec![7; bytes].into());
+            let put = Command::PutPolicy { name, version: "1".into(), needs: Needs::default(), component };
+            assert_eq!(matches!(cluster.propose(by, put), Outcome::Applied(_)), fits);
+        }
     }
 }

@@ -95,7 +95,11 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     // Not the absolute path, which may be too long for a socket.
     let control = Control::listen(&env, &dir).await;
     let flags = if serve.is_empty() { "" } else { " and the same flags after `--`" };
-    let serve = [args.policy.to_args()?, serve].concat();
+    let policy = args.policy.to_args()?;
+    if !policy.is_empty() && env.disk.list(&cluster.dir.join("store/meta")).is_ok() {
+        note!("this cluster exists and keeps its policy; to change it, run `headwater policy activate`");
+    }
+    let serve = [policy, serve].concat();
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
     let result = tokio::select! {
         biased;

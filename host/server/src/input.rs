@@ -34,7 +34,12 @@ pub fn read_component(env: &Env, file: &Path) -> Result<Vec<u8>> {
         return Ok(headwater_policy::builtin().1.to_vec());
     }
     let Some(name) = file.to_str().and_then(|path| path.strip_prefix("builtin:")) else {
-        return env.disk.read(file).with_context(|| format!("cannot read {}", file.display()));
+        return env.disk.read(file).with_context(|| {
+            match file.to_str().filter(|it| shipped::get(it).is_some()) {
+                Some(name) => format!("cannot read {name} (the shipped policy is builtin:{name})"),
+                None => format!("cannot read {}", file.display()),
+            }
+        });
     };
     shipped::get(name).map(<[u8]>::to_vec).with_context(|| {
         format!(
