@@ -59,8 +59,9 @@ async def list_and_create(node: Server, polls_per_second: int, seconds: int) -> 
 
 async def long_polls(settings: Settings) -> AsyncIterator[Row]:
     """Lists idle streams and creates others, without and with waiting readers."""
+    flags = "--memory-limit=256MiB", "--allow-listing"
     with Testbed() as testbed:
-        [node] = await testbed.cluster(settings.binary, 1, "--memory-limit=256MiB")
+        [node] = await testbed.cluster(settings.binary, 1, *flags)
         await write([node], "put", settings.streams or 300_000)
         for polls in 0, 10:
             await node.stop()
