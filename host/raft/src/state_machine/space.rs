@@ -12,7 +12,8 @@ pub fn space_to_replace(metadata_bytes: u64) -> u64 {
 /// Errors of the engine and of a repair reach their callers as text.
 pub(crate) fn is_full(error: &impl Display) -> bool {
     let text = error.to_string().to_lowercase();
-    ["no space left", "no storage space", "quota exceeded"].iter().any(|cause| text.contains(cause))
+    // A store's rate limit can also say "quota exceeded".
+    ["no space left", "no storage space", "quota exceeded (os error"].iter().any(|cause| text.contains(cause))
 }
 
 /// Adds the space that is needed to the error of a full disk.
@@ -33,5 +34,16 @@ pub(crate) fn stop_if_full(fatal: &FatalCell, error: &impl Display, metadata_byt
         let failure = Fatal::Disk(explain(error, metadata_bytes));
         fatal.report(failure.clone());
         headwater_env::task::exit_node(&failure.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_full;
+
+    #[test]
+    fn the_rate_limit_of_a_store_is_not_a_full_disk() {
+        assert!(is_full(&"Disk quota exceeded (os error 122)"));
+        assert!(!is_full(&"cannot read the archive: 429 Too Many Requests: Quota exceeded"));
     }
 }
