@@ -96,6 +96,7 @@ pub mod internal {
     pub use crate::redirect::{check_redirect, check_token_redirect};
     pub use crate::response::ErrorBody;
     pub use crate::roots::{Roots, system_config};
+    pub use crate::stream::Retention;
     pub use crate::token::{Token, bearer};
     pub use crate::transport::Transport;
     pub use crate::verifier::explain_tls;

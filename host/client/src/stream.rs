@@ -1,6 +1,8 @@
 //! The operations on one stream.
 
-use crate::protocol::{CLOSED, EARLIEST, EXPECTED_OFFSET, EXPIRES_AT, MAX_BODY, SEQ, TTL};
+use crate::protocol::{
+    CLOSED, EARLIEST, EXPECTED_OFFSET, EXPIRES_AT, MAX_BODY, RETAIN_AGE, RETAIN_BYTES, SEQ, TTL,
+};
 use crate::request::Request;
 use crate::session::Session;
 use crate::{Error, History, Producer, Reader, Result};
@@ -47,6 +49,18 @@ pub struct Metadata {
     pub closed: bool,
     /// When the stream is deleted automatically.
     pub expiry: Expiry,
+    /// When its data is trimmed automatically.
+    #[doc(hidden)]
+    pub retention: Retention,
+}
+
+/// The limits beyond which Headwater trims a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// The age of the oldest data, in seconds.
+    pub age: Option<u64>,
+    /// The size of the data.
+    pub bytes: Option<u64>,
 }
 
 /// The conditions and effects of [`Stream::append_with`].
@@ -98,12 +112,26 @@ impl Stream {
 
     /// Like [`Stream::create`], with an expiry.
     pub async fn create_with(&self, content_type: &str, expiry: Expiry) -> Result<bool> {
+        self.create_with_retention(content_type, expiry, Retention::default()).await
+    }
+
+    /// Like [`Stream::create_with`], with limits that other servers than Headwater ignore.
+    #[doc(hidden)]
+    pub async fn create_with_retention(
+        &self,
+        content_type: &str,
+        expiry: Expiry,
+        retention: Retention,
+    ) -> Result<bool> {
         let mut request = Request::new(Method::PUT, &self.path);
         request.header(header::CONTENT_TYPE, content_type)?;
         match expiry {
             Expiry::Never => {}
             Expiry::Ttl(seconds) => request.header(TTL, &seconds.to_string())?,
             Expiry::At(time) => request.header(EXPIRES_AT, &time)?,
+        }
+        for (name, limit) in [(RETAIN_AGE, retention.age), (RETAIN_BYTES, retention.bytes)] {
+            request.headers.extend(limit.map(|limit| (name, limit.into())));
         }
         let response = self.session.send(&request).await?;
         *self.content_type.lock() = Some(content_type.to_owned());
@@ -113,7 +141,8 @@ impl Stream {
     /// Returns the stream's metadata.
     pub async fn head(&self) -> Result<Metadata> {
         let response = self.session.send(&Request::new(Method::HEAD, &self.path)).await?;
-        let ttl = response.header(&TTL).and_then(|seconds| seconds.parse().ok()).map(Expiry::Ttl);
+        let number = |name| response.header(&name).and_then(|text| text.parse().ok());
+        let ttl = number(TTL).map(Expiry::Ttl);
         let at = response.header(&EXPIRES_AT).map(|time| Expiry::At(time.to_owned()));
         Ok(Metadata {
             content_type: response.required_header(&header::CONTENT_TYPE)?.to_owned(),
@@ -121,6 +150,7 @@ impl Stream {
             earliest_offset: response.header(&EARLIEST).map(str::to_owned),
             closed: response.is_closed(),
             expiry: ttl.or(at).unwrap_or_default(),
+            retention: Retention { age: number(RETAIN_AGE), bytes: number(RETAIN_BYTES) },
         })
     }
 
