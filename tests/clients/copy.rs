@@ -1,7 +1,7 @@
 //! `headwater copy`, between a cluster and the real reference server. The scenarios are in `copy/`.
 
 use anyhow::{Context, ensure};
-use headwater_harness::run;
+use headwater_harness::{chaos, run};
 use std::path::Path;
 use tokio::process::Command;
 
@@ -14,6 +14,7 @@ fn check(script: &str, nodes: u64) {
         let mut program = Command::new("node");
         program.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/copy").join(script));
         program.arg(env!("CARGO_BIN_EXE_headwater")).arg(cluster.node(1).base()).arg(cluster.dir());
+        program.arg(chaos::seed().to_string());
         let output = program.kill_on_drop(true).output().await.context("cannot run node")?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(
@@ -48,4 +49,24 @@ fn broken_requests_and_rival_runs_store_nothing_twice() {
 #[test]
 fn each_token_reaches_only_its_side() {
     check("tokens.js", 1);
+}
+
+#[test]
+fn success_means_equal_streams_after_random_changes() {
+    check("changes.js", 1);
+}
+
+#[test]
+fn copies_expire_only_with_their_sources() {
+    check("expiry.js", 1);
+}
+
+#[test]
+fn retention_and_unusual_names_are_kept_or_reported() {
+    check("settings.js", 1);
+}
+
+#[test]
+fn the_guides_steps_for_npm_and_yjs_work() {
+    check("guide.js", 1);
 }

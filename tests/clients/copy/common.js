@@ -1,6 +1,6 @@
 // What the scenarios of `headwater copy` share.
 //
-// Their arguments: the binary, the base URL of a node, and a directory for files.
+// Their arguments: the binary, the base URL of a node, a directory for files, and a seed.
 import assert from "node:assert/strict"
 import { spawn } from "node:child_process"
 import { once } from "node:events"
@@ -12,6 +12,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { DurableStreamTestServer } from "@durable-streams/server"
 
 const [binary, node, directory] = process.argv.slice(2)
+export const seed = Number(process.argv[5])
 export const headwater = node
 export const reference = await new DurableStreamTestServer({ port: 0 }).start()
 export const JSON_TYPE = "application/json"
@@ -36,6 +37,7 @@ export async function succeed(method, url, headers, body) {
 export const create = (url, type, body, headers) => succeed("PUT", url, { "content-type": type, ...headers }, body)
 export const append = (url, type, body, headers) => succeed("POST", url, { "content-type": type, ...headers }, body)
 export const close = (url) => succeed("POST", url, { "stream-closed": "true" })
+export const remove = (url) => succeed("DELETE", url)
 export const exists = async (url) => (await send("HEAD", url)).status === 200
 
 export async function read(url) {
@@ -72,9 +74,10 @@ export function file(name, text) {
   return join(directory, name)
 }
 
-// Starts `headwater copy`.
-export function start(args, variables = {}) {
-  const child = spawn(binary, ["copy", ...args], { env: { ...process.env, ...variables } })
+// Starts `headwater copy`, directly or through a launcher.
+export function start(args, variables = {}, [program, ...launcher] = [binary]) {
+  const env = { ...process.env, HEADWATER_BINARY: binary, ...variables }
+  const child = spawn(program, [...launcher, "copy", ...args], { env })
   children.add(child)
   const run = { stdout: "", stderr: "", kill: (signal) => child.kill(signal) }
   child.stdout.on("data", (text) => (run.stdout += text))

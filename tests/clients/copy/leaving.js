@@ -47,7 +47,9 @@ await run.until(async () => (await exists(`${to}new`)) && (await read(`${to}new`
 await succeed("DELETE", `${from}json`)
 await succeed("DELETE", `${from}page`)
 await run.until(() => run.stderr.includes("cannot copy /a/json: the source was deleted"))
-await run.until(() => run.stderr.includes("/a/page is no longer at the source"))
+await run.until(() => run.stderr.includes("cannot copy /a/page: the source was deleted"))
+// The last round sees that this failure was remedied.
+await succeed("DELETE", `${to}page`)
 await append(`${from}new`, "text/plain", "two")
 run.kill("SIGTERM")
 await run.ends(1, /copied 3 of 5 streams.*1 no longer at the source, 1 failed/)

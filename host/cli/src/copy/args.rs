@@ -22,8 +22,11 @@ pub struct CopyArgs {
     /// Copy the streams in this file, one per line: a name relative to FROM, or a whole path that starts with `/`.
     #[arg(long, value_name = "FILE")]
     pub(super) names: Option<PathBuf>,
+    /// Accept that some streams of --names do not exist, for example because they have expired.
+    #[arg(long, requires = "names")]
+    pub(super) skip_missing: bool,
     /// Keep copying new data, and new streams of a listed prefix. Ends when all named streams are closed. Ctrl-C
-    /// or SIGTERM copies what the source holds by then, and exits.
+    /// or SIGTERM copies what the source holds by then, checks every stream, and exits.
     #[arg(long)]
     pub(super) follow: bool,
     /// Number of streams to copy at a time, up to 256.

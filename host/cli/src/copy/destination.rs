@@ -8,16 +8,13 @@ use super::format::Format;
 use super::reader::{BATCH_BYTES, Reader};
 use super::retry::Retry;
 use super::side::Side;
-use crate::output::format::{byte_size, sanitize};
-use crate::paths;
+use crate::output::format::byte_size;
 use anyhow::{Result, anyhow, bail, ensure};
 use bytes::{Buf, Bytes};
-use headwater_client::{AppendOptions, Error, ErrorKind, Expiry, Metadata, Stream};
-use headwater_node_protocol::media::same_type;
-use headwater_node_protocol::time;
+use headwater_client::{AppendOptions, Error, ErrorKind, Metadata, Stream};
 use std::time::Duration;
 
-const REMEDY: &str = "choose another TO, or delete the destination stream if you do not need its data";
+pub const REMEDY: &str = "choose another TO, or delete the destination stream if you do not need its data";
 /// How long a conflicting append may take to become readable.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -35,28 +32,9 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Creates the stream with the settings of `source`, unless it exists.
-    pub async fn open(run: &Run, path: &str, source: &Metadata) -> Result<Destination> {
-        let stream =
-            run.destination.stream_at(path.to_owned()).with_content_type(source.content_type.as_str());
-        let found = head_or_create(&stream, source).await.map_err(failure)?;
-        ensure!(
-            same_type(&found.content_type, &source.content_type),
-            "the destination has the content type {}, not {}; {REMEDY}",
-            found.content_type,
-            source.content_type
-        );
-        ensure!(
-            found.earliest_offset.is_none(),
-            "the destination was trimmed, so it cannot be compared with the source; {REMEDY}"
-        );
-        if !same_expiry(&found.expiry, &source.expiry) {
-            let (name, kept, wanted) =
-                (paths::display(path), describe(&found.expiry), describe(&source.expiry));
-            note!("warning: the destination {name} has {kept}, but its source has {wanted}");
-        }
+    pub fn new(stream: Stream, source: &Metadata) -> Destination {
         let format = Format::of(&source.content_type);
-        Ok(Destination {
+        Destination {
             reader: Reader::new(Side::Destination, stream.clone(), format),
             stream,
             format,
@@ -64,7 +42,7 @@ impl Destination {
             position: 0,
             batch_bytes: BATCH_BYTES,
             is_source_trimmed: source.earliest_offset.is_some(),
-        })
+        }
     }
 
     /// Makes the stream continue with `records`.
@@ -134,7 +112,7 @@ impl Destination {
         // An idle stream must not keep its buffer.
         self.unmatched =
             if held < self.unmatched.len() { self.unmatched.slice(held..) } else { Bytes::new() };
-        run.progress.matched_bytes.update(|count| count + length as u64);
+        run.progress.add_matched(length as u64);
         Ok(length)
     }
 
@@ -144,6 +122,11 @@ impl Destination {
             self.unmatched = self.reader.next(run).await?;
         }
         Ok(())
+    }
+
+    /// The offset up to which the stream was read or written.
+    pub fn offset(&self) -> &str {
+        self.reader.offset()
     }
 
     pub fn has_unmatched(&self) -> bool {
@@ -186,31 +169,17 @@ fn failure(error: Error) -> anyhow::Error {
     Side::Destination.failure(error)
 }
 
-async fn head_or_create(stream: &Stream, source: &Metadata) -> Result<Metadata, Error> {
-    match stream.head().await {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        found => return found,
+/// Creates the stream with the settings of `source`, unless it exists.
+pub async fn head_or_create(stream: &Stream, source: &Metadata) -> Result<Metadata> {
+    match Side::Destination.head(stream).await {
+        Err(error) if error.cause.kind() == ErrorKind::NotFound => {}
+        found => return Ok(found?),
     }
-    match stream.create_with(&source.content_type, source.expiry.clone()).await {
+    match stream.create_with_retention(&source.content_type, source.expiry.clone(), source.retention).await {
         // Another run may have created and closed it meanwhile.
-        Err(error) if error.status() == Some(409) => stream.head().await.map_err(|_| error),
-        Err(error) => Err(error),
-        // The server may have added a default expiry.
-        Ok(_) => stream.head().await,
-    }
-}
-
-fn same_expiry(a: &Expiry, b: &Expiry) -> bool {
-    match (a, b) {
-        (Expiry::At(a), Expiry::At(b)) => time::parse(a) == time::parse(b),
-        _ => a == b,
-    }
-}
-
-fn describe(expiry: &Expiry) -> String {
-    match expiry {
-        Expiry::Ttl(seconds) => format!("a TTL of {seconds} s"),
-        Expiry::At(at) => format!("the expiry time {}", sanitize(at)),
-        _ => "no expiry".to_owned(),
+        Err(error) if error.status() == Some(409) => stream.head().await.map_err(|_| failure(error)),
+        Err(error) => Err(failure(error)),
+        // The server may have added a default, or ignored the retention limits.
+        Ok(_) => stream.head().await.map_err(failure),
     }
 }

@@ -1,108 +1,178 @@
-//! Copies one stream.
+//! Keeps one name at the destination equal to one at the source, while streams come and go under both.
 
 use super::Run;
-use super::destination::Destination;
-use super::format::Format;
-use super::reader::Reader;
+use super::destination::head_or_create;
+use super::progress::State;
+use super::settings::{Settings, is_headwater, may_have_expired};
 use super::side::{Failure, Side};
+use super::transfer::Transfer;
+use crate::paths;
 use anyhow::{Result, bail, ensure};
-use headwater_client::{Expiry, Metadata};
+use headwater_client::Expiry;
 use headwater_metadata::has_dot_segment;
+use std::time::Duration;
 
 pub struct Job {
     pub source_path: String,
     destination_path: String,
-    is_listed: bool,
+    spelling: Spelling,
+    /// Makes the second copy of a name that is [`Spelling::Ambiguous`].
+    twin: Option<Box<Job>>,
+    /// Dropped after any failure, which can leave records read but not written.
     transfer: Option<Box<Transfer>>,
+    last_read: Option<LastRead>,
+    pub has_found_source: bool,
+    warnings: Vec<String>,
 }
 
-/// The state of a source after everything in it was copied.
-pub enum Outcome {
-    Open,
-    Closed,
-    /// Deleted or expired, with no copy that would outlive it for good.
-    Gone,
+/// Headwater takes equivalent spellings of a name for one stream, and other servers may not.
+pub enum Spelling {
+    Unique,
+    /// A listing does not tell whether the application uses the escaped path or this one.
+    Ambiguous {
+        unescaped_path: String,
+    },
+    /// Another selected stream has an equivalent name.
+    Shared {
+        other_path: String,
+    },
 }
 
-struct Transfer {
-    metadata: Metadata,
-    source: Reader,
-    destination: Destination,
+/// Tells a source that has expired from one that was deleted.
+struct LastRead {
+    started: Duration,
+    expiry: Expiry,
 }
 
 impl Job {
-    pub fn new(source_path: String, destination_path: String, is_listed: bool) -> Job {
-        Job { source_path, destination_path, is_listed, transfer: None }
+    pub fn new(source_path: String, destination_path: String, spelling: Spelling) -> Job {
+        Job {
+            source_path,
+            destination_path,
+            spelling,
+            twin: None,
+            transfer: None,
+            last_read: None,
+            has_found_source: false,
+            warnings: Vec::new(),
+        }
     }
 
-    /// Copies what the source holds now.
-    pub async fn catch_up(&mut self, run: &Run, is_last: bool) -> Result<Outcome> {
-        let error = match self.open_and_copy(run, is_last).await {
-            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_source_gone) => error,
-            result => return result,
+    /// Copies what the source holds now. With `is_check`, also makes sure that what was copied earlier still holds.
+    pub async fn catch_up(&mut self, run: &Run, is_check: bool) -> Result<State> {
+        let state = self.reconcile(run, is_check).await?;
+        if let Some(twin) = &mut self.twin {
+            twin.reconcile(run, is_check).await?;
+        }
+        Ok(state)
+    }
+
+    /// Whether the copy has used up half of its TTL.
+    pub fn needs_renewal(&self, now: Duration) -> bool {
+        let (Some(transfer), Some(read)) = (&self.transfer, &self.last_read) else { return false };
+        transfer.copy_ttl.is_some_and(|ttl| now - read.started >= ttl / 2)
+    }
+
+    /// Frees the memory that a renewal does not need.
+    pub fn finish(&mut self) {
+        self.transfer.take_if(|transfer| transfer.copy_ttl.is_none());
+    }
+
+    async fn reconcile(&mut self, run: &Run, is_check: bool) -> Result<State> {
+        let mut result = self.copy(run, is_check).await;
+        if failure(&result).is_some_and(Failure::may_be_stale) {
+            result = self.copy(run, is_check).await;
+        }
+        if failure(&result).is_some_and(Failure::is_source_gone)
+            && (self.has_found_source || run.skips_missing)
+        {
+            self.check_leftover(run).await?;
+            return Ok(State::Gone);
+        }
+        result
+    }
+
+    async fn copy(&mut self, run: &Run, is_check: bool) -> Result<State> {
+        let (started, checks_end) = (run.env.clock.monotonic(), is_check || self.transfer.is_none());
+        let mut transfer = match self.transfer.take() {
+            Some(transfer) if !is_check => transfer,
+            previous => self.open(run, previous).await?,
         };
-        match &self.transfer {
-            None if self.is_listed => Ok(Outcome::Gone),
-            None => Err(error),
-            Some(transfer) if transfer.metadata.expiry != Expiry::Never => Ok(Outcome::Gone),
-            Some(_) => {
-                bail!("the source was deleted; its copy remains, so delete that if you do not need it")
-            }
-        }
+        let state = transfer.copy(run, checks_end).await?;
+        self.last_read = Some(LastRead { started, expiry: transfer.source_expiry.clone() });
+        self.transfer = Some(transfer);
+        Ok(state)
     }
 
-    async fn open_and_copy(&mut self, run: &Run, is_last: bool) -> Result<Outcome> {
-        if let Some(transfer) = &mut self.transfer {
-            return transfer.copy(run, is_last).await;
-        }
-        let transfer = Box::new(self.open(run).await?);
-        let outcome = self.transfer.insert(transfer).copy(run, true).await?;
-        run.progress.reached.update(|count| count + 1);
-        Ok(outcome)
-    }
-
-    async fn open(&self, run: &Run) -> Result<Transfer> {
+    async fn open(&mut self, run: &Run, previous: Option<Box<Transfer>>) -> Result<Box<Transfer>> {
         // Cluster version 14 stores such names. The destination would resolve them, perhaps to outside TO.
         ensure!(!has_dot_segment(&self.destination_path), "its name has a `.` or `..` segment");
-        let stream = run.source.stream_at(self.source_path.clone());
-        let metadata = stream.head().await.map_err(|error| Side::Source.failure(error))?;
-        let destination = Destination::open(run, &self.destination_path, &metadata).await?;
-        let source = Reader::new(Side::Source, stream, Format::of(&metadata.content_type));
-        Ok(Transfer { metadata, source, destination })
+        let from = run.source.stream_at(self.source_path.clone());
+        let source = Side::Source.head(&from).await?;
+        self.has_found_source = true;
+        let to =
+            run.destination.stream_at(self.destination_path.clone()).with_content_type(&source.content_type);
+        let settings = Settings { copy: head_or_create(&to, &source).await?, source };
+        self.apply_spelling(&settings)?;
+
+        let resumed = previous.filter(|transfer| transfer.can_resume(&settings));
+        settings.check(self.last_read.as_ref().map(|read| &read.expiry), resumed.is_some())?;
+        for difference in settings.differences() {
+            self.warn(difference);
+        }
+        if resumed.as_ref().is_some_and(|it| it.was_trimmed(&settings.source)) && !settings.shares_retention()
+        {
+            self.warn("keeps data that was trimmed from its source".to_owned());
+        }
+        Ok(resumed.unwrap_or_else(|| Box::new(Transfer::new(from, to, &settings))))
+    }
+
+    fn apply_spelling(&mut self, Settings { source, copy }: &Settings) -> Result<()> {
+        match &self.spelling {
+            Spelling::Shared { other_path } if is_headwater(copy) && !is_headwater(source) => bail!(
+                "the destination takes this name and {} for one stream; copy one of them to another name",
+                paths::display(other_path)
+            ),
+            Spelling::Ambiguous { unescaped_path } if !is_headwater(copy) && self.twin.is_none() => {
+                let twin = Job::new(self.source_path.clone(), unescaped_path.clone(), Spelling::Unique);
+                self.twin = Some(Box::new(twin));
+                self.warn(format!(
+                    "is also written as {}, because its server may tell the spellings apart; to choose one, pass --names FILE",
+                    paths::display(unescaped_path)
+                ));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Fails if the cut-over would bring a deleted stream back. A copy may expire later than its source.
+    async fn check_leftover(&self, run: &Run) -> Result<()> {
+        let copy =
+            match Side::Destination.head(&run.destination.stream_at(self.destination_path.clone())).await {
+                Err(failure) if failure.is_gone() => return Ok(()),
+                found => found?,
+            };
+        let (expiry, idle) = match &self.last_read {
+            Some(read) => (&read.expiry, run.env.clock.monotonic() - read.started),
+            None => (&copy.expiry, Duration::MAX),
+        };
+        ensure!(
+            copy.expiry != Expiry::Never && may_have_expired(expiry, idle, run.env.now_ms()),
+            "the source was deleted; its copy {} remains, so delete that if you do not need it",
+            paths::display(&self.destination_path)
+        );
+        Ok(())
+    }
+
+    fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            note!("warning: the destination {} {warning}", paths::display(&self.destination_path));
+            self.warnings.push(warning);
+        }
     }
 }
 
-impl Transfer {
-    /// With `checks_end`, also makes sure that the destination has nothing beyond the source's data.
-    async fn copy(&mut self, run: &Run, checks_end: bool) -> Result<Outcome> {
-        // Reading restarts a TTL. The source was just read, so its copy must not expire first.
-        let checks_end = checks_end || matches!(self.metadata.expiry, Expiry::Ttl(_));
-        loop {
-            // Another run can be ahead of this one. Only a later read of the source tells that from other data.
-            let was_ahead = self.is_destination_ahead();
-            let records = self.source.next(run).await?;
-            if records.is_empty() && was_ahead && self.is_destination_ahead() {
-                return Err(self.destination.surplus());
-            }
-            self.destination.write(run, records).await?;
-            if !self.source.is_caught_up() {
-                continue;
-            }
-            if checks_end || self.source.is_closed() {
-                self.destination.look_ahead(run).await?;
-            }
-            if !self.is_destination_ahead() {
-                break;
-            }
-        }
-        if !self.source.is_closed() {
-            return Ok(Outcome::Open);
-        }
-        self.destination.close().await?;
-        Ok(Outcome::Closed)
-    }
-
-    fn is_destination_ahead(&self) -> bool {
-        self.destination.has_unmatched() || (self.destination.is_closed() && !self.source.is_closed())
-    }
+fn failure(result: &Result<State>) -> Option<&Failure> {
+    result.as_ref().err()?.downcast_ref()
 }

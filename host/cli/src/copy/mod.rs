@@ -1,7 +1,8 @@
 //! `headwater copy`: copies streams between two Durable Streams servers.
 //!
 //! It keeps no state of its own. A destination must hold a prefix of its source, so each run compares the two
-//! and appends the rest. This file schedules the streams, and `job.rs` copies one.
+//! and appends the rest. It succeeds only after a round that has checked both sides of every stream. This file orders
+//! the rounds, `schedule.rs` makes one, and `job.rs` copies one stream.
 
 mod args;
 mod destination;
@@ -12,24 +13,25 @@ mod location;
 mod progress;
 mod reader;
 mod retry;
+mod schedule;
 mod selection;
+mod settings;
 mod side;
+mod transfer;
 
 pub use args::CopyArgs;
 
-use crate::output::format::sanitize;
 use crate::output::out;
 use crate::paths;
 use crate::shutdown::stop_signal;
-use anyhow::Result;
-use futures_util::stream::{self, StreamExt};
+use anyhow::{Result, ensure};
 use headwater_client::Client;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use job::{Job, Outcome};
-use progress::Progress;
+use progress::{Progress, State};
+use schedule::{Round, Schedule};
 use selection::Selection;
-use side::{Failure, Side};
+use side::Side;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +46,8 @@ struct Run {
     source: Client,
     destination: Client,
     retry_timeout: Duration,
+    /// Whether a source that was never found counts as gone, instead of as a mistyped name.
+    skips_missing: bool,
     progress: Progress,
 }
 
@@ -56,70 +60,56 @@ pub async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
         destination: Side::Destination.connect(&args, &env, retry_timeout)?,
         env,
         retry_timeout,
+        skips_missing: args.skip_missing || selection.can_grow(),
         progress: Progress::default(),
     };
-    tokio::select! {
-        result = copy(&run, selection, &args) => result?,
+    let mut schedule = Schedule::default();
+    let result = tokio::select! {
+        result = copy(&run, &args, selection, &mut schedule) => result,
         never = run.progress.print(&run.env) => match never {},
+    };
+    if args.from.is_prefix() {
+        for path in schedule.failed_paths() {
+            out!("{}", paths::display(path));
+        }
     }
+    result?;
+    ensure!(
+        !(args.skip_missing && schedule.is_every_source_missing()),
+        "the source has none of the named streams below {}; check FROM",
+        args.from.path
+    );
     note!("{}", run.progress.summary());
-    Ok(if run.progress.failed.get() == 0 { Exit::Done } else { Exit::Error })
+    Ok(if run.progress.count(State::Failed).get() == 0 { Exit::Done } else { Exit::Error })
 }
 
 /// Makes one round over the streams, or with `--follow` as many as it takes.
-async fn copy(run: &Run, mut selection: Selection, args: &CopyArgs) -> Result<()> {
+async fn copy(run: &Run, args: &CopyArgs, mut selection: Selection, schedule: &mut Schedule) -> Result<()> {
     let stop = if args.follow { stop_on_signal() } else { CancellationToken::new() };
-    let mut jobs = Vec::new();
+    let mut is_settled = false;
     loop {
-        let (started, is_last) = (run.env.clock.monotonic(), !args.follow || stop.is_cancelled());
-        let added = selection.take_new(&run.source, is_last).await?;
-        run.progress.streams.update(|count| count + added.len() as u64);
-        jobs.extend(added);
-        jobs = round(run, &mut selection, jobs, args, is_last).await?;
-        if is_last || (jobs.is_empty() && !selection.can_grow()) {
+        let started = run.env.clock.monotonic();
+        let round = if !args.follow || stop.is_cancelled() {
+            Round::Last
+        } else if is_settled {
+            Round::Check
+        } else {
+            Round::Poll
+        };
+        schedule.add(run, selection.take_new(&run.source, round == Round::Last).await?);
+        schedule.visit(run, args, &selection, round).await?;
+        if round != Round::Poll {
+            schedule.visit(run, args, &selection, Round::Renewal).await?;
+        }
+        is_settled = !selection.can_grow() && run.progress.count(State::Open).get() == 0;
+        if round == Round::Last || (round == Round::Check && is_settled) {
             return Ok(());
         }
         run.progress.complete_until.set(Some(started));
-        run.env.timeout_at(started + POLL_INTERVAL, stop.cancelled()).await;
-    }
-}
-
-/// Brings each stream up to date, and returns those that are still open.
-async fn round(
-    run: &Run,
-    selection: &mut Selection,
-    jobs: Vec<Job>,
-    args: &CopyArgs,
-    is_last: bool,
-) -> Result<Vec<Job>> {
-    let passes = stream::iter(jobs).map(|mut job| async move {
-        let result = job.catch_up(run, is_last).await;
-        (job, result)
-    });
-    let (mut passes, mut open) = (passes.buffer_unordered(args.parallel.into()), Vec::new());
-    while let Some((job, result)) = passes.next().await {
-        let name = paths::display(&job.source_path);
-        match result {
-            Ok(Outcome::Open) => open.push(job),
-            Ok(Outcome::Closed) => run.progress.closed.update(|count| count + 1),
-            Ok(Outcome::Gone) => {
-                note!("{name} is no longer at the source");
-                run.progress.gone.update(|count| count + 1);
-                selection.forget(&job.source_path);
-            }
-            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::affects_all_streams) => {
-                return Err(error.context(format!("stopped at {name} (repeat the command to resume)")));
-            }
-            Err(error) => {
-                note!("cannot copy {name}: {}", sanitize(&format!("{error:#}")));
-                run.progress.failed.update(|count| count + 1);
-                if args.from.is_prefix() {
-                    out!("{name}");
-                }
-            }
+        if !is_settled {
+            run.env.timeout_at(started + POLL_INTERVAL, stop.cancelled()).await;
         }
     }
-    Ok(open)
 }
 
 fn stop_on_signal() -> CancellationToken {
@@ -127,7 +117,7 @@ fn stop_on_signal() -> CancellationToken {
     let requested = stop.clone();
     tokio::spawn(async move {
         signalled.await;
-        note!("copying what the source holds now; a second signal exits at once");
+        note!("copying what the source holds now, and checking every stream; a second signal exits at once");
         requested.cancel();
     });
     stop

@@ -8,38 +8,74 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// What the last visit to a stream found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Open,
+    Closed,
+    /// Deleted or expired, with no copy that would outlive it for good.
+    Gone,
+    Failed,
+}
+
 #[derive(Default)]
 pub struct Progress {
     pub streams: Cell<u64>,
-    /// Streams whose copy has caught up at least once.
-    pub reached: Cell<u64>,
-    pub closed: Cell<u64>,
-    pub gone: Cell<u64>,
-    pub failed: Cell<u64>,
+    open: Cell<u64>,
+    closed: Cell<u64>,
+    gone: Cell<u64>,
+    failed: Cell<u64>,
+    /// The number of streams that the check at the end of `--follow` has yet to visit.
+    pub unchecked: Cell<u64>,
     pub copied_bytes: Cell<u64>,
     /// Data that the destination already had.
-    pub matched_bytes: Cell<u64>,
+    matched_bytes: Cell<u64>,
     /// The monotonic time at which the last complete round began. All older data is copied.
     pub complete_until: Cell<Option<Duration>>,
 }
 
 impl Progress {
+    /// The number of streams in this state.
+    pub fn count(&self, state: State) -> &Cell<u64> {
+        match state {
+            State::Open => &self.open,
+            State::Closed => &self.closed,
+            State::Gone => &self.gone,
+            State::Failed => &self.failed,
+        }
+    }
+
+    pub fn add_matched(&self, bytes: u64) {
+        // The check compares data that is already counted.
+        if self.unchecked.get() == 0 {
+            self.matched_bytes.update(|count| count + bytes);
+        }
+    }
+
     pub async fn print(&self, env: &Env) -> Infallible {
         loop {
             env.clock.sleep(INTERVAL).await;
-            let Some(until) = self.complete_until.get() else {
-                note!("copying: {} of {}{}", self.reached.get(), self.total(), self.details());
-                continue;
-            };
-            let open = self.streams.get() - self.closed.get() - self.gone.get() - self.failed.get();
-            let lag = (env.clock.monotonic() - until).as_secs_f64();
-            note!("following {}, lag {lag:.1} s{}", plural(open, "open stream"), self.details());
+            if self.unchecked.get() > 0 {
+                note!("checking: {} of {} left{}", self.unchecked.get(), self.total(), self.details());
+            } else if let Some(until) = self.complete_until.get() {
+                let lag = (env.clock.monotonic() - until).as_secs_f64();
+                note!(
+                    "following {}, lag {lag:.1} s{}",
+                    plural(self.open.get(), "open stream"),
+                    self.details()
+                );
+            } else {
+                note!("copying: {} of {}{}", self.complete(), self.total(), self.details());
+            }
         }
     }
 
     pub fn summary(&self) -> String {
-        let complete = self.streams.get() - self.gone.get() - self.failed.get();
-        format!("copied {complete} of {}{}", self.total(), self.details())
+        format!("copied {} of {}{}", self.complete(), self.total(), self.details())
+    }
+
+    fn complete(&self) -> u64 {
+        self.open.get() + self.closed.get()
     }
 
     fn total(&self) -> String {

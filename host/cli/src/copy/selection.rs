@@ -1,7 +1,7 @@
 //! Decides which streams are copied, and what their copies are called.
 
 use super::CopyArgs;
-use super::job::Job;
+use super::job::{Job, Spelling};
 use super::side::Side;
 use crate::output::format::sanitize;
 use crate::paths;
@@ -11,7 +11,10 @@ use headwater_env::Env;
 use headwater_metadata::{canonical_name, has_dot_segment};
 use headwater_node_server::config::ConfigError;
 use headwater_node_server::input::read_text;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A listing escapes these characters, but a URL parser such as that of `fetch` may leave them as they are.
+const OPTIONAL_ESCAPES: [(&str, &str); 4] = [("%5B", "["), ("%5D", "]"), ("%5E", "^"), ("%7C", "|")];
 
 /// Names are relative to `from` and `to`, so that of a single stream is empty.
 pub struct Selection {
@@ -19,6 +22,7 @@ pub struct Selection {
     to: String,
     /// The names that have no job yet. `None` if the source lists them.
     given: Option<BTreeSet<String>>,
+    /// The latest listing.
     listed: BTreeSet<String>,
     has_listed_any: bool,
 }
@@ -50,34 +54,53 @@ impl Selection {
         self.given.is_none()
     }
 
-    /// Returns a job for each stream that has had none. The last call fails if there never was one, because a
+    /// Returns a job for each stream that has appeared. The last call fails if there never was one, because a
     /// mistyped prefix must not pass for a complete copy.
-    pub async fn take_new(&mut self, source: &Client, is_last: bool) -> Result<Vec<Job>> {
+    pub async fn take_new(&mut self, source: &Client, is_last: bool) -> Result<impl Iterator<Item = Job>> {
         let names = match self.given.as_mut().map(std::mem::take) {
             Some(names) => names,
             None => self.list_new(source, is_last).await?,
         };
-        let job =
-            |name: String| Job::new(self.from.clone() + &name, self.to.clone() + &name, self.can_grow());
-        Ok(names.into_iter().map(job).collect())
+        let mut canonical = BTreeMap::new();
+        Ok(names.into_iter().map(move |name| {
+            let source_path = self.from.clone() + &name;
+            let spelling = if self.can_grow() {
+                self.listed_spelling(&name)
+            } else {
+                let other = canonical.insert(canonical_name(&name).into_owned(), source_path.clone());
+                other.map_or(Spelling::Unique, |other_path| Spelling::Shared { other_path })
+            };
+            Job::new(source_path, self.to.clone() + &name, spelling)
+        }))
     }
 
-    /// Lets a later stream with this path be copied.
-    pub fn forget(&mut self, source_path: &str) {
-        self.listed.remove(&source_path[self.from.len()..]);
+    /// Whether the latest listing has this stream. `None` if the names are given.
+    pub fn is_listed(&self, source_path: &str) -> Option<bool> {
+        self.can_grow().then(|| self.listed.contains(&source_path[self.from.len()..]))
+    }
+
+    fn listed_spelling(&self, name: &str) -> Spelling {
+        let unescaped =
+            OPTIONAL_ESCAPES.iter().fold(name.to_owned(), |name, (escape, raw)| name.replace(escape, raw));
+        // Cluster version 14 stores each spelling as a stream of its own.
+        if unescaped == name || self.listed.contains(&unescaped) {
+            return Spelling::Unique;
+        }
+        Spelling::Ambiguous { unescaped_path: self.to.clone() + &unescaped }
     }
 
     async fn list_new(&mut self, source: &Client, is_last: bool) -> Result<BTreeSet<String>> {
-        let (mut names, mut after) = (BTreeSet::new(), None::<String>);
+        let (mut listing, mut after) = (BTreeSet::new(), None::<String>);
         loop {
             let page = source.list(&self.from, after.as_deref()).await.map_err(explain_listing)?;
             let listed = page.streams.iter().filter_map(|stream| stream.name.strip_prefix(&self.from));
-            names.extend(listed.filter(|name| !self.listed.contains(*name)).map(str::to_owned));
+            listing.extend(listed.map(str::to_owned));
             after = page.next;
             if after.is_none() {
                 break;
             }
         }
+        let names = &listing - &self.listed;
         self.has_listed_any |= !names.is_empty();
         ensure!(self.has_listed_any || !is_last, "the source has no streams below {}", self.from);
         // Two URLs can reach one cluster. Copying the copies would never end.
@@ -89,7 +112,7 @@ impl Selection {
             !names.iter().any(is_copy),
             "the copies appear at the source, so TO lies within FROM; choose a TO outside it"
         );
-        self.listed.extend(names.iter().cloned());
+        self.listed = listing;
         Ok(names)
     }
 }

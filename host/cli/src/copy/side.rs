@@ -4,7 +4,8 @@ use super::CopyArgs;
 use crate::credentials::{read_roots, stream_token};
 use crate::output::format::sanitize;
 use anyhow::Result;
-use headwater_client::{Client, Error, ErrorKind};
+use headwater_client::internal::Download;
+use headwater_client::{Client, Error, ErrorKind, Metadata, NOW, Stream};
 use headwater_env::Env;
 use std::fmt;
 use std::time::Duration;
@@ -39,6 +40,19 @@ impl Side {
                 note!("{self}: {}: retrying for up to {} s", sanitize(&error.to_string()), left.as_secs())
             });
         Ok(builder.build()?)
+    }
+
+    pub async fn head(self, stream: &Stream) -> Result<Metadata, Failure> {
+        let cause = match stream.head().await {
+            Ok(metadata) => return Ok(metadata),
+            // The response to `HEAD` has no body. That to a read says why, for example what is wrong with the name.
+            Err(error) if error.kind() == ErrorKind::Rejected => {
+                let explained = Download::start(stream, NOW).await.err();
+                explained.filter(|it| it.status() == error.status()).unwrap_or(error)
+            }
+            Err(error) => error,
+        };
+        Err(Failure { side: self, cause })
     }
 
     pub fn failure(self, cause: Error) -> anyhow::Error {
@@ -80,11 +94,19 @@ impl Failure {
         }
     }
 
-    /// Whether the source stream was deleted or has expired.
-    pub fn is_source_gone(&self) -> bool {
-        self.side == Side::Source
-            && matches!(self.cause.kind(), ErrorKind::NotFound | ErrorKind::Gone)
+    /// Whether the stream was deleted, has expired or never existed.
+    pub fn is_gone(&self) -> bool {
+        matches!(self.cause.kind(), ErrorKind::NotFound | ErrorKind::Gone)
             && self.cause.earliest_offset().is_none()
+    }
+
+    pub fn is_source_gone(&self) -> bool {
+        self.side == Side::Source && self.is_gone()
+    }
+
+    /// Whether starting over may help. Headwater responds 400 to an offset of an earlier stream with the same name.
+    pub fn may_be_stale(&self) -> bool {
+        (self.side == Side::Destination && self.is_gone()) || self.cause.status() == Some(400)
     }
 }
 

@@ -1,0 +1,85 @@
+//! Moves the data of one stream, and remembers how far the two sides are equal.
+
+use super::Run;
+use super::destination::Destination;
+use super::format::Format;
+use super::progress::State;
+use super::reader::Reader;
+use super::settings::{Settings, is_headwater};
+use super::side::Side;
+use anyhow::Result;
+use headwater_client::{Expiry, Metadata, Stream};
+use std::time::Duration;
+
+pub struct Transfer {
+    source: Reader,
+    destination: Destination,
+    /// Where the source began when it was first read, if it had been trimmed.
+    earliest_offset: Option<String>,
+    pub source_expiry: Expiry,
+    pub copy_ttl: Option<Duration>,
+}
+
+impl Transfer {
+    /// Starts at the beginning of both streams.
+    pub fn new(source: Stream, destination: Stream, settings: &Settings) -> Transfer {
+        Transfer {
+            source: Reader::new(Side::Source, source, Format::of(&settings.source.content_type)),
+            destination: Destination::new(destination, &settings.source),
+            earliest_offset: settings.source.earliest_offset.clone(),
+            source_expiry: settings.source.expiry.clone(),
+            copy_ttl: match settings.copy.expiry {
+                Expiry::Ttl(seconds) => Some(Duration::from_secs(seconds)),
+                _ => None,
+            },
+        }
+    }
+
+    /// Whether a check may go on from the known offsets, instead of comparing all data again.
+    ///
+    /// Only Headwater rejects the offsets of an earlier stream with the same name. After a trim, the offsets are
+    /// all that aligns the two sides.
+    pub fn can_resume(&self, Settings { source, copy }: &Settings) -> bool {
+        is_headwater(source)
+            && (is_headwater(copy) || self.was_trimmed(source))
+            && copy.next_offset.as_str() >= self.destination.offset()
+    }
+
+    /// Whether the source has lost its start since the transfer began.
+    pub fn was_trimmed(&self, source: &Metadata) -> bool {
+        source.earliest_offset != self.earliest_offset
+    }
+
+    /// With `checks_end`, also makes sure that the destination has nothing beyond the source's data.
+    pub async fn copy(&mut self, run: &Run, checks_end: bool) -> Result<State> {
+        // Reading restarts a TTL. The source was just read, so its copy must not expire first.
+        let checks_end = checks_end || self.copy_ttl.is_some();
+        loop {
+            // Another run can be ahead of this one. Only a later read of the source tells that from other data.
+            let was_ahead = self.is_destination_ahead();
+            let records = self.source.next(run).await?;
+            if records.is_empty() && was_ahead && self.is_destination_ahead() {
+                return Err(self.destination.surplus());
+            }
+            self.destination.write(run, records).await?;
+            if !self.source.is_caught_up() {
+                continue;
+            }
+            if checks_end || self.source.is_closed() {
+                self.destination.look_ahead(run).await?;
+            }
+            if !self.is_destination_ahead() {
+                break;
+            }
+        }
+        if !self.source.is_closed() {
+            return Ok(State::Open);
+        }
+        self.destination.close().await?;
+        Ok(State::Closed)
+    }
+
+    fn is_destination_ahead(&self) -> bool {
+        self.destination.has_unmatched() || (self.destination.is_closed() && !self.source.is_closed())
+    }
+}
