@@ -5,7 +5,7 @@
 
 use crate::{Controller, Movement};
 use headwater_env::Outage;
-use headwater_metadata::{Command, ObjectKey, View};
+use headwater_metadata::{Command, ObjectKey, StreamId, View};
 use headwater_node_stream::Streams;
 use headwater_node_stream::relocate::LostObjects;
 use headwater_store::collect as store;
@@ -71,13 +71,14 @@ pub async fn run(controller: Arc<Controller>) {
     }
 }
 
-/// Relocates sparse objects until cancelled. Runs separately from deletion, because it may wait for space
-/// that deletion frees.
+/// Relocates sparse objects and cuts the runs of forked streams, until cancelled. Runs separately from deletion,
+/// because it may wait for space that deletion frees.
 pub async fn relocate(controller: Arc<Controller>, streams: Streams) {
-    let mut lost = LostObjects::default();
+    let (mut lost, mut next_source) = (LostObjects::default(), StreamId::default());
     loop {
         controller.env.clock.sleep(GRACE_PERIOD).await;
         if controller.metadata.status().is_leader {
+            next_source = streams.cut_sources(next_source, &mut lost).await;
             streams.relocate(&mut lost).await;
         }
     }

@@ -135,6 +135,12 @@ impl State {
     pub fn with_trimmed_runs(&self) -> impl Iterator<Item = StreamId> {
         self.derived.trimmed.keys()
     }
+
+    /// The next of those streams, from `from` on, that may have forks. It skips none that has.
+    pub fn next_trimmed_source(&self, from: StreamId) -> Option<StreamId> {
+        let ((source, _), _) = self.derived.forks.range((from, StreamId(0))..).next()?;
+        self.derived.trimmed.range(source..).next().map(|(id, _)| id)
+    }
 }
 
 impl State {

@@ -76,6 +76,32 @@ fn usage_equals_a_recount_after_crashes_transfers_forks_trims_and_a_restore() {
 }
 
 #[test]
+fn a_deleted_or_expired_source_counts_only_for_what_its_fork_reads() {
+    scenario(async |cluster| {
+        cluster.start_three(2).await?;
+        let client = cluster.client();
+        for (tenant, ttl) in [("/t/a", "3600"), ("/t/b", "10")] {
+            let source = format!("{tenant}/source");
+            client.put(url(1, &source)).header("stream-ttl", ttl).create().await?;
+            let first = append(cluster, 1, &source, 6).await?.expect(204)?;
+            append(cluster, 1, &source, 1_000_000).await?.expect(204)?;
+            let fork = client.put(url(1, &format!("{tenant}/fork"))).header("stream-ttl", "3600");
+            let offset = first.next_offset().context("no offset")?;
+            fork.header("stream-forked-from", &source).header("stream-fork-offset", offset).create().await?;
+        }
+        set(cluster, json!({ "prefix": "/t/", "bytes": 1_000 })).await?;
+        client.delete(url(2, "/t/a/source")).follow().await?.expect(204)?;
+        append(cluster, 1, "/t/a/fork", 1).await?.expect(403)?;
+        sleep_ms(60_000).await;
+        expect_recount(cluster, [0, 0], "a minute").await?;
+        append(cluster, 1, "/t/a/fork", 1).await?.expect(204)?;
+        cluster.rebuild().await?;
+        cluster.expect_content("/t/a/fork", "xxxxxxx").await?;
+        cluster.expect_content("/t/b/fork", "xxxxxx").await
+    });
+}
+
+#[test]
 fn the_stream_count_is_exact_under_races_and_survives_a_restore() {
     scenario(async |cluster| {
         cluster.start_three(2).await?;

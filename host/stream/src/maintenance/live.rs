@@ -63,7 +63,7 @@ fn live_in_entry(view: &View, entry: &Entry, owner: Option<StreamId>) -> Vec<Liv
     stored.filter_map(|it| view.live_piece(&stream, it)).map(|piece| live_piece(&stream, piece)).collect()
 }
 
-fn live_piece(stream: &Stream, piece: Piece) -> LivePiece {
+pub(super) fn live_piece(stream: &Stream, piece: Piece) -> LivePiece {
     let times = Times::new(Position(0));
     LivePiece { stream: stream.id, epoch: stream.epoch, end: stream.end, piece, times }
 }

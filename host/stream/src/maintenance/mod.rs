@@ -8,6 +8,7 @@ pub(crate) mod orphans;
 pub(crate) mod planner;
 pub mod relocate;
 mod rewrite;
+pub(crate) mod surplus;
 mod sweep;
 mod tiers;
 pub(crate) mod trim;

@@ -3,17 +3,18 @@
 //! Streams share objects, so one long-lived stream would pin the trimmed or deleted bytes of the others.
 //! Relocation does not change contents, so any node may run it regardless of ownership; the leader does. It
 //! copies only a fraction of what it frees, so it terminates. From cluster version 17, it leaves out the deleted
-//! parts of a run.
+//! parts of a run, which also serves to cut the runs that are kept for forks.
 
 use super::live::{LivePiece, Source, live_pieces};
 use super::rewrite::{BatchCapacity, CONCURRENCY};
+use super::surplus;
 use crate::api::StreamError;
 use crate::{Inner, Streams};
 use futures_util::stream::{self, StreamExt};
 use headwater_env::add;
 use headwater_metadata::version::V17;
 use headwater_metadata::{Command, Moved, ObjectKey, Piece, Position, Run, StreamId, StreamRun, View};
-use headwater_store::object::{Index, ReadError, Writer, read_full_index};
+use headwater_store::object::{Index, ReadError, Writer, read_full_index, read_times};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -70,9 +71,43 @@ impl Streams {
             }
         }
     }
+
+    /// Cuts the runs of trimmed and deleted sources to what they or their forks can read. It visits a limited number
+    /// of streams, beginning at `from`, and returns where to continue.
+    #[doc(hidden)]
+    pub async fn cut_sources(&self, from: StreamId, lost: &mut LostObjects) -> StreamId {
+        let view = self.inner.log.view();
+        if view.version() < V17 {
+            return from;
+        }
+        if view.next_trimmed_source(from).is_none() {
+            return StreamId::default();
+        }
+        let surplus = self.inner.env.blocking(move || surplus::search(&view, from)).await;
+        let mut unread = Unread { lost: &mut lost.0, skipped: BTreeSet::new() };
+        if let Err(error) = self.inner.cut(surplus.pieces, &mut unread).await {
+            tracing::debug!(%error, "failed to cut the runs that are kept for forks; will retry");
+        }
+        surplus.next
+    }
 }
 
 impl Inner {
+    /// Copies the readable parts of runs, and leaves the rest of their objects in place.
+    async fn cut(&self, pieces: Vec<LivePiece>, unread: &mut Unread<'_>) -> Result<(), StreamError> {
+        let readable = pieces.into_iter().filter_map(|it| match it.piece {
+            Piece::Run(run) if !unread.contains(run.object) => Some((run, it)),
+            _ => None,
+        });
+        let (runs, pieces): (Vec<Run>, Vec<LivePiece>) = readable.unzip();
+        let times = read_times(&self.stores.main, &runs).await;
+        let timed = pieces
+            .into_iter()
+            .zip(times)
+            .filter_map(|(it, times)| Some(LivePiece { times: times.ok()?, ..it }));
+        self.copy(timed.collect(), Packing::Dense, unread).await.map(drop)
+    }
+
     /// Runs one round and returns true if anything moved.
     async fn relocate(&self, unread: &mut Unread<'_>) -> Result<bool, StreamError> {
         let view = self.log.view();

@@ -17,6 +17,7 @@ mod producers;
 mod real;
 mod recoveries;
 mod since;
+mod surplus;
 mod trims;
 
 /// Whether tests run at full scale, as in `tests/run long`.
