@@ -99,6 +99,7 @@ impl Coverage {
 }
 
 const BYTES: (&str, &str) = ("content-type", "application/octet-stream");
+const ANY_TAG: (&str, &str) = ("if-match", "*");
 const CLOSED: (&str, &str) = ("stream-closed", "true");
 
 fn producer<'h>(epoch: &'h str, seq: &'h str) -> Vec<(&'h str, &'h str)> {
@@ -124,7 +125,8 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     coverage.request(node, 304, "GET", text, &cached, "").await?;
 
     let stream = "/described/plain";
-    coverage.request(node, 204, "POST", stream, &[BYTES], "one").await?;
+    coverage.request(node, 204, "POST", stream, &[BYTES, ANY_TAG], "one").await?;
+    coverage.request(node, 412, "POST", stream, &[BYTES, ("if-match", "\"other\"")], "one").await?;
     for epoch in ["0", "1"] {
         coverage.request(node, 200, "POST", stream, &producer(epoch, "0"), "two").await?;
         coverage.request(node, 204, "POST", stream, &producer(epoch, "0"), "two").await?;
@@ -141,7 +143,7 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     coverage.request(node, 304, "GET", &poll, &[("if-none-match", &etag)], "").await?;
     coverage.request(node, 204, "GET", &format!("{stream}?offset=now&live=long-poll"), &[], "").await?;
     coverage
-        .request(node, 200, "POST", stream, &[&producer("1", "1")[..], &[CLOSED]].concat(), "last")
+        .request(node, 200, "POST", stream, &[&producer("1", "1")[..], &[CLOSED, ANY_TAG]].concat(), "last")
         .await?;
     coverage.request(node, 204, "POST", stream, &[CLOSED], "").await?;
     coverage.request(node, 409, "POST", stream, &[BYTES], "late").await?;

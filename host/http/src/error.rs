@@ -5,9 +5,11 @@
 
 use crate::body::Body;
 use crate::conn::rejection;
+use crate::etag;
 use crate::response;
 use crate::route::Setback;
 use bytes::Bytes;
+use headwater_metadata::Position;
 use headwater_node_auth::Denial;
 use headwater_node_protocol::headers::{BadHeader, names};
 use headwater_node_protocol::limits::MAX_TARGET;
@@ -210,6 +212,15 @@ impl Problem {
         let detail =
             "no stream has exactly this name; to delete the equivalent one, use the name from `headwater ls`";
         Problem { detail: detail.into(), ..Problem::not_found() }
+    }
+
+    /// An append whose `If-Match` does not name the tail.
+    pub(crate) fn not_matched(lineage: &Lineage, tail: Position) -> Problem {
+        let detail =
+            "the stream's tail does not match If-Match; read up to the tail, and send its offset in quotes";
+        Problem::new(StatusCode::PRECONDITION_FAILED, "not-expected", detail)
+            .with(header::ETAG, etag::of_tail(lineage, tail))
+            .with(names::NEXT_OFFSET, offset::header(lineage, tail))
     }
 
     /// Maps a stream error. `lineage` encodes the offsets in its headers.

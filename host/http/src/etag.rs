@@ -1,8 +1,10 @@
-//! Entity tags of read responses. Pure.
+//! Entity tags of reads and appends, and the conditions on them. Pure.
 
-use headwater_node_protocol::offset::Lineage;
-use headwater_node_stream::Read;
-use http::HeaderValue;
+use headwater_metadata::Position;
+use headwater_node_protocol::fields;
+use headwater_node_protocol::offset::{self, Lineage, Offset};
+use headwater_node_stream::{NOWHERE, Read};
+use http::{HeaderMap, HeaderValue, header};
 
 /// Covers the byte range and the tail state, because a cache keeps its old headers after a 304.
 pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
@@ -23,11 +25,42 @@ pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
     requested.split(',').any(|one| same(one.trim()))
 }
 
+/// The tag of a stream that ends at `tail`: its offset in quotes.
+pub fn of_tail(lineage: &Lineage, tail: Position) -> HeaderValue {
+    HeaderValue::try_from(format!("\"{}\"", offset::encode(lineage, tail)))
+        .expect("an offset is a header value")
+}
+
+/// Whether a request has an `If-Match` other than `*`.
+pub fn requires_tail(requested: &HeaderMap) -> bool {
+    requested.contains_key(header::IF_MATCH)
+        && !fields::list(requested, header::IF_MATCH).any(|tag| tag == b"*")
+}
+
+/// The tail that `If-Match` requires, or [`NOWHERE`] if none of its tags is from this lineage.
+pub fn required_tail(requested: &HeaderMap, lineage: &Lineage) -> Option<Position> {
+    // The stream has reached the end of every tag that it issued, so only the greatest can be the tail.
+    let ends = fields::list(requested, header::IF_MATCH).filter_map(|tag| end_of(tag, lineage));
+    requires_tail(requested).then(|| ends.max().unwrap_or(NOWHERE))
+}
+
+/// Where a tag of this lineage ends. Compression weakens a tag and adds a suffix, but the position stays exact.
+fn end_of(tag: &[u8], lineage: &Lineage) -> Option<Position> {
+    let tag = str::from_utf8(tag.strip_prefix(b"W/").unwrap_or(tag)).ok()?;
+    let opaque = tag.strip_prefix('"').map_or(Some(tag), |rest| rest.strip_suffix('"'))?;
+    if let Ok(Offset::Token(token)) = offset::parse(opaque) {
+        return token.position(lineage).ok();
+    }
+    let mut numbers = opaque.split(':').map_while(|field| field.parse::<u64>().ok());
+    let (issuer, _start, end) = (numbers.next()?, numbers.next()?, numbers.next()?);
+    (issuer == lineage.tag()).then_some(Position(end))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::StreamExt;
-    use headwater_metadata::{Position, StreamId};
+    use headwater_metadata::StreamId;
 
     #[test]
     fn etags_are_compared_weakly_and_in_lists() {
@@ -38,6 +71,27 @@ mod tests {
         for requested in ["\"1:0:6\"", "1:0:5", "", "\"1:0:5:c\""] {
             assert!(!matches(&HeaderValue::from_static(requested), &etag), "{requested}");
         }
+    }
+
+    #[test]
+    fn if_match_requires_the_greatest_end_among_the_tags_of_the_stream() {
+        let lineage = Lineage::from(StreamId(1));
+        let required = |lines: &str| {
+            let lines = lines.replace("OFFSET", &offset::encode(&lineage, Position(5))).replace('\'', "\"");
+            let headers = lines.split('\n').map(|line| (header::IF_MATCH, line.parse().unwrap()));
+            required_tail(&headers.collect(), &lineage)
+        };
+        let single = ["'OFFSET'", "OFFSET", "W/'OFFSET'", "'1:2:5'", "W/'1:0:5:u:gzip'", "'1:0:5:u-zstd'"];
+        let lists = ["'OFFSET', '1:0:3'", "'2:0:9',, 'OFFSET'", "'é'\n'OFFSET'"];
+        for value in single.into_iter().chain(lists) {
+            assert_eq!(required(value), Some(Position(5)), "{value}");
+        }
+        for value in
+            ["", ",", "'", "''", "'*'", "'a,*,b'", "'OFFSET", "'now'", "'-1'", "'2:0:5'", "'1:5'", "null"]
+        {
+            assert_eq!(required(value), Some(NOWHERE), "{value}");
+        }
+        assert_eq!((required("*"), required_tail(&HeaderMap::new(), &lineage)), (None, None));
     }
 
     #[test]

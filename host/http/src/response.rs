@@ -15,7 +15,7 @@ pub const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PO
 const ALLOWED_HEADERS: HeaderValue = HeaderValue::from_static(
     "content-type, authorization, if-none-match, stream-seq, stream-expected-offset, stream-ttl, \
      stream-expires-at, stream-closed, stream-forked-from, stream-fork-offset, stream-fork-sub-offset, \
-     producer-id, producer-epoch, producer-seq, x-request-id, last-event-id",
+     producer-id, producer-epoch, producer-seq, x-request-id, last-event-id, if-match",
 );
 const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
     "stream-next-offset, stream-up-to-date, stream-closed, stream-cursor, stream-ttl, stream-expires-at, \

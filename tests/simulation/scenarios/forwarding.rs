@@ -132,6 +132,7 @@ fn responses_are_the_same_in_a_batch_and_alone() {
             ("/s", vec![("stream-seq", "a")], "x", 409),
             ("/s", vec![("stream-seq", "c"), ("stream-seq", "d")], "x", 400),
             ("/s", vec![("stream-expected-offset", "now")], "x", 400),
+            ("/s", vec![("if-match", "\"a\""), ("if-match", "\"b\"")], "x", 412),
             ("/s", vec![json], "1", 409),
             ("/s?query", vec![], "", 400),
             ("/json", vec![json], "{", 400),
@@ -198,15 +199,17 @@ fn a_resend_that_finds_its_own_attempt_is_not_reported_as_a_duplicate() {
 
 #[test]
 fn a_resent_conditional_append_is_reported_as_a_duplicate() {
-    scenario(async |cluster| {
-        start(cluster, 3).await?;
-        let first = post(cluster, "/s", &[], "a").await?.expect(204)?;
-        let condition = [("stream-expected-offset", first.next_offset().unwrap_or_default())];
-        cluster.fail_point(OWNER, "store.wal.after_put", "exit");
-        post(cluster, "/s", &[&producer("0", "0")[..], &condition].concat(), "b").await?.expect(204)?;
-        cluster.wait_for_crash(OWNER).await;
-        cluster.expect_content("/s", "first,ab").await
-    });
+    for name in ["stream-expected-offset", "if-match"] {
+        scenario(async |cluster| {
+            start(cluster, 3).await?;
+            let first = post(cluster, "/s", &[], "a").await?.expect(204)?;
+            let condition = [(name, first.next_offset().unwrap_or_default())];
+            cluster.fail_point(OWNER, "store.wal.after_put", "exit");
+            post(cluster, "/s", &[&producer("0", "0")[..], &condition].concat(), "b").await?.expect(204)?;
+            cluster.wait_for_crash(OWNER).await;
+            cluster.expect_content("/s", "first,ab").await
+        });
+    }
 }
 
 #[test]

@@ -71,6 +71,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
         headers::producer(requested)?;
         headers::seq(requested)?;
         headers::expected_offset(requested)?;
+        etag::required_tail(requested, &Default::default());
         headers::last_event_id(requested)?;
         let mut response = response::empty(StatusCode::OK);
         response.headers_mut().insert(http::header::CONTENT_TYPE, data::content_type(kind));

@@ -1,6 +1,7 @@
 //! Builds responses that carry stream state or data, with their cache headers. Pure.
 
 use crate::body::{Body, BoxError};
+use crate::etag;
 use crate::response;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -28,6 +29,17 @@ pub fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Resp
         headers.insert(names::PRODUCER_EPOCH, epoch.into());
         headers.insert(names::PRODUCER_SEQ, seq.into());
     }
+    response
+}
+
+/// Like [`appended`], with the tag for the next `If-Match`.
+pub fn appended_with_tag(result: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
+    // With the tail's tag, the sender of a duplicate would overlook the appends since its first attempt.
+    let tag = (!result.duplicate || result.producer.is_none()).then(|| etag::of_tail(lineage, result.tail));
+    let mut response = appended(result, lineage, sends_data);
+    response.headers_mut().extend(tag.map(|tag| (header::ETAG, tag)));
+    // The default list includes `etag`.
+    response.headers_mut().remove(header::ACCESS_CONTROL_EXPOSE_HEADERS);
     response
 }
 

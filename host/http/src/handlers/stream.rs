@@ -24,7 +24,7 @@ use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
-    Append, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
+    Append, Appended, Create, Created, ForkFrom, NOWHERE, Read, ReadFrom, StreamError, Streams,
 };
 use http::{HeaderValue, Response, StatusCode, header, request};
 use std::sync::Arc;
@@ -226,6 +226,12 @@ impl Handler<'_> {
         // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
         // offset is an ordinary mismatch: duplicates and closed streams are reported first.
         let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
+        let has_if_match = requested.contains_key(header::IF_MATCH);
+        let required = has_if_match.then(|| etag::required_tail(requested, &self.lineage(target))).flatten();
+        let expected = match (expected, required) {
+            (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
+            _ => expected.or(required),
+        };
         // A close without a body ignores the content type.
         let content_type = if body.is_empty() { None } else { headers::content_type(requested)? };
         let body = match content_type {
@@ -247,8 +253,16 @@ impl Handler<'_> {
             .await;
         let appended =
             appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
+        // A repeated close skips the stream's check, but must not confirm an end that the client has not seen.
+        if let Err(StreamError::NotExpected { tail })
+        | Ok(Ok(Appended { tail, duplicate: true, producer: None, .. })) = appended
+            && required.is_some_and(|required| required != tail)
+        {
+            return Err(Problem::not_matched(&self.lineage(target), tail).into());
+        }
         let appended = appended.map_err(|e| self.failed(e, Some(target)))??;
-        Ok(data::appended(appended, &self.lineage(target), sends_data))
+        let respond = if has_if_match { data::appended_with_tag } else { data::appended };
+        Ok(respond(appended, &self.lineage(target), sends_data))
     }
 
     /// HEAD.

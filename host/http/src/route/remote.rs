@@ -6,13 +6,14 @@ use crate::body::Body;
 use crate::clients;
 use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
+use crate::etag;
 use crate::observation::Handling;
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use crate::spelling;
 use crate::upload::Upload;
 use headwater_env::{add, boxed, count};
-use headwater_metadata::version::{V15, V16};
+use headwater_metadata::version::{V15, V16, V19};
 use headwater_metadata::{Effective, NodeId, StreamId, View};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
@@ -44,10 +45,9 @@ impl Router<'_> {
         if self.shared.log.view().session_of(owner).is_none() {
             return Err(Problem::no_owner("stream owner is not registered"));
         }
-        if self.request.history.is_some() && ignores_history(&self.shared.log.view(), owner) {
+        if let Some(feature) = self.ignored_by(owner) {
             let detail = format!(
-                "node {owner} serves this stream and runs a release without `tail`, `since` and `before`; \
-                 retry after it is upgraded"
+                "node {owner} serves this stream and runs a release without {feature}; retry after it is upgraded"
             );
             return Err(Problem::unavailable(detail, RETRY_AFTER));
         }
@@ -88,6 +88,16 @@ impl Router<'_> {
         self.count_sent(stream, owner, length);
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// The part of the request that a node would silently ignore, because it runs an earlier release.
+    fn ignored_by(&self, node: NodeId) -> Option<&'static str> {
+        let (feature, since) = match self.request.operation {
+            Operation::Append if etag::requires_tail(&self.head.headers) => ("`If-Match`", V19),
+            _ if self.request.history.is_some() => ("`tail`, `since` and `before`", V16),
+            _ => return None,
+        };
+        (self.shared.log.view().node(node)?.live.as_ref()?.info.max_version() < since).then_some(feature)
     }
 
     /// Keeps a stale view on `owner` from sending the request back.
@@ -189,11 +199,6 @@ impl Router<'_> {
         // With a shared address, a redirect could come back to this node.
         address_of(owner).filter(|address| address_of(self.shared.node) != Some(*address))
     }
-}
-
-/// Whether a node would return the whole stream instead of the selected part.
-fn ignores_history(view: &View, node: NodeId) -> bool {
-    view.node(node).and_then(|node| node.live.as_ref()).is_some_and(|live| live.info.max_version() < V16)
 }
 
 /// Whether the request would succeed even if the client dropped its body when following a redirect.

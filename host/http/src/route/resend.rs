@@ -130,7 +130,8 @@ impl Resends {
         match outcome {
             Ok(mut response) if response.status() == StatusCode::NO_CONTENT => {
                 // A conditional writer would expect this offset next, and overlook the appends before it.
-                let is_conditional = head.headers.contains_key(names::EXPECTED_OFFSET);
+                let is_conditional = head.headers.contains_key(names::EXPECTED_OFFSET)
+                    || head.headers.contains_key(header::IF_MATCH);
                 if !upload.is_empty()
                     && !is_conditional
                     && !is_reused_epoch(&head.headers, response.headers())
