@@ -41,6 +41,7 @@ mod entry_hash;
 pub mod erasure;
 mod extension;
 pub mod health;
+mod labels;
 pub mod least_ratio;
 pub mod model;
 mod names;
@@ -70,6 +71,8 @@ mod view;
 mod wal_server;
 mod wal_store;
 
+#[doc(hidden)]
+pub use apply::MAX_COMPONENTS;
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;

@@ -15,6 +15,7 @@ use crate::digest::{Digests, Sums, Table};
 use crate::entry_hash::hash_scalars;
 use crate::erasure::{Mark, RemnantKey, RemnantRow, Schedule, has_trimmed_run};
 use crate::health::{Health, LeaseBound};
+use crate::labels::OverriddenLabels;
 use crate::model::*;
 use crate::names::Names;
 use crate::objects::{ObjectRange, References};
@@ -67,6 +68,7 @@ pub struct State {
     pub(crate) wal_servers: Table<Session, WalServers>,
     pub(crate) doubts: Table<StreamId, Doubt>,
     pub(crate) health: Table<NodeId, Health>,
+    pub(crate) overridden_labels: Table<NodeId, OverriddenLabels>,
     pub(crate) lease_bounds: Table<Session, LeaseBound>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
@@ -195,6 +197,7 @@ impl State {
             wal_servers: Table::new(),
             doubts: Table::new(),
             health: Table::new(),
+            overridden_labels: Table::new(),
             lease_bounds: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
@@ -249,6 +252,7 @@ impl State {
         sums.add(self.wal_servers.sums());
         sums.add(self.doubts.sums());
         sums.add(self.health.sums());
+        sums.add(self.overridden_labels.sums());
         sums.add(self.lease_bounds.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());

@@ -1,12 +1,13 @@
 //! State changes for the archive: `PruneArchive` and restore.
 
 use super::sessions::evict;
+use super::upgrade::upgrade;
 use super::{Apply, CommandResult, Done};
 use crate::archive::ArchiveFloor;
 use crate::command::{Answer, SessionState};
 use crate::model::{NodeId, Ownership, RetiredBy, Session, Stream, StreamEpoch, StreamId};
 use crate::state::State;
-use crate::version::{V15, V18};
+use crate::version::{LATEST, V15, V18};
 
 impl Apply<'_> {
     pub(super) fn prune_archive(&mut self, floor: ArchiveFloor) -> CommandResult {
@@ -40,6 +41,13 @@ impl State {
     /// Invalidates the offsets that lost records of unarchived first opens may have had.
     pub fn branch_unopened(&mut self) -> std::io::Result<()> {
         self.start_lineages(|stream| is_unopened(stream) && !stream.eof)
+    }
+
+    /// An empty state at the newest cluster version.
+    pub fn bootstrapped() -> State {
+        let mut state = State::new();
+        upgrade(&mut state, LATEST).expect("only a session can prevent an upgrade");
+        state
     }
 
     /// The initial state of a cluster that `node` restores from this state. All sessions await recovery.

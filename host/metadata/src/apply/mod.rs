@@ -41,7 +41,7 @@ use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use policies::{MAX_COMPONENT, MAX_POLICIES};
+pub use policies::{MAX_COMPONENT, MAX_COMPONENTS, MAX_POLICIES};
 pub use streams::{MAX_CONTENT_TYPE, MAX_NAME};
 #[cfg(test)]
 pub(crate) use subscriptions::MAX_OVERLAPPING_PATTERNS;

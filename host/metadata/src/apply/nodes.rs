@@ -18,14 +18,15 @@ impl Apply<'_> {
         if self.state.is_removed(id) {
             return Err(Rejection::NodeRemoved(id));
         }
-        let old = self.state.node(id).ok_or(Rejection::NoNode(id))?;
+        let old = self.state.node(id).cloned().ok_or(Rejection::NoNode(id))?;
+        let overrides_flags = labels.is_some_and(|labels| self.state.override_labels(&old, labels));
         let mut node = old.clone();
         node.slots = slots.unwrap_or(node.slots);
         node.draining = draining.unwrap_or(node.draining);
         if let Some(labels) = labels.filter(|labels| **labels != *node.labels) {
             node.labels = Arc::new(labels.clone());
         }
-        if node == *old {
+        if node == old && !overrides_flags {
             return Ok(Done::Redundant(Answer::Done));
         }
         if node.labels != old.labels {

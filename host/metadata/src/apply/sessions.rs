@@ -41,6 +41,7 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
         retire(state, index, session.node, RetiredBy::Replaced);
     }
     let info = register.info.clone();
+    state.retain_overridden(session.node, &info.labels);
     let (slots, labels, draining) = match known {
         Some(node) => (node.slots, node.labels, node.draining),
         None => (info.slots, Arc::new(info.labels.clone()), false),

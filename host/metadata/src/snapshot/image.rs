@@ -14,6 +14,7 @@ use crate::defaults::{DefaultTtl, Defaults};
 use crate::erasure::Schedule;
 use crate::extension::{extension, is_default};
 use crate::health::{Health, LeaseBound};
+use crate::labels::OverriddenLabels;
 use crate::model::*;
 use crate::pin::Pin;
 use crate::records::*;
@@ -69,6 +70,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             salt: state.salt,
             wal_servers: state.wal_servers.map().clone().into_iter().collect(),
             health: state.health.map().clone().into_iter().collect(),
+            overridden_labels: state.overridden_labels.map().clone().into_iter().collect(),
             lease_bounds: state.lease_bounds.map().clone().into_iter().collect(),
             doubts: state.doubts.map().clone().into_iter().collect(),
             quotas: state.quotas.map().clone().into_iter().collect(),
@@ -159,6 +161,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.salt = image.added.salt;
     state.wal_servers = image.added.wal_servers.into_iter().collect();
     state.health = image.added.health.into_iter().collect();
+    state.overridden_labels = image.added.overridden_labels.into_iter().collect();
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state.quotas = image.added.quotas.into_iter().collect();
@@ -246,5 +249,6 @@ extension! {
         31 => dropping: Vec<StreamId>,
         32 => erasure: Schedule,
         33 => archive_snapshot_ms: Option<u64>,
+        34 => overridden_labels: Vec<(NodeId, OverriddenLabels)>,
     }
 }

@@ -125,8 +125,12 @@ impl<K: Key, V: Value<K>> Layer<K, V> {
         if old == new.as_ref() {
             return;
         }
-        old.into_iter().for_each(|old| self.tally.remove(old.hash_entry(&key)));
-        new.iter().for_each(|new| self.tally.add(new.hash_entry(&key)));
+        if let Some(old) = old {
+            self.tally.remove(old.hash_entry(&key));
+        }
+        if let Some(new) = &new {
+            self.tally.add(new.hash_entry(&key));
+        }
         if new.is_none() && self.stored.is_none() {
             self.changes.remove(&key);
         } else {
@@ -210,9 +214,14 @@ impl<K: Key> Index<K> {
 
     /// Moves an element from one key to another.
     pub(crate) fn rekey(&mut self, old: Option<K>, new: Option<K>) {
-        if old != new {
-            old.into_iter().for_each(|key| self.update(key, true, false));
-            new.into_iter().for_each(|key| self.update(key, false, true));
+        if old == new {
+            return;
+        }
+        if let Some(key) = old {
+            self.update(key, true, false);
+        }
+        if let Some(key) = new {
+            self.update(key, false, true);
         }
     }
 }
