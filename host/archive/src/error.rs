@@ -1,7 +1,11 @@
 //! Errors of the archive.
 
+use headwater_raft::internal::FetchError;
 use headwater_store::StoreError;
 use object_store::path::Path;
+
+/// The one operation that does not involve the store.
+const SCRATCH: &str = "keep the metadata on the local disk";
 
 /// Why the archive cannot be read or extended.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -54,6 +58,17 @@ pub enum ArchiveError {
     StoreReverted(u64),
 }
 
+impl From<ArchiveError> for FetchError {
+    fn from(error: ArchiveError) -> FetchError {
+        match &error {
+            ArchiveError::Store(StoreError::Failed { what, .. }) if what == SCRATCH => {
+                FetchError::Local(error.to_string())
+            }
+            _ => FetchError::Source(error.to_string()),
+        }
+    }
+}
+
 impl ArchiveError {
     pub(crate) fn damaged(object: &Path, reason: impl ToString) -> ArchiveError {
         ArchiveError::Damaged { object: object.clone(), reason: reason.to_string() }
@@ -61,10 +76,7 @@ impl ArchiveError {
 
     pub(crate) fn scratch(error: std::io::Error) -> ArchiveError {
         let reason = format!("{error}; free space there, or for a command, set TMPDIR to another directory");
-        ArchiveError::Store(StoreError::Failed {
-            what: "keep the metadata on the local disk".to_owned(),
-            reason,
-        })
+        ArchiveError::Store(StoreError::Failed { what: SCRATCH.to_owned(), reason })
     }
 
     pub(crate) fn unsupported(object: &Path, reason: impl ToString) -> ArchiveError {

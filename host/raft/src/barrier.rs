@@ -68,6 +68,7 @@ impl Barrier {
         if self.core.consistency.status() == ConsistencyStatus::Unsettled {
             return Err(Unavailable(NO_MAJORITY.to_owned()));
         }
+        self.core.wait_for_generation(BARRIER_TIMEOUT).await?;
         let (done, passed) = oneshot::channel();
         if let Err(error) = self.queue.try_send(done) {
             return Err(Unavailable(match error {

@@ -20,6 +20,7 @@ use crate::peer::receive::Receiver;
 use crate::propose::InFlight;
 use crate::quorum::{NoQuorum, Quorum};
 use crate::settings::Settings;
+use crate::single_node::GenerationLease;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshots::Snapshots;
 use crate::types::{Config, Raft, Vote, point};
@@ -57,6 +58,7 @@ pub(crate) struct Core {
     pub peers: Arc<StateClient>,
     pub consistency: Consistency,
     pub archive: ArchiveProgress,
+    pub generation_lease: GenerationLease,
     /// Entries that followers have forwarded to this leader.
     pub forwarded: InFlight,
     /// Shared by membership changes and held exclusively while an upgrade is finalized.

@@ -42,6 +42,7 @@ mod quorum;
 mod removal;
 mod restore;
 mod settings;
+mod single_node;
 mod state_machine;
 mod status;
 mod stored;
@@ -93,5 +94,7 @@ pub mod internal {
     };
     pub use crate::membership::MAX_RESTART_GRACE;
     pub use crate::peer::reach::{Obstacle, obstacle, wait_for_peers};
-    pub use crate::state_machine::space::space_to_replace;
+    pub use crate::quorum::{LAST_RESORT, LAST_RESORT_DELAY};
+    pub use crate::single_node::{SURVIVOR_GRACE, TAKEOVER_INTERRUPTED};
+    pub use crate::state_machine::space::{FetchError, space_to_replace};
 }

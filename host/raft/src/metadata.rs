@@ -25,6 +25,7 @@ use crate::purge;
 use crate::quorum;
 use crate::removal::{self, NODE_REMOVED, RemovalError};
 use crate::settings::Settings;
+use crate::single_node;
 use crate::state_machine::{StateMachine, cache};
 use crate::status::Status;
 use crate::timing;
@@ -148,6 +149,7 @@ impl Metadata {
             peers,
             consistency: Consistency::new(marker),
             archive: ArchiveProgress::default(),
+            generation_lease: Default::default(),
             served: Default::default(),
             forwarded: InFlight::default(),
             membership_lock: tokio::sync::RwLock::default(),
@@ -195,6 +197,9 @@ impl Metadata {
         pristine: bool,
     ) -> Result<(), StartError> {
         let core = &self.core;
+        let is_restored = !pristine
+            && core.log.last().is_none_or(|last| last.leader_id.term == 0)
+            && core.behind().is_none();
         core.book_file.learn([core.my_peer()]).await;
         routes::register(core);
         spawn_critical("peer-listener", core.transport.serve(listener, core.stop.subscribe()));
@@ -222,6 +227,17 @@ impl Metadata {
         spawn_critical("lease", self.lease.clone().renew_loop(self.proposer.clone()));
         spawn_critical("quorum-monitor", quorum::monitor(core.clone()));
         spawn_critical("liveness", liveness::watch(core.clone()));
+        if core.settings.single_node {
+            if is_restored {
+                // The only voter need not wait for an election timeout.
+                core.raft
+                    .trigger()
+                    .elect(false)
+                    .await
+                    .map_err(|error| StartError::Raft(error.to_string()))?;
+            }
+            spawn_critical("single-node", single_node::watch(core.clone()));
+        }
         if core.settings.probe {
             spawn_critical("health", health::run(core.clone(), self.proposer.clone()));
         }
@@ -279,8 +295,15 @@ impl Metadata {
                 Err(why.into())
             }
             joined = core.env.timeout(core.settings.join_deadline, joining) => {
-                joined.unwrap_or_else(|| Err(StartError::Join(last_error.lock().clone())))
+                joined.unwrap_or_else(|| Err(self.join_timeout(&last_error.lock())))
             }
+        }
+    }
+
+    fn join_timeout(&self, cause: &str) -> StartError {
+        match self.core.settings.single_node {
+            true => StartError::Join(cause.to_owned()),
+            false => StartError::Join(format!("{cause}. {}", quorum::LAST_RESORT)),
         }
     }
 
@@ -508,12 +531,20 @@ impl Metadata {
         Box::pin(self.stop_member())
     }
 
+    /// The first step of [`Metadata::shutdown`]: gives up the leadership, and the vote if the others need that.
+    #[doc(hidden)]
+    pub fn step_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if self.core.fatal.get().is_none() {
+                self.hand_over().await;
+                let ended = *self.session_end().borrow();
+                membership::resign(&self.core, ended).await;
+            }
+        })
+    }
+
     async fn stop_member(&self) {
-        if self.core.fatal.get().is_none() {
-            self.hand_over().await;
-            let ended = self.session_end().borrow().is_some();
-            membership::resign(&self.core, ended).await;
-        }
+        self.step_down().await;
         self.core.stop.send_replace(true);
         let closed = async {
             if let Err(error) = self.core.raft.shutdown().await {

@@ -15,6 +15,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Voters that all respond elect a leader within this time, if they can.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a quorum must be lost before [`LAST_RESORT`] is suggested.
+pub const LAST_RESORT_DELAY: Duration = Duration::from_secs(60);
+/// The remedy for a quorum that cannot return.
+pub const LAST_RESORT: &str = "If half or more of the voters are gone for good with their data directories, stop the \
+    remaining nodes and run `headwater restore`, which loses nothing acknowledged";
+
 /// What this member knows about the quorum. All times are monotonic.
 #[derive(Default)]
 pub(crate) struct Quorum {
@@ -91,9 +97,17 @@ pub(crate) async fn monitor(core: Arc<Core>) {
         }
     };
     let watch = async {
+        let mut warn_at = core.env.clock.monotonic() + LAST_RESORT_DELAY;
         loop {
             core.env.clock.sleep(CHECK_INTERVAL).await;
             check(&core).await;
+            let now = core.env.clock.monotonic();
+            match &core.quorum.lock().missing {
+                Some(_) if now < warn_at => continue,
+                Some(missing) => tracing::error!("{missing}. {LAST_RESORT}"),
+                None => {}
+            }
+            warn_at = now + LAST_RESORT_DELAY;
         }
     };
     tokio::select! {

@@ -6,7 +6,7 @@ use crate::error::DirError;
 use crate::fatal::FatalCell;
 use crate::log_store::LogStore;
 use crate::peer::client::Client;
-use crate::state_machine::snapshots::{Loaded, Snapshots};
+use crate::state_machine::snapshots::{Snapshots, StateWithEngine};
 use crate::types::{LeaderId, LogId, MemberInfo, SnapshotMeta, StoredMembership};
 use crate::wire;
 use headwater_env::Env;
@@ -88,6 +88,30 @@ impl DataDir {
         self.env.disk.list(&self.paths.snapshots()).is_ok_and(|files| !files.is_empty())
     }
 
+    /// Empties the directory, which becomes that of a new member. Blocks.
+    pub fn discard(&mut self) -> Result<(), DirError> {
+        if self.identity.cluster.is_none() {
+            return Ok(());
+        }
+        // No store names this cluster, so no node starts from what an interruption leaves.
+        self.identity.cluster = Some(ClusterId(self.env.entropy.u128()));
+        self.identity.member = self.env.entropy.u64().max(1);
+        self.identity.bootstrapped = false;
+        self.identity.log_created = false;
+        self.save()?;
+
+        let disk = &self.env.disk;
+        let mut files = vec![self.paths.log(), self.paths.book(), self.paths.divergence_marker()];
+        let snapshots = self.paths.snapshots();
+        let listed = disk.create_dir_all(&snapshots).and_then(|()| disk.list(&snapshots));
+        files.extend(listed.map_err(|error| DirError::io(&snapshots, error))?);
+        for file in files {
+            disk.remove(&file).map_err(|error| DirError::io(&file, error))?;
+        }
+        self.identity.cluster = None;
+        self.save()
+    }
+
     /// Makes this member the only voter of `cluster`, starting from `state`. Replaces the directory's contents.
     /// Blocks.
     pub fn seed(&mut self, cluster: ClusterId, state: &State) -> Result<(), DirError> {
@@ -109,7 +133,9 @@ impl DataDir {
                 disk.remove(&file)?;
             }
             let snapshots = Snapshots::new(self, FatalCell::new());
-            snapshots.build(meta, Loaded { state: state.clone(), home: snapshots.new_engine() }, 0).map(drop)
+            snapshots
+                .build(meta, StateWithEngine { state: state.clone(), engine_file: snapshots.new_engine() }, 0)
+                .map(drop)
         };
         write().map_err(|error| DirError::io(&snapshots, error))
     }

@@ -17,6 +17,8 @@ pub struct Settings {
     pub join: Vec<String>,
     /// Number of voters. The other members are learners.
     pub voters: usize,
+    /// The cluster has no other node, and a later process may restore it at any time.
+    pub single_node: bool,
     /// Eviction timeout that this member's sessions register with.
     pub evict_after: Duration,
     /// Whether this member, as leader, evicts sessions that miss heartbeats.
@@ -59,6 +61,7 @@ impl Settings {
             advertise: None,
             join: Vec::new(),
             voters: 3,
+            single_node: false,
             evict_after: Duration::from_secs(5),
             evict: false,
             probe: false,

@@ -277,7 +277,7 @@ impl Startup {
         dir.set_archive(Arc::new(move |sink| {
             let archive = archive.clone();
             Box::pin(async move {
-                archive.load_into(sink).await.map(|it| it.state).map_err(|error| error.to_string())
+                archive.load_into(sink).await.map(|it| it.state).map_err(Into::into)
             })
         }));
         let mut raft = settings.raft(storage.peers.clone())?;

@@ -1,6 +1,7 @@
 //! Turns the nodes' reports and the metadata into the list of problems. Pure.
 
 use super::durations::{Condition, Durations};
+use super::label_rule;
 use super::node_rules::{NO_LEADER, POLICY_VIOLATED, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
 use crate::policy_status::{failed_probation, policy_label};
@@ -9,6 +10,7 @@ use headwater_metadata::{Node, NodeId, StreamId, View, health, version};
 use headwater_node_api::diagnosis::{ClusterProblem, Severity};
 use headwater_node_peer::{Finding, NodeReport};
 use headwater_raft::LostVoters;
+use headwater_raft::internal::{LAST_RESORT, LAST_RESORT_DELAY};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -128,11 +130,14 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
          streams, and its view of the cluster is stale",
         nodes(&missing)
     );
-    let remedy = format!(
+    let mut remedy = format!(
         "start {} or repair the network. Keep the data directories: a node with an empty one cannot vote until \
          the quorum is back",
         nodes(&missing)
     );
+    if evidence.durations.get(&Condition::NoLeader) >= Some(&LAST_RESORT_DELAY) {
+        remedy = format!("{remedy}. {LAST_RESORT}");
+    }
     evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))
 }
 
@@ -318,8 +323,10 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let findings = [damaged, doubtful, no_candidate, refused, rolled_back, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());
+    let labels = sessions().filter_map(|node| Some(problem(Some(node.id), label_rule::finding(view, node)?)));
     recoveries
         .chain(set_aside_nodes(evidence))
+        .chain(labels)
         .chain(findings.map(|finding| problem(None, finding)))
         .collect()
 }

@@ -4,6 +4,7 @@
 //! - `node_rules`: turns that into the findings of its report. Pure
 //! - `damage_rule`: the finding for stored data that the node could not read. Pure
 //! - `growth`: the findings for memory and for stalled background work. Pure
+//! - `label_rule`: the finding for `--label` flags that have no effect. Pure
 //! - `link_rule`: the findings for broken, slow and lossy links. Pure
 //! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `survey`: collects the reports of all nodes
@@ -18,6 +19,7 @@ mod damage_rule;
 mod durations;
 mod growth;
 pub mod history;
+mod label_rule;
 mod link_rule;
 mod node_rules;
 mod observe;

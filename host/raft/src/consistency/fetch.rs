@@ -7,12 +7,13 @@ use crate::core::Core;
 use crate::membership::Members;
 use crate::state_machine::file::SnapshotFile;
 use crate::state_machine::snapshot::Snapshot;
-use crate::state_machine::snapshots::{Loaded, Snapshots};
-use crate::state_machine::space;
+use crate::state_machine::snapshots::{Snapshots, StateWithEngine};
+use crate::state_machine::space::{self, FetchError};
 use crate::types::SnapshotMeta;
 use crate::wire;
 use bytes::Bytes;
 use headwater_env::{DiskFile, count};
+use headwater_metadata::snapshot::LoadError;
 use headwater_node_transport::Lane;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -75,7 +76,7 @@ impl StateClient {
         members: &Members,
         sources: &BTreeSet<u64>,
         min_index: u64,
-    ) -> Result<Loaded, String> {
+    ) -> Result<StateWithEngine, FetchError> {
         let responses = self.collect_digests(members, DigestRequest::new(min_index, None)).await;
         let reaches = |response: &DigestResponse| match response {
             DigestResponse::Digests(_) => true,
@@ -97,10 +98,11 @@ impl StateClient {
                     );
                     return Ok(loaded);
                 }
-                Err(why) => last_error = format!("member {member}: {why}"),
+                Err(FetchError::Source(why)) => last_error = format!("member {member}: {why}"),
+                Err(local) => return Err(local),
             }
         }
-        Err(last_error)
+        Err(last_error.into())
     }
 
     async fn fetch_from(
@@ -109,21 +111,24 @@ impl StateClient {
         member: u64,
         members: &Members,
         min_index: u64,
-    ) -> Result<Loaded, String> {
+    ) -> Result<StateWithEngine, FetchError> {
         let (file, snapshots) = (self.download(snapshots, member, min_index).await?, snapshots.clone());
         let load = move || {
-            let file = SnapshotFile::open(file)?;
-            snapshots.load(&file).map_err(|why| space::explain(why, file.len))
+            let file = SnapshotFile::open(file).map_err(String::from)?;
+            snapshots.load(&file).map_err(|why| match why {
+                LoadError::Sink(error) => FetchError::Local(space::explain(error, file.len)),
+                why => FetchError::Source(why.to_string()),
+            })
         };
         let loaded = self.env.blocking(load).await?;
         let (index, digests) = (loaded.state.index(), loaded.state.digests());
         if index < min_index {
-            return Err(format!("snapshot ends at index {index}, before the requested index"));
+            return Err(format!("snapshot ends at index {index}, before the requested index").into());
         }
         let responses = self.collect_digests(members, DigestRequest::new(index, None)).await;
         if opposing_majority(&digests, &responses, members).is_some() {
             count(&self.counters.states_refused);
-            return Err(format!("state differs from the majority at index {index}"));
+            return Err(format!("state differs from the majority at index {index}").into());
         }
         Ok(loaded)
     }
@@ -134,11 +139,11 @@ impl StateClient {
         snapshots: &Snapshots,
         member: u64,
         min_index: u64,
-    ) -> Result<Arc<dyn DiskFile>, String> {
+    ) -> Result<Arc<dyn DiskFile>, FetchError> {
         let (disk, path) = (self.env.disk.clone(), snapshots.temporary_path());
         let create = move || disk.open(&path, true).and_then(|file| disk.remove(&path).map(|()| file));
         let file: Arc<dyn DiskFile> =
-            self.env.blocking(create).await.map_err(|error| error.to_string())?.into();
+            self.env.blocking(create).await.map_err(|error| FetchError::Local(error.to_string()))?.into();
         let mut request = SnapshotChunkRequest { min_index, of: None, offset: 0 };
         loop {
             let timeout = if request.of.is_some() { CHUNK_TIMEOUT } else { BUILD_TIMEOUT };
@@ -150,19 +155,20 @@ impl StateClient {
                 timeout,
             );
             let response = call.await.map_err(|error| error.to_string())?;
-            let chunk = wire::read_message::<Result<SnapshotChunk, String>>(&response)??;
+            let chunk =
+                wire::read_message::<Result<SnapshotChunk, String>>(&response).map_err(String::from)??;
             let (target, offset, data) = (file.clone(), request.offset, chunk.data.clone());
             self.env
                 .blocking(move || target.write_at(offset, &data))
                 .await
-                .map_err(|error| space::explain(error, chunk.len))?;
+                .map_err(|error| FetchError::Local(space::explain(error, chunk.len)))?;
             request.offset += chunk.data.len() as u64;
             request.of = Some(chunk.meta);
             if request.offset >= chunk.len {
                 return Ok(file);
             }
             if chunk.data.is_empty() {
-                return Err("snapshot is truncated".to_owned());
+                return Err("snapshot is truncated".to_owned().into());
             }
         }
     }

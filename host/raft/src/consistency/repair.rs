@@ -35,7 +35,8 @@ async fn try_repair(core: &Arc<Core>) -> Result<(), String> {
     }
     let sources = core.consistency.known.lock().sources.clone();
     let loaded =
-        core.peers.fetch_state(&core.snapshots, &core.members(), &sources, core.published.applied()).await?;
+        core.peers.fetch_state(&core.snapshots, &core.members(), &sources, core.published.applied()).await;
+    let loaded = loaded.map_err(|error| error.to_string())?;
     let adopted = core.raft.with_state_machine(|machine| Box::pin(machine.adopt(loaded))).await;
     let adopted = adopted.map_err(|error| error.to_string())?;
     let generation = adopted.map_err(|error| error.to_string())?;

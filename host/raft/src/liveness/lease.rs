@@ -65,7 +65,7 @@ impl Lease {
         let is_within = |(of, bound)| {
             of == session && grant.confirmation_age.is_some_and(|age| age + elapsed < bound::usable(bound))
         };
-        elapsed < grant.length && bound.is_none_or(is_within)
+        elapsed < grant.length && bound.is_none_or(is_within) && self.core.holds_generation(&now)
     }
 
     /// Records store health, which heartbeats report to the leader.

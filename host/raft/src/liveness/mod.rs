@@ -23,7 +23,7 @@ mod clocks;
 mod leader;
 mod lease;
 mod ledger;
-mod moment;
+pub(crate) mod moment;
 
 pub(crate) use leader::{Leader, watch};
 pub use lease::Lease;

@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::dir::Member;
 use crate::types::StoredMembership;
 use headwater_env::count;
-use headwater_metadata::{Node, NodeId, Session, View};
+use headwater_metadata::{Node, NodeId, View};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant};
 use plan::{Change, MemberState, plan};
@@ -27,6 +27,8 @@ use std::time::Duration;
 
 /// A learner that lags by more than this does not vote yet.
 const MAX_PROMOTION_LAG: u64 = 128;
+/// A node that is down for less than this may only be restarting.
+const GONE_AFTER: Duration = Duration::from_secs(60);
 
 /// A Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,7 +116,7 @@ fn member_states<'a>(core: &Core, view: &'a View) -> BTreeMap<u64, MemberState<'
         let replicated = metrics.replication.as_ref().and_then(|all| all.get(id)).copied().flatten();
         let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(id)).cloned().flatten();
         let session = view.session_of(info.node);
-        let registered = session.is_some_and(|session| registered_by(core, *id, session));
+        let registered = registered_member(core, view, info.node) == Some(*id);
         let state = MemberState {
             node: info.node,
             zone: view.node(info.node).map_or("", Node::zone),
@@ -122,6 +124,7 @@ fn member_states<'a>(core: &Core, view: &'a View) -> BTreeMap<u64, MemberState<'
             caught_up: me || replicated.is_some_and(|at| at.index + MAX_PROMOTION_LAG >= last),
             unresponsive: if me { Some(Duration::ZERO) } else { heard.map(|heard| heard.elapsed()) },
             reachable: me || core.is_reachable(*id),
+            gone: !me && session.is_none() && !core.client.responded_within(*id, GONE_AFTER),
             registered,
             stopping: (registered && is_leaving(view, info.node)) || core.stop_notices.is_stopping(core, *id),
             set_aside: view.set_aside(info.node).is_some(),
@@ -144,17 +147,18 @@ fn is_leaving(view: &View, node: NodeId) -> bool {
     view.node(node).and_then(|node| node.live.as_ref()).is_some_and(|live| live.leaving)
 }
 
-/// Whether a member's process is the one that registered its node's session: the newest member of the
-/// node, which started no later than the session.
-fn registered_by(core: &Core, member: u64, session: Session) -> bool {
-    let newest = core.transport.book().of_node(session.node);
-    newest.is_some_and(|peer| peer.member == member && peer.epoch <= session.epoch.0)
+/// The member whose process registered the node's session: the newest that started no later than the session.
+fn registered_member(core: &Core, view: &View, node: NodeId) -> Option<u64> {
+    let session = view.session_of(node)?;
+    let peer = core.transport.book().serving(node, Some(session))?;
+    (peer.epoch <= session.epoch.0).then_some(peer.member)
 }
 
 /// Whether a later process of a member's node has registered as a different member.
 fn is_replaced(core: &Core, view: &View, member: u64, node: NodeId) -> bool {
-    let newest = core.transport.book().of_node(node).filter(|peer| peer.member != member);
-    newest.zip(view.session_of(node)).is_some_and(|(peer, session)| peer.epoch <= session.epoch.0)
+    let started = |member| core.transport.book().get(member).map(|peer| peer.epoch);
+    registered_member(core, view, node)
+        .is_some_and(|other| other != member && started(other) >= started(member))
 }
 
 /// Whether a member's process was registered and no longer is.

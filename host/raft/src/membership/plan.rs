@@ -1,6 +1,7 @@
 //! Chooses the next change of the membership. Pure.
 
 use headwater_metadata::NodeId;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ pub(crate) struct MemberState<'a> {
     pub unresponsive: Option<Duration>,
     /// It responds to other requests, for example while installing a snapshot.
     pub reachable: bool,
+    /// Its node has no session, and it has not responded to any request for a minute.
+    pub gone: bool,
     /// The process of this member is the registered session of its node.
     pub registered: bool,
     /// Its session has ended, and the node has no other or one of a later process. For the leader itself: it
@@ -34,8 +37,12 @@ impl MemberState<'_> {
         self.unresponsive.is_some_and(|unresponsive| unresponsive >= time)
     }
 
+    fn responded_within(&self, time: Duration) -> bool {
+        self.unresponsive.is_some_and(|unresponsive| unresponsive < time)
+    }
+
     fn responds(&self) -> bool {
-        self.unresponsive.is_some_and(|unresponsive| unresponsive < RESPONSE_TIMEOUT)
+        self.responded_within(RESPONSE_TIMEOUT)
     }
 
     /// Whether it would acknowledge an entry now.
@@ -48,7 +55,7 @@ impl MemberState<'_> {
     }
 }
 
-type MemberStates<'a> = BTreeMap<u64, MemberState<'a>>;
+pub(super) type MemberStates<'a> = BTreeMap<u64, MemberState<'a>>;
 
 /// A change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +68,7 @@ pub(crate) enum Change {
     Swap { out: u64, into: u64 },
     /// Promotes the successor of a lost member and removes the old member.
     Replace { old: u64, new: u64 },
-    /// Makes a voter a learner: there are too many, one of two is leaving, its node was removed, or its
-    /// successor already votes.
+    /// Makes a voter a learner.
     Demote(u64),
     /// Removes a learner. It rejoins if it comes back, unless its node was removed.
     Remove(u64),
@@ -84,64 +90,123 @@ pub(crate) fn plan(
     voters: usize,
     evict_after: Duration,
 ) -> Option<Change> {
-    let is_alive =
-        |state: &MemberState| state.unresponsive.is_some_and(|unresponsive| unresponsive < evict_after);
-    let ready = |state: &MemberState| state.caught_up && is_alive(state) && !state.left;
+    let planner = Planner { members, me, evict_after };
     // A leader without a quorum is itself partitioned, and its proposal could still apply after the partition
     // heals.
-    let (heard, voting) =
-        members.iter().filter(|(_, state)| state.votes).fold((0, 0), |(heard, all), (id, state)| {
-            (heard + usize::from(*id == me || is_alive(state)), all + 1)
-        });
-    if heard * 2 <= voting {
+    if !planner.has_majority(|voter| planner.is_alive(voter)) {
         return None;
     }
-    if let Some(change) = plan_removal(members, me) {
-        return Some(change);
+    let urgent = plan_removal(members, me)
+        .or_else(|| planner.pass_to_successor())
+        .or_else(|| planner.keep_quorum_after_stop());
+    // The only voter can be demoted only after another is promoted.
+    let wanted = if members.get(&me).is_some_and(|me| me.left) { voters.max(2) } else { voters };
+    let restart_grace = evict_after.saturating_mul(2).min(MAX_RESTART_GRACE);
+    urgent.or_else(|| match count_voters(members, |_| true).cmp(&wanted) {
+        Ordering::Less => planner.fill_vacancy().or_else(|| planner.remove_dead_learner()),
+        Ordering::Greater => planner.demote_surplus(),
+        Ordering::Equal => plan_swap(members, me, restart_grace).or_else(|| planner.remove_dead_learner()),
+    })
+}
+
+pub(super) fn count_voters(members: &MemberStates<'_>, matches: impl Fn(&MemberState<'_>) -> bool) -> usize {
+    members.values().filter(|state| state.votes && matches(state)).count()
+}
+
+/// Whether there is a quorum now, which the votes of nodes that are gone would prevent once another voter stops.
+pub(super) fn gone_voters_prevent_a_stop(members: &MemberStates<'_>) -> bool {
+    let all = count_voters(members, |_| true);
+    let present = count_voters(members, |voter| !voter.gone);
+    present < all && present == all / 2 + 1
+}
+
+/// The inputs of the rules.
+struct Planner<'a> {
+    members: &'a MemberStates<'a>,
+    me: u64,
+    evict_after: Duration,
+}
+
+impl Planner<'_> {
+    fn others(&self) -> impl Iterator<Item = (u64, &MemberState<'_>)> {
+        self.members.iter().map(|(id, state)| (*id, state)).filter(|(id, _)| *id != self.me)
     }
-    // A node with two members lost its disk. The registered member replaces the other once that has been
-    // unresponsive for the eviction timeout.
-    for (new, successor) in members.iter().filter(|(_, state)| state.registered && ready(state)) {
-        let old = members.iter().find(|(id, state)| {
-            *id != new && **id != me && state.node == successor.node && state.is_silent_for(evict_after)
-        });
-        if let Some((old, state)) = old {
-            return Some(match (state.votes, successor.votes) {
-                (false, _) => Change::Remove(*old),
-                (true, false) => Change::Replace { old: *old, new: *new },
-                // Raft cannot remove a voter directly: demote it now and remove it in the next round.
-                (true, true) => Change::Demote(*old),
-            });
+
+    fn is_alive(&self, member: &MemberState<'_>) -> bool {
+        member.responded_within(self.evict_after)
+    }
+
+    fn may_get_vote(&self, member: &MemberState<'_>) -> bool {
+        member.caught_up && self.is_alive(member) && !member.left
+    }
+
+    fn has_majority(&self, matches: impl Fn(&MemberState<'_>) -> bool) -> bool {
+        count_voters(self.members, matches) * 2 > count_voters(self.members, |_| true)
+    }
+
+    /// A node has several members after a start with an empty directory. The registered one replaces the others.
+    fn pass_to_successor(&self) -> Option<Change> {
+        let mut successors = self.members.iter().filter(|(_, it)| it.registered && self.may_get_vote(it));
+        successors.find_map(|(&new, successor)| {
+            let mut predecessors = self.others().filter(|(id, it)| *id != new && it.node == successor.node);
+            predecessors.find_map(|(old, _)| self.succeed(old, new))
+        })
+    }
+
+    fn succeed(&self, old: u64, new: u64) -> Option<Change> {
+        let predecessor = &self.members[&old];
+        let successor = &self.members[&new];
+        let is_dead = predecessor.is_silent_for(self.evict_after);
+        let can_commit = successor.is_current() && self.has_majority(|voter| voter.responds());
+        let waits_to_exit = predecessor.left && predecessor.responds() && can_commit;
+        match (predecessor.votes, successor.votes) {
+            (false, _) => is_dead.then_some(Change::Remove(old)),
+            // Raft cannot remove a voter directly.
+            (true, true) => (is_dead || waits_to_exit).then_some(Change::Demote(old)),
+            (true, false) if is_dead => Some(Change::Replace { old, new }),
+            // As a learner, it finds out that it may exit.
+            (true, false) => waits_to_exit.then_some(Change::Swap { out: old, into: new }),
         }
     }
-    // Losing one of two voters loses the quorum. With three the quorum survives, and the voter may return.
-    let leaves = |state: &MemberState| state.votes && state.left && is_alive(state);
-    if let (2, Some((id, _))) = (voting, members.iter().find(|(id, state)| **id != me && leaves(state))) {
-        return Some(Change::Demote(*id));
+
+    /// A voter that stops usually keeps its vote, because it may return. These are the exceptions.
+    fn keep_quorum_after_stop(&self) -> Option<Change> {
+        let is_leaving = |it: &MemberState<'_>| it.left && !it.gone && self.is_alive(it);
+        let mut voters = self.others().filter(|(_, it)| it.votes);
+        if count_voters(self.members, |_| true) == 2 {
+            return voters.find(|(_, it)| is_leaving(it)).map(|(id, _)| Change::Demote(id));
+        }
+        // Not earlier: until then, the return of a gone voter would make up for the crash of another.
+        let has_stopping_voter = count_voters(self.members, |it| is_leaving(it) && it.stopping) > 0;
+        let is_due = has_stopping_voter
+            && gone_voters_prevent_a_stop(self.members)
+            && self.has_majority(|voter| !voter.gone && voter.responds());
+        voters.find(|(_, it)| is_due && it.gone).map(|(id, _)| Change::Demote(id))
     }
-    // A second voter becomes essential for quorum, so it must have responded just now and must have a
-    // session, whose end signals that it is leaving.
-    let fit = |state: &MemberState| {
-        ready(state) && state.stays() && (voting > 1 || (state.registered && state.responds()))
-    };
-    // The only voter can be demoted only after another is promoted.
-    let voters = if members.get(&me).is_some_and(|me| me.left) { voters.max(2) } else { voters };
-    if voting < voters {
-        return best_learner(members, None, fit).map(Change::Promote);
+
+    fn fill_vacancy(&self) -> Option<Change> {
+        let is_second_voter = count_voters(self.members, |_| true) == 1;
+        let is_fit = |learner: &MemberState<'_>| {
+            // The first voter cannot commit without the second. The end of a session shows that it leaves.
+            let is_dependable = learner.registered && learner.responds();
+            self.may_get_vote(learner) && learner.stays() && (is_dependable || !is_second_voter)
+        };
+        best_learner(self.members, None, is_fit).map(Change::Promote)
     }
-    if voting > voters {
-        let others = members.iter().filter(|(id, state)| state.votes && **id != me);
-        let out = others.max_by_key(|(_, it)| (!it.stays() || !is_alive(it), voters_in(members, it.zone)));
-        return out.map(|(id, _)| Change::Demote(*id));
+
+    /// Prefers a voter that leaves or is dead, and then the zone with the most voters.
+    fn demote_surplus(&self) -> Option<Change> {
+        let rank =
+            |it: &MemberState<'_>| (!it.stays() || !self.is_alive(it), voters_in(self.members, it.zone));
+        let voters = self.others().filter(|(_, it)| it.votes);
+        voters.max_by_key(|(_, it)| rank(it)).map(|(id, _)| Change::Demote(id))
     }
-    if let Some(swap) = plan_swap(members, me, evict_after.saturating_mul(2).min(MAX_RESTART_GRACE)) {
-        return Some(swap);
+
+    fn remove_dead_learner(&self) -> Option<Change> {
+        let timeout = self.evict_after * LEARNER_REMOVAL_FACTOR;
+        let dead = self.others().find(|(_, it)| !it.votes && !it.reachable && it.is_silent_for(timeout));
+        dead.map(|(id, _)| Change::Remove(id))
     }
-    let is_gone = |state: &MemberState| {
-        !state.votes && !state.reachable && state.is_silent_for(evict_after * LEARNER_REMOVAL_FACTOR)
-    };
-    let gone = members.iter().find(|(id, state)| **id != me && is_gone(state));
-    gone.map(|(id, _)| Change::Remove(*id))
 }
 
 /// Whether a vote should move between zones that have these numbers of voters.
@@ -150,7 +215,7 @@ pub(super) fn is_better_spread(from: usize, to: usize) -> bool {
 }
 
 fn voters_in(members: &MemberStates<'_>, zone: &str) -> usize {
-    members.values().filter(|state| state.votes && state.zone == zone).count()
+    count_voters(members, |voter| voter.zone == zone)
 }
 
 /// The learner to give a vote to: a healthy one in the zone with the fewest voters, and preferably in that of the
@@ -182,7 +247,7 @@ fn plan_swap(members: &MemberStates<'_>, me: u64, grace: Duration) -> Option<Cha
         Some(Change::Swap { out: *out, into: best_learner(members, Some(voter), is_fit)? })
     };
     let others = || voters().filter(|(id, _)| **id != me);
-    // A new data directory of the same node takes the vote by `Change::Replace`.
+    // A new data directory of the same node takes the vote in `pass_to_successor`.
     let for_stopping = others().filter(|(_, voter)| voter.stopping).find_map(|(id, voter)| {
         swap((id, voter), &|learner| learner.registered && learner.node != voter.node)
     });

@@ -14,6 +14,7 @@ fn member(node: u64, votes: bool) -> MemberState<'static> {
         caught_up: true,
         unresponsive,
         reachable,
+        gone: false,
         registered: true,
         left: false,
         removed: None,
@@ -139,6 +140,29 @@ fn lost_member_with_voting_successor_is_demoted_then_removed() {
     let both = |votes| [&two[..], &[(3, old(votes)), (9, member(3, true))]].concat();
     assert_eq!(next(&both(true)), Some(Change::Demote(3)));
     assert_eq!(next(&both(false)), Some(Change::Remove(3)));
+}
+
+#[test]
+fn a_replaced_process_that_still_runs_swaps_with_its_successor() {
+    let step = |votes, successor| {
+        let old = MemberState { registered: false, left: true, ..member(3, votes) };
+        next(&[(1, member(1, true)), (2, member(2, true)), (3, old), (9, successor)])
+    };
+    assert_eq!(step(true, member(3, false)), Some(Change::Swap { out: 3, into: 9 }));
+    assert_eq!(step(true, unresponsive(member(3, false), 2)), None);
+    assert_eq!(step(false, member(3, true)), None, "it is removed only once it has exited");
+}
+
+#[test]
+fn a_gone_voter_loses_its_vote_only_when_another_stops() {
+    let step = |stopping, gone| {
+        let second = MemberState { left: true, stopping, ..member(2, true) };
+        let third = MemberState { left: true, gone, ..unresponsive(member(3, true), 3_600) };
+        next(&[(1, member(1, true)), (2, second), (3, third)])
+    };
+    assert_eq!(step(true, true), Some(Change::Demote(3)));
+    assert_eq!(step(false, true), None);
+    assert_eq!(step(true, false), None);
 }
 
 /// Cases: ATT-24e.

@@ -1,15 +1,16 @@
 //! How a member gives up its leadership and its vote.
 
-use super::plan::MemberState;
+use super::plan::{MemberState, count_voters, gone_voters_prevent_a_stop};
 use super::{has_left, is_joint, is_replaced, member_states};
+use crate::barrier::{ReadIndexResponse, read_index};
 use crate::core::Core;
 use futures_util::future::join_all;
-use headwater_metadata::Session;
+use headwater_metadata::{RetiredBy, Session};
 use headwater_node_transport::{Lane, Peer, PeerError};
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -20,8 +21,11 @@ pub(crate) const STOPPING_PATH: &str = "/stopping";
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping process stays while its vote is needed. The leader may be starved of CPU.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same when a later process of its node has replaced it.
-const REPLACED_RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same when a later process of its node has replaced it. Its directory is about to be discarded.
+const REPLACED_RESIGN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The response to a heartbeat can end a session this long before the local view shows why.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Raft heartbeat intervals that a notice may take.
 const NOTICE_INTERVALS: u32 = 5;
 
@@ -122,42 +126,65 @@ pub(crate) async fn transfer_leadership(core: &Core) -> bool {
     core.env.timeout(timeout, core.leader_changes(Some(me))).await.is_some()
 }
 
-/// Whether the remaining members need this vote: it is one of at most two, or a joint configuration still
-/// needs the old voters.
+/// Whether the remaining members need this vote: they would be no majority without it, or a joint configuration
+/// still needs the old voters.
 fn is_needed(core: &Core) -> bool {
     let view = core.published.view();
     let (me, members) = (core.me.member, member_states(core, &view));
-    let voting = members.values().filter(|state| state.votes).count();
+    let voting = count_voters(&members, |_| true);
     let is_alive = |state: &MemberState| {
         state.unresponsive.is_none_or(|unresponsive| unresponsive < core.settings.evict_after)
     };
     let others_stay = members.iter().any(|(id, state)| *id != me && !state.left && is_alive(state));
     let votes = members.get(&me).is_some_and(|me| me.votes);
-    votes && others_stay && (voting <= 2 || is_joint(core))
+    let is_stopping = core.stop_notices.is_stopping(core, me);
+    votes
+        && others_stay
+        && (voting <= 2 || is_joint(core) || (is_stopping && gone_voters_prevent_a_stop(&members)))
 }
 
-/// Delays shutdown briefly until the others no longer need this vote. `ended` means that the session is known
-/// to be over, even if the local view lags.
-pub(crate) async fn resign(core: &Core, ended: bool) {
-    let (me, view) = (core.me, core.published.view());
-    if *core.removed.borrow() || !is_needed(core) || !(ended || has_left(core, &view, me.member, me.node)) {
+/// Delays shutdown until the others no longer need this vote. `ended` is why the session is over, which the local
+/// view may not show yet. Only the first call waits.
+pub(crate) async fn resign(core: &Arc<Core>, ended: Option<RetiredBy>) {
+    let me = core.me;
+    if *core.removed.borrow() || core.resigning.load(Ordering::Relaxed) {
+        return;
+    }
+    let was_replaced = || is_replaced(core, &core.published.view(), me.member, me.node);
+    if ended == Some(RetiredBy::Replaced) && !was_replaced() {
+        core.env.timeout(VIEW_TIMEOUT, catch_up(core)).await;
+    }
+    if ended.is_none() && !has_left(core, &core.published.view(), me.member, me.node) {
         return;
     }
     core.resigning.store(true, Ordering::Relaxed);
-    let mut metrics = core.raft.metrics();
+    // All voters may be replaced at once, so each stays until its own successor votes.
+    let awaits_successor = was_replaced();
+    let must_stay =
+        || if awaits_successor { core.members().voters.contains(&me.member) } else { is_needed(core) };
+    if awaits_successor && must_stay() {
+        tracing::info!("no longer serving; waiting until the later process has taken over the vote");
+    }
     let resigned = async {
-        while is_needed(core) {
+        while must_stay() && core.fatal.get().is_none() {
             // A leader never demotes itself, and its successor may only just have become a voter.
             transfer_leadership(core).await;
-            if metrics.changed().await.is_err() {
-                return;
-            }
+            core.env.clock.sleep(POLL_INTERVAL).await;
         }
     };
-    // When a node moves to an empty directory, this member may hold the only copy of the log.
+    // The successor of a single node can restore instead.
     let timeout =
-        if is_replaced(core, &view, me.member, me.node) { REPLACED_RESIGN_TIMEOUT } else { RESIGN_TIMEOUT };
+        if awaits_successor && !core.settings.single_node { REPLACED_RESIGN_TIMEOUT } else { RESIGN_TIMEOUT };
     if core.env.timeout(timeout, resigned).await.is_none() {
-        tracing::warn!("stopping while still a voter; the remaining nodes will have no quorum");
+        tracing::warn!("stopping while still a voter; the remaining nodes may have no quorum");
+    }
+}
+
+async fn catch_up(core: &Arc<Core>) {
+    loop {
+        match read_index(core).await {
+            ReadIndexResponse::Index { index, .. } => return core.published.wait_applied(index).await,
+            ReadIndexResponse::Rejected(_) => core.env.clock.sleep(POLL_INTERVAL).await,
+        }
     }
 }

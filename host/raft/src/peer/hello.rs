@@ -83,6 +83,12 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         return Err("member id is already in use".to_owned());
     }
     let (member, node) = (hello.me.member, hello.me.node);
+    if core.settings.single_node && node != core.me.node {
+        return Err(format!(
+            "node {} runs with --auto-restore, which allows no other node; restart it with a volume and without that flag",
+            core.me.node
+        ));
+    }
     core.book_file.learn([hello.me]).await;
     let mut last_error = None;
     if core.is_leader() && !core.has_member(member) {
@@ -91,7 +97,14 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         tracing::info!(member, %node, "adding new member as a learner");
         match core.raft.add_learner(member, MemberInfo { node }, false).await {
             Ok(_) => headwater_env::count(&core.counters.membership_changes),
-            Err(error) => last_error = Some(error.to_string()),
+            Err(error) => {
+                tracing::debug!(member, %error, "failed to add a learner");
+                let cause = match core.has_quorum() {
+                    true => "the membership or the leader is changing",
+                    false => "the leader has no quorum: is a majority of the voters running and reachable?",
+                };
+                last_error = Some(core.root_cause_or(cause.to_owned()));
+            }
         }
     }
     Ok(HelloResponse { book: core.transport.book().all(), member: core.has_member(member), last_error })

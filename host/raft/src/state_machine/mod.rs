@@ -34,7 +34,7 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use publish::Published;
 use snapshot::{Snapshot, Source};
-use snapshots::{Found, Loaded, Numbered, Snapshots};
+use snapshots::{EngineFile, Snapshots, StartupState, StateWithEngine};
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,7 +61,7 @@ pub(crate) struct StateMachine {
     published: Arc<Published>,
     snapshots: Arc<Snapshots>,
     /// The engine that the state is flushed to.
-    home: Numbered,
+    engine_file: EngineFile,
     /// The last flush and its generation, until the state has switched to it.
     flushed: FlushSlot,
     /// Why the snapshot could not be opened, until the state is recovered.
@@ -93,17 +93,17 @@ impl StateMachine {
         peers: Arc<StateClient>,
     ) -> Result<StateMachine, DirError> {
         let snapshots = Arc::new(Snapshots::new(dir, log.fatal().clone()));
-        let empty = || Loaded { state: State::new(), home: snapshots.new_engine() };
-        let (meta, Loaded { state, home }, damage) = match snapshots.open()? {
-            Found::Nothing => (SnapshotMeta::default(), empty(), None),
-            Found::Intact(snapshot, loaded) => (snapshot.meta, *loaded, None),
-            Found::Damaged(meta, cause) => (meta, empty(), Some(cause)),
+        let empty = || StateWithEngine { state: State::new(), engine_file: snapshots.new_engine() };
+        let (meta, StateWithEngine { state, engine_file }, damage) = match snapshots.open()? {
+            StartupState::Nothing => (SnapshotMeta::default(), empty(), None),
+            StartupState::Intact(snapshot, loaded) => (snapshot.meta, *loaded, None),
+            StartupState::Damaged(meta, cause) => (meta, empty(), Some(cause)),
         };
         if meta.last_log_id < log.purged() {
             let folder = dir.paths.snapshots();
             return Err(DirError::damaged(folder, "the snapshot covering the purged log is missing"));
         }
-        snapshots.watch(&home);
+        snapshots.watch(&engine_file);
         log.version().raise(state.version());
         // Replay may call a policy before it is announced to the callbacks.
         state.policies().for_each(|policy| placement.arrived(policy.digest, &policy.component));
@@ -118,7 +118,7 @@ impl StateMachine {
             log,
             published: Arc::new(published),
             snapshots,
-            home,
+            engine_file,
             flushed: FlushSlot::default(),
             damage,
             state,
@@ -144,7 +144,7 @@ impl StateMachine {
     }
 
     /// Replaces the state with a peer's and reapplies the later local entries. Returns the new generation.
-    pub(crate) async fn adopt(&mut self, loaded: Loaded) -> io::Result<u64> {
+    pub(crate) async fn adopt(&mut self, loaded: StateWithEngine) -> io::Result<u64> {
         let (from, end) = (loaded.state.index() + 1, self.last_applied.map_or(0, |id| id.index) + 1);
         let entries = self.log.try_get_log_entries(from..end.max(from)).await?;
         if entries.len() as u64 != end.saturating_sub(from) {
@@ -166,9 +166,9 @@ impl StateMachine {
         }
     }
 
-    fn replace(&mut self, Loaded { state, home }: Loaded) {
-        self.snapshots.watch(&home);
-        self.home = home;
+    fn replace(&mut self, StateWithEngine { state, engine_file }: StateWithEngine) {
+        self.snapshots.watch(&engine_file);
+        self.engine_file = engine_file;
         self.log.version().raise(state.version());
         for policy in state.policies() {
             self.placement.arrived(policy.digest, &policy.component);
@@ -292,7 +292,7 @@ impl StateMachine {
                 true
             }
             Err(why) => {
-                tracing::info!(index, why, "running a policy on a different engine than the cluster used");
+                tracing::info!(index, %why, "running a policy on a different engine than the cluster used");
                 false
             }
         }
@@ -387,7 +387,7 @@ impl RaftStateMachine<Config> for StateMachine {
             counters: self.counters.clone(),
             snapshots: self.snapshots.clone(),
             flushed: self.flushed.clone(),
-            loaded: Loaded { state: self.state.clone(), home: self.home.clone() },
+            loaded: StateWithEngine { state: self.state.clone(), engine_file: self.engine_file.clone() },
             generation: self.generation,
             meta: self.meta(),
         }
@@ -433,7 +433,7 @@ pub(crate) struct Builder {
     counters: Arc<Counters>,
     snapshots: Arc<Snapshots>,
     flushed: FlushSlot,
-    loaded: Loaded,
+    loaded: StateWithEngine,
     generation: u64,
     meta: SnapshotMeta,
 }

@@ -1,7 +1,8 @@
 //! Replaces a damaged engine at startup, with a peer's state or the archive's. The log and the vote are unaffected.
 
-use super::snapshots::Loaded;
-use super::{StateMachine, space};
+use super::StateMachine;
+use super::snapshots::StateWithEngine;
+use super::space::FetchError;
 use crate::membership::Members;
 use headwater_env::BoxFuture;
 use headwater_metadata::State;
@@ -16,7 +17,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Loads the archived state into an empty sink.
 pub type ArchiveLoader =
-    Arc<dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<State, String>> + Send + Sync>;
+    Arc<dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<State, FetchError>> + Send + Sync>;
 
 impl StateMachine {
     /// Does nothing unless the engine is damaged. No attempt starts after `patience`.
@@ -30,7 +31,7 @@ impl StateMachine {
         let deadline = self.env.clock.monotonic() + patience;
         while let Err(why) = self.try_recover(archive.as_ref()).await {
             // The damaged file stays until there is a source, which a full disk shows.
-            if space::is_full(&why) {
+            if why.is_local_disk_full() {
                 if self.remove_damaged().await? {
                     continue;
                 }
@@ -60,22 +61,23 @@ impl StateMachine {
         removed.map_err(|error| format!("cannot remove the damaged metadata: {error}"))
     }
 
-    async fn try_recover(&mut self, archive: Option<&ArchiveLoader>) -> Result<(), String> {
+    async fn try_recover(&mut self, archive: Option<&ArchiveLoader>) -> Result<(), FetchError> {
         let (members, index) = (Members::of(&self.membership), self.last_applied.map_or(0, |id| id.index));
         // A peer also has the placements of the policy, which the archive is replayed without.
-        let loaded =
-            match (self.peers.fetch_state(&self.snapshots, &members, &BTreeSet::new(), index).await, archive)
-            {
-                (Ok(loaded), _) => loaded,
-                (Err(why), None) => return Err(why),
-                (Err(why), Some(archive)) => {
-                    let home = self.snapshots.new_engine();
-                    let state = archive(Arc::new(home.engine.clone())).await;
-                    let mut state = state.map_err(|error| format!("{why}; {error}"))?;
-                    state.clear_decisions();
-                    Loaded { state, home }
-                }
-            };
-        self.adopt(loaded).await.map(drop).map_err(|error| error.to_string())
+        let fetched = self.peers.fetch_state(&self.snapshots, &members, &BTreeSet::new(), index).await;
+        let loaded = match (fetched, archive) {
+            (Err(FetchError::Source(why)), Some(archive)) => {
+                let engine_file = self.snapshots.new_engine();
+                let mut state =
+                    archive(Arc::new(engine_file.engine.clone())).await.map_err(|error| match error {
+                        FetchError::Source(error) => FetchError::Source(format!("{why}; {error}")),
+                        local => local,
+                    })?;
+                state.clear_decisions();
+                StateWithEngine { state, engine_file }
+            }
+            (fetched, _) => fetched?,
+        };
+        self.adopt(loaded).await.map(drop).map_err(|error| FetchError::Local(error.to_string()))
     }
 }

@@ -30,22 +30,22 @@ const DAMAGED: &str = "damaged.redb";
 
 /// An engine and the number in its file name.
 #[derive(Clone, Debug)]
-pub(crate) struct Numbered {
+pub(crate) struct EngineFile {
     pub engine: Engine,
     number: u64,
 }
 
 /// A state, and the engine that it is flushed to.
 #[derive(Clone)]
-pub(crate) struct Loaded {
+pub(crate) struct StateWithEngine {
     pub state: State,
-    pub home: Numbered,
+    pub engine_file: EngineFile,
 }
 
 /// What a start finds.
-pub(crate) enum Found {
+pub(crate) enum StartupState {
     Nothing,
-    Intact(Snapshot, Box<Loaded>),
+    Intact(Snapshot, Box<StateWithEngine>),
     /// The state must be fetched. The log continues after this snapshot.
     Damaged(SnapshotMeta, String),
 }
@@ -104,19 +104,22 @@ impl Snapshots {
     }
 
     /// Does not block, because the file is created by the first flush.
-    pub(crate) fn new_engine(&self) -> Numbered {
+    pub(crate) fn new_engine(&self) -> EngineFile {
         let number = self.next_number.fetch_add(1, Relaxed);
-        Numbered {
+        EngineFile {
             engine: Engine::temporary(&self.env, self.path(number, "tmp"), self.options.clone()),
             number,
         }
     }
 
     /// Makes a failure of the engine stop the node. Until then, it only fails the load that it interrupts.
-    pub(crate) fn watch(&self, home: &Numbered) {
-        let (disk, fatal, is_closed) = (self.env.disk.clone(), self.fatal.clone(), self.is_closed.clone());
-        let (path, damaged) = (self.path(home.number, "redb"), self.folder.join(DAMAGED));
-        home.engine.on_failure(move |Failure { cause, is_damage }| {
+    pub(crate) fn watch(&self, engine_file: &EngineFile) {
+        let disk = self.env.disk.clone();
+        let fatal = self.fatal.clone();
+        let is_closed = self.is_closed.clone();
+        let path = self.path(engine_file.number, "redb");
+        let damaged = self.folder.join(DAMAGED);
+        engine_file.engine.on_failure(move |Failure { cause, is_damage }| {
             // A view can outlive its member, and the file may have another by now.
             if is_closed.load(Relaxed) {
                 return;
@@ -140,26 +143,29 @@ impl Snapshots {
     }
 
     /// Finds the current snapshot at startup. Errors name the file.
-    pub(crate) fn open(&self) -> Result<Found, DirError> {
-        let (disk, failed) = (&self.env.disk, |error| DirError::io(&self.folder, error));
+    pub(crate) fn open(&self) -> Result<StartupState, DirError> {
+        let disk = &self.env.disk;
+        let failed = |error| DirError::io(&self.folder, error);
         disk.create_dir_all(&self.folder).map_err(failed)?;
         let files = disk.list(&self.folder).map_err(failed)?;
         let numbers = files.iter().filter_map(|path| path.file_stem()?.to_str()?.parse::<u64>().ok());
         self.next_number.fetch_max(numbers.max().map_or(0, |number| number.saturating_add(1)), Relaxed);
         // Read first, so that nothing is removed from the directory of another version.
         let newest = files.iter().rfind(|path| has_extension(path, "snap"));
-        let file =
+        let opened =
             newest.map(|path| self.open_file(path).map_err(|why| DirError::decode(path, why))).transpose()?;
-        for left in files.iter().filter(|path| has_extension(path, "tmp")) {
-            disk.remove(left).map_err(failed)?;
+        for leftover in files.iter().filter(|path| has_extension(path, "tmp")) {
+            disk.remove(leftover).map_err(failed)?;
         }
-        let Some((path, (file, number))) = newest.zip(file) else { return Ok(Found::Nothing) };
+        let Some((path, (file, engine_number))) = newest.zip(opened) else {
+            return Ok(StartupState::Nothing);
+        };
         let has_failed = |number| {
             files.contains(&self.folder.join(DAMAGED)) && !files.contains(&self.path(number, "redb"))
         };
-        let found = match number {
+        let found = match engine_number {
             Some(number) if has_failed(number) => {
-                Found::Damaged(file.meta, format!("a read has failed; the file is now {DAMAGED}"))
+                StartupState::Damaged(file.meta, format!("a read has failed; the file is now {DAMAGED}"))
             }
             Some(number) => self.open_engine(file.meta, number)?,
             None => {
@@ -167,11 +173,11 @@ impl Snapshots {
                     LoadError::Decode(why) => DirError::decode(path, why.into()),
                     LoadError::Sink(error) => failed(error),
                 })?;
-                Found::Intact(Snapshot::of_file(file, 0), Box::new(loaded))
+                StartupState::Intact(Snapshot::of_file(file, 0), Box::new(loaded))
             }
         };
-        if let Found::Intact(snapshot, _) = &found {
-            self.remove_replaced(path, number).map_err(failed)?;
+        if let StartupState::Intact(snapshot, _) = &found {
+            self.remove_replaced(path, engine_number).map_err(failed)?;
             *self.current.lock() = Some(snapshot.clone());
         }
         Ok(found)
@@ -196,12 +202,12 @@ impl Snapshots {
         Ok((file, Some(u64::from_le_bytes(number))))
     }
 
-    fn open_engine(&self, meta: SnapshotMeta, number: u64) -> Result<Found, DirError> {
+    fn open_engine(&self, meta: SnapshotMeta, number: u64) -> Result<StartupState, DirError> {
         self.next_number.fetch_max(number.saturating_add(1), Relaxed);
         let path = self.path(number, "redb");
         let (engine, base, note) = match Engine::open(&self.env, path.clone(), self.options.clone()) {
             Ok(opened) => opened,
-            Err(Failure { cause, is_damage: true }) => return Ok(Found::Damaged(meta, cause)),
+            Err(Failure { cause, is_damage: true }) => return Ok(StartupState::Damaged(meta, cause)),
             Err(Failure { cause, .. }) => return Err(DirError::io(&self.folder, io::Error::other(cause))),
         };
         // After a crash, the engine can be one commit ahead of the file that names it.
@@ -210,11 +216,13 @@ impl Snapshots {
             .and_then(|state| Ok((state, wire::decode::<stored::SnapshotMeta>(&note)?.load()?)));
         match opened {
             Ok((state, committed)) if committed.last_log_id >= meta.last_log_id => {
-                let loaded = Loaded { state, home: Numbered { engine, number } };
-                Ok(Found::Intact(self.of_engine(committed, &loaded, base, 0), Box::new(loaded)))
+                let loaded = StateWithEngine { state, engine_file: EngineFile { engine, number } };
+                Ok(StartupState::Intact(self.of_engine(committed, &loaded, base, 0), Box::new(loaded)))
             }
-            Ok(_) => Ok(Found::Damaged(meta, format!("{} is an old copy", path.display()))),
-            Err(DecodeError::Damaged(why)) => Ok(Found::Damaged(meta, format!("{}: {why}", path.display()))),
+            Ok(_) => Ok(StartupState::Damaged(meta, format!("{} is an old copy", path.display()))),
+            Err(DecodeError::Damaged(why)) => {
+                Ok(StartupState::Damaged(meta, format!("{}: {why}", path.display())))
+            }
             Err(other_version) => Err(DirError::decode(path, other_version)),
         }
     }
@@ -222,29 +230,29 @@ impl Snapshots {
     fn of_engine(
         &self,
         meta: SnapshotMeta,
-        loaded: &Loaded,
+        loaded: &StateWithEngine,
         base: Arc<dyn Base>,
         generation: u64,
     ) -> Snapshot {
         let source = Source::engine(Stored::new(&loaded.state, base), self.temporary_path());
-        Snapshot { meta, len: loaded.home.engine.file_bytes(), generation, source }
+        Snapshot { meta, len: loaded.engine_file.engine.file_bytes(), generation, source }
     }
 
     /// Decodes a state into a new engine.
-    pub(crate) fn load(&self, file: &SnapshotFile) -> Result<Loaded, LoadError> {
-        let home = self.new_engine();
-        let mut loader = Loader::new(Arc::new(home.engine.clone()));
+    pub(crate) fn load(&self, file: &SnapshotFile) -> Result<StateWithEngine, LoadError> {
+        let engine_file = self.new_engine();
+        let mut loader = Loader::new(Arc::new(engine_file.engine.clone()));
         for chunk in file.body() {
             loader.push(&chunk?)?;
         }
-        Ok(Loaded { state: loader.finish()?, home })
+        Ok(StateWithEngine { state: loader.finish()?, engine_file })
     }
 
     /// Flushes a state and makes it the current snapshot. Does nothing if a later one was installed meanwhile.
     pub(crate) fn build(
         &self,
         meta: SnapshotMeta,
-        loaded: Loaded,
+        loaded: StateWithEngine,
         generation: u64,
     ) -> io::Result<(Snapshot, Option<Flushed>)> {
         let _writing = self.writing.lock();
@@ -253,16 +261,18 @@ impl Snapshots {
         if let Some(current) = self.current().filter(is_later) {
             return Ok((current, None));
         }
-        let Loaded { state, home } = &loaded;
+        let StateWithEngine { state, engine_file } = &loaded;
         let (snapshot, base) = if state.version() >= V18 {
-            let base =
-                home.engine.commit(state.changes(), &wire::encode(&stored::SnapshotMeta::from(&meta)))?;
-            home.engine.keep_as(&self.path(home.number, "redb"))?;
-            let body = [&POINTER[..], &state.version().to_le_bytes(), &home.number.to_le_bytes()].concat();
-            self.write_file(meta.clone(), &body, Some(home.number))?;
+            let base = engine_file
+                .engine
+                .commit(state.changes(), &wire::encode(&stored::SnapshotMeta::from(&meta)))?;
+            engine_file.engine.keep_as(&self.path(engine_file.number, "redb"))?;
+            let body =
+                [&POINTER[..], &state.version().to_le_bytes(), &engine_file.number.to_le_bytes()].concat();
+            self.write_file(meta.clone(), &body, Some(engine_file.number))?;
             (self.of_engine(meta, &loaded, base.clone(), generation), base)
         } else {
-            let base = home.engine.write(state.changes())?;
+            let base = engine_file.engine.write(state.changes())?;
             (Snapshot::of_file(self.write_file(meta, &snapshot::encode(state), None)?, generation), base)
         };
         *self.current.lock() = Some(snapshot.clone());
@@ -289,12 +299,14 @@ impl Snapshots {
     }
 
     /// Makes the received file, already verified, the current snapshot.
-    pub(crate) fn install(&self, file: SnapshotFile, generation: u64) -> Result<Loaded, LoadError> {
+    pub(crate) fn install(&self, file: SnapshotFile, generation: u64) -> Result<StateWithEngine, LoadError> {
         let mut loaded = self.load(&file)?;
         if loaded.state.version() >= V18 {
             self.env.disk.remove(&self.receiving_path())?;
             let (_, flushed) = self.build(file.meta, loaded.clone(), generation)?;
-            flushed.into_iter().for_each(|flushed| loaded.state.rebase(flushed));
+            if let Some(flushed) = flushed {
+                loaded.state.rebase(flushed);
+            }
             headwater_env::fail_point_blocking!("raft.snapshot.installed");
             return Ok(loaded);
         }
@@ -326,7 +338,8 @@ impl Snapshots {
         let engine = engine.map(|number| self.path(number, "redb"));
         for path in self.env.disk.list(&self.folder)? {
             let is_older = has_extension(&path, "snap") && path.as_path() < current;
-            if is_older || has_extension(&path, "redb") && Some(&path) != engine.as_ref() {
+            let is_other_engine = has_extension(&path, "redb") && Some(&path) != engine.as_ref();
+            if is_older || is_other_engine {
                 self.env.disk.remove(&path)?;
             }
         }

@@ -9,11 +9,34 @@ pub fn space_to_replace(metadata_bytes: u64) -> u64 {
     metadata_bytes.saturating_mul(5) / 2
 }
 
-/// Errors of the engine and of a repair reach their callers as text.
-pub(crate) fn is_full(error: &impl Display) -> bool {
+/// Why a state could not be fetched from a peer or the archive.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The peer or the store failed.
+    #[error("{0}")]
+    Source(String),
+    /// This node could not store what it received.
+    #[error("{0}")]
+    Local(String),
+}
+
+impl FetchError {
+    /// The full disk of a peer or a database gives the same text.
+    pub(crate) fn is_local_disk_full(&self) -> bool {
+        matches!(self, FetchError::Local(error) if is_full(error))
+    }
+}
+
+impl From<String> for FetchError {
+    fn from(error: String) -> FetchError {
+        FetchError::Source(error)
+    }
+}
+
+/// Errors of the engine reach their callers as text.
+fn is_full(error: &impl Display) -> bool {
     let text = error.to_string().to_lowercase();
-    // A store's rate limit can also say "quota exceeded".
-    ["no space left", "no storage space", "quota exceeded (os error"].iter().any(|cause| text.contains(cause))
+    ["no space left", "no storage space", "quota exceeded"].iter().any(|cause| text.contains(cause))
 }
 
 /// Adds the space that is needed to the error of a full disk.
@@ -39,11 +62,14 @@ pub(crate) fn stop_if_full(fatal: &FatalCell, error: &impl Display, metadata_byt
 
 #[cfg(test)]
 mod tests {
-    use super::is_full;
+    use super::FetchError;
 
     #[test]
-    fn the_rate_limit_of_a_store_is_not_a_full_disk() {
-        assert!(is_full(&"Disk quota exceeded (os error 122)"));
-        assert!(!is_full(&"cannot read the archive: 429 Too Many Requests: Quota exceeded"));
+    fn only_a_local_error_shows_a_full_disk() {
+        for text in ["No space left on device (os error 28)", "Disk quota exceeded (os error 122)"] {
+            assert!(FetchError::Local(text.to_owned()).is_local_disk_full());
+            assert!(!FetchError::Source(text.to_owned()).is_local_disk_full());
+        }
+        assert!(!FetchError::Local("Input/output error".to_owned()).is_local_disk_full());
     }
 }
