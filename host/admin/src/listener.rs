@@ -79,6 +79,8 @@ impl Admin {
         let timeouts = Timeouts::of(self.state.client_timeout);
         let builder = Builder::new(Executor::new(env, timeouts));
         let builder = Arc::new(if self.http2 { builder } else { builder.http1_only() });
+        // They end with the listener, because a process can outlive its node.
+        let mut connections = tokio::task::JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let socket = match listener.accept().await {
                 Ok((socket, _)) => socket,
@@ -89,7 +91,8 @@ impl Admin {
                 }
             };
             let (env, router, builder) = (env.clone(), router.clone(), builder.clone());
-            tokio::spawn(async move {
+            while connections.try_join_next().is_some() {}
+            connections.spawn(async move {
                 let requests = |request| {
                     let response = router.clone().oneshot(with_host(request));
                     async move { response.await.unwrap_or_else(|never| match never {}) }

@@ -3,7 +3,9 @@
 use crate::objects::{LOG, SNAPSHOTS};
 use crate::segment::{Head, Segment};
 use crate::{Archive, ArchiveError};
+use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
+use headwater_env::{BoxFuture, boxed};
 use headwater_metadata::storage::Sink;
 use headwater_metadata::{Candidate, Choice, Digest, Entry, NodeId, Placement, State, Subject, version};
 use headwater_raft::ClusterId;
@@ -30,7 +32,11 @@ pub async fn load(store: &Store, cluster: ClusterId) -> Result<Loaded, ArchiveEr
 
 impl Archive {
     /// Reads and verifies the archive.
-    pub async fn load(&self) -> Result<Loaded, ArchiveError> {
+    pub fn load(&self) -> BoxFuture<'_, Result<Loaded, ArchiveError>> {
+        boxed(|| self.load_latest())
+    }
+
+    async fn load_latest(&self) -> Result<Loaded, ArchiveError> {
         loop {
             let base = self.list(SNAPSHOTS).await?.pop();
             match self.load_from(base, self.new_sink()).await {
@@ -59,13 +65,35 @@ impl Archive {
         if head.last.index < watermark {
             return Err(ArchiveError::Missing(self.key(LOG, head.number + 1)));
         }
-        let first = match self.first_segment_after(base, head).await {
+        let (first, snapshot) =
+            join(self.first_segment_after(base, head), self.read_snapshot(base, sink)).await;
+        let first = match first {
             Err(ArchiveError::Missing(key)) if base == 0 && key.prefix_matches(&self.path(LOG)) => {
                 return Err(ArchiveError::Missing(self.path(SNAPSHOTS)));
             }
             first => first?,
         };
-        let mut replay = Replay::new(self.read_snapshot(base, sink).await?);
+        self.replay(snapshot?, first, head).await
+    }
+
+    /// Like [`Archive::load`], but reads only what follows an earlier result, if that is still there.
+    pub(crate) async fn catch_up(&self, state: State) -> Result<Loaded, ArchiveError> {
+        let watermark = self.store.reached().await?.map_or(0, |point| point.index);
+        let Some(head) = self.find_head(0).await?.filter(|head| head.last.index >= watermark) else {
+            return self.load().await;
+        };
+        let replayed = async {
+            let first = self.first_segment_after(state.index(), head).await?;
+            self.replay(state, first, head).await
+        };
+        match replayed.await {
+            Err(ArchiveError::Missing(_)) => self.load().await,
+            result => result,
+        }
+    }
+
+    async fn replay(&self, state: State, first: u64, head: Head) -> Result<Loaded, ArchiveError> {
+        let mut replay = Replay::new(state);
         let reads = stream::iter(first..=head.number).map(|number| self.require_segment(number));
         let mut batches = reads.buffered(READ_AHEAD).chunks(READ_AHEAD);
         while let Some(batch) = batches.next().await {

@@ -101,7 +101,8 @@ async fn sealing_is_idempotent_and_takes_the_next_number() {
     let archive = archive().await;
     assert!(!archive.is_superseded().await.unwrap());
     for _ in 0..2 {
-        assert_eq!(archive.seal().await.unwrap().index(), 40);
+        archive.supersede().await.unwrap();
+        assert_eq!(archive.seal(None).await.unwrap().index(), 40);
     }
     assert!(archive.is_superseded().await.unwrap());
     assert!(

@@ -27,7 +27,19 @@ impl Writer {
     /// Archives at least up to `target` and returns the archived index. Cancellation is safe.
     pub async fn write(&self, target: u64) -> Result<u64, ArchiveError> {
         // An operator may repair the archive after an error, so the head is looked up again.
-        self.write_segments(target).await.inspect_err(|_| *self.head.lock() = None)
+        self.write_unless_superseded(target).await.inspect_err(|_| *self.head.lock() = None)
+    }
+
+    /// An automatic restore deletes the segments before its seal. A writer that knows the last of them runs into the
+    /// seal, but any other could create one of their numbers again.
+    async fn write_unless_superseded(&self, target: u64) -> Result<u64, ArchiveError> {
+        let knows_last = || self.head().is_some_and(|head| self.metadata.is_alone_since(head.last.index));
+        let may_miss_seal = self.metadata.is_single_node() && !knows_last();
+        let archived = self.write_segments(target).await?;
+        if may_miss_seal && self.archive.is_superseded().await? {
+            return Err(ArchiveError::Superseded);
+        }
+        Ok(archived)
     }
 
     async fn write_segments(&self, target: u64) -> Result<u64, ArchiveError> {

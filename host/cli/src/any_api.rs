@@ -8,6 +8,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use headwater_client::Client;
 use headwater_env::Env;
 use headwater_node_server::config::ConfigError;
+use headwater_node_server::secret::Variables;
 
 #[derive(Args, Clone, Debug)]
 pub struct AnyApiFlags {
@@ -39,8 +40,9 @@ impl AnyApiFlags {
         if is_flag(sources.node) && is_flag(sources.admin) {
             return Err(ConfigError("--url and --admin select different APIs; pass one".to_owned()).into());
         }
-        let has_only_stream_token =
-            token_variable().is_some() && sources.admin.or(sources.token_file).is_none();
+        let has_admin_settings =
+            sources.admin.or(sources.token_file).is_some() || Variables::read().admin_token.is_some();
+        let has_only_stream_token = token_variable().is_some() && !has_admin_settings;
         if !is_flag(sources.node) && !has_only_stream_token {
             return Ok(Api::Admin(Box::new(admin.client(env)?)));
         }

@@ -2,7 +2,7 @@
 
 pub use crate::compat::Answer;
 
-use crate::credentials::{CaArgs, file_token};
+use crate::credentials::{CaArgs, file_token, variable_token};
 use crate::output::format::sanitize;
 use crate::remedy;
 use anyhow::{Context, bail};
@@ -38,7 +38,7 @@ pub struct AdminArgs {
         global = true
     )]
     pub url: String,
-    /// File containing the bearer token for the admin API.
+    /// File containing the bearer token for the admin API. Defaults to the token in HEADWATER_ADMIN_TOKEN.
     #[arg(long = "token-file", env = "HEADWATER_ADMIN_TOKEN_FILE", value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
     /// Print JSON.
@@ -138,7 +138,7 @@ impl AdminClient {
     pub(crate) fn with_roots(env: Env, args: &AdminArgs, roots: Roots) -> anyhow::Result<AdminClient> {
         let base = parse_url(&node_url(&args.url)?)?;
         let token = args.token_file.as_ref().map(|file| file_token(&env, file, read_token));
-        let token = token.transpose()?.unwrap_or_default();
+        let token = token.unwrap_or_else(|| variable_token("HEADWATER_ADMIN_TOKEN"))?;
         let transport = Transport::new(Connector::new(env.clone(), roots).with_proxies(Proxies::from_env()));
         Ok(AdminClient { env, transport, base, token, timeout: DEFAULT_TIMEOUT })
     }

@@ -54,6 +54,11 @@ pub fn stream_token(env: &Env, file: Option<&Path>, variable: &str) -> Result<To
     if let Some(file) = file {
         return file_token(env, file, |env, file| Ok(bearer(&read_text(env, file)?)?));
     }
+    variable_token(variable)
+}
+
+/// The token in a variable. It has no value if that is unset.
+pub fn variable_token(variable: &str) -> Result<Token> {
     let token = Token::default();
     if let Some(text) = read_variable(variable) {
         token.set(bearer(&text).with_context(|| format!("cannot use {variable}"))?);

@@ -285,6 +285,8 @@ impl LocalCluster {
             "PEER",
             "ADVERTISE_PEER",
             "JOIN",
+            "AUTO_RESTORE",
+            "ADMIN_TOKEN",
             "SLOTS",
         ] {
             command.env_remove(format!("HEADWATER_{name}"));

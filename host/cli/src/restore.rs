@@ -5,19 +5,14 @@ use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use crate::store::{open_source, persistent_url};
-use anyhow::ensure;
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
 use headwater_node_api::Exit;
-use headwater_node_recovery::{Loss, Restore, RestoreOptions};
+use headwater_node_recovery::{Loss, Reporter, Restore, RestoreOptions, SURVIVOR_GRACE};
 use headwater_node_server::{PeerTlsFlags, secret};
 use serde_json::json;
 use std::path::PathBuf;
-use std::time::Duration;
-
-/// Longer than the interval at which nodes check for a restore. Until then they respond from their old state.
-const SURVIVOR_GRACE: Duration = Duration::from_secs(5);
 
 /// Arguments of `headwater restore`.
 #[derive(Args)]
@@ -34,7 +29,8 @@ pub struct RestoreArgs {
     /// ID of the first node. An earlier node's ID keeps its slots and labels.
     #[arg(long, env = "HEADWATER_NODE_ID", value_name = "N")]
     node_id: u64,
-    /// File containing the cluster secret. Needed if any old node is still running.
+    /// File containing the cluster secret. Defaults to the secret in HEADWATER_CLUSTER_SECRET. Needed if
+    /// any old node is still running.
     #[arg(long, env = "HEADWATER_CLUSTER_SECRET_FILE", value_name = "FILE")]
     cluster_secret_file: Option<PathBuf>,
     #[command(flatten)]
@@ -63,26 +59,25 @@ pub struct RestoreArgs {
 /// Runs the restore.
 pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let secret = args.cluster_secret_file.as_deref().map(|file| secret::read(&env, file)).transpose()?;
+    let secret = secret.or(secret::Variables::read().cluster);
     let node = NodeId(args.node_id);
     let options =
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
-    let progress = |step: &str| note!("{step}");
     let stores = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
+    let reporter = Reporter::new(&stores.main, |step| note!("{step}"));
+    let progress = |step: &str| reporter.step(step);
     if let Some(warning) = data_directory_warning(&persistent_url(&args.store)?, &args.data) {
         note!("warning: {warning}");
     }
-    let mut restore = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress).await?;
+    let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
+    let mut restore = reporter.during(Box::pin(plan)).await?;
     for damage in restore.missing_wals() {
         note!("the WAL directory {}", sanitize(&damage.to_string()));
     }
-    ensure!(
-        restore.missing_wals().is_empty() || args.allow_missing_wals,
-        "the store lacks the latest appends to these streams. Nothing was changed: put the directories back, \
-         restore a backup, or pass --allow-missing-wals to continue without them"
-    );
     if args.allow_missing_wals {
         restore.allow_missing_wals();
     }
+    restore.check_missing_wals()?;
     if args.older_copy {
         restore.treat_as_older_copy();
     }
@@ -109,7 +104,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
             confirm(&env, "restore").await?;
         }
         let has_old_nodes = !restore.is_from_backup();
-        let planned = std::mem::replace(&mut loss, restore.run(&progress).await?);
+        let planned = std::mem::replace(&mut loss, reporter.during(Box::pin(restore.run(&progress))).await?);
         describe_loss(&loss, &planned, &say);
         if has_old_nodes {
             progress("waiting for any surviving nodes to stop");

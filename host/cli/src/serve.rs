@@ -6,9 +6,8 @@ use crate::shutdown::{handle_signals, stdin_closed};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_node_server::{Settings, exit_if_removed, start};
+use headwater_node_server::{Settings, secret};
 use std::path::PathBuf;
-use std::pin::pin;
 
 /// Arguments of `headwater serve`.
 #[derive(Args)]
@@ -22,6 +21,7 @@ pub struct ServeCommand {
 
 /// Runs a node until it is signalled or loses its session.
 pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
+    settings.secrets = secret::Variables::read();
     settings.check()?;
     if settings.process.dump_config {
         out!("{:#}", settings.dump(&env)?);
@@ -39,19 +39,11 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
     }
     crate::memory::manage(&env, settings.process.memory_limit.budget().limit());
     let with_stdin = settings.process.exit_with_stdin;
-    let mut stop = pin!(async {
+    let stop = Box::pin(async move {
         tokio::select! {
             () = signalled => {}
             () = stdin_closed(), if with_stdin => tracing::info!("stdin closed, shutting down"),
         }
     });
-    let id = settings.node_id();
-    let node = tokio::select! {
-        node = start(settings, env, None) => match node {
-            Ok(node) => node,
-            Err(error) => return Ok(exit_if_removed(id, error)?),
-        },
-        () = stop.as_mut() => return Ok(Exit::Done),
-    };
-    Ok(node.run(stop).await?)
+    Ok(headwater_node_server::run(settings, env, None, stop).await?)
 }

@@ -5,4 +5,5 @@ mod restore;
 mod scan;
 pub mod verify;
 
-pub use restore::{Loss, Restore, RestoreOptions};
+pub use headwater_raft::internal::SURVIVOR_GRACE;
+pub use restore::{Loss, Reporter, Restore, RestoreOptions, auto};

@@ -1,13 +1,17 @@
 //! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
 
+pub mod auto;
+mod leftovers;
+mod progress;
 mod unarchived;
 mod wals;
 
+pub use progress::Reporter;
 pub use wals::Loss;
 
 use crate::scan::Progress;
 use crate::scan::damage::Damage;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Session, State};
@@ -75,7 +79,19 @@ impl Restore {
                 backup.context("the store holds neither a cluster nor a backup; check --store")?
             }
         };
-        let mut wals = Wals::open(&stores, &state).await;
+        Restore::with_state(env, &stores, options, previous, state, progress).await
+    }
+
+    async fn with_state(
+        env: Env,
+        stores: &Stores,
+        options: RestoreOptions,
+        previous: Option<Generation>,
+        state: State,
+        progress: Progress<'_>,
+    ) -> Result<Restore> {
+        let store = stores.main.clone();
+        let mut wals = Wals::open(stores, &state).await;
         if let Some(generation) = previous {
             progress("checking the write-ahead logs");
             wals.check(&archive_of(&store, generation), &state).await?;
@@ -103,6 +119,16 @@ impl Restore {
     /// damaged.
     pub fn missing_wals(&self) -> &[Damage] {
         &self.wals.missing
+    }
+
+    /// Fails if there are [missing WALs](Restore::missing_wals), unless that was accepted.
+    pub fn check_missing_wals(&self) -> Result<()> {
+        ensure!(
+            self.wals.missing.is_empty() || self.allows_missing_wals,
+            "the store lacks the WAL directories with the latest appends to some streams. Nothing was changed: put the \
+             directories back, restore a backup, or pass --allow-missing-wals to continue without them"
+        );
+        Ok(())
     }
 
     /// The URLs of the WAL stores that the restore will take over. Fails if a node is still writing to one: its
@@ -134,36 +160,26 @@ impl Restore {
 
     /// Fences the old cluster, writes the data directory and starts the next generation. Returns what it gave up.
     /// After an interruption, plan and run again.
-    pub async fn run(self, progress: Progress<'_>) -> Result<Loss> {
+    pub async fn run(mut self, progress: Progress<'_>) -> Result<Loss> {
         let mut loss = self.loss()?;
-        let Restore { env, store, options, previous, mut state, mut wals, allows_missing_wals } = self;
-        let mut dir = open_unused(&env, &options).await?;
-        store.probe().await?;
-        if let Some(generation) = previous {
+        let dir = open_unused(&self.env, &self.options).await?;
+        self.store.probe().await?;
+        if let Some(generation) = self.previous {
             // The nodes may have returned while the operator was confirming.
-            check_no_quorum(&env, &store, generation, &options.secret).await?;
-            progress("fencing the old cluster");
-            let archive = archive_of(&store, generation);
-            // Only now are the sessions and their trim points final.
-            let sealed = archive.seal().await?;
-            let by = Session { node: options.node, epoch: Epoch(env.now_ms()) };
-            state = wals.seal(&archive, sealed, by, progress).await?;
-            loss = accepted_loss(&wals, &state, allows_missing_wals, "The old cluster is fenced already")?;
+            check_no_quorum(&self.env, &self.store, generation, &self.options.secret).await?;
+            let archive = archive_of(&self.store, generation);
+            archive.supersede().await?;
+            loss = self.fence(&archive, progress).await?;
         } else {
-            crate::backup::seal(&store, &state).await?;
+            crate::backup::seal(&self.store, &self.state).await?;
         }
-        let mut state = state.into_restored(options.node);
-        if previous.is_some() && (wals.is_older_copy() || !loss.causes.is_empty()) {
-            loss.streams.extend(wals.branch(&store, &mut state, progress).await?);
+        let next = self.next_generation();
+        let mut state = self.state.into_restored(self.options.node);
+        if self.previous.is_some() && (self.wals.is_older_copy() || !loss.causes.is_empty()) {
+            loss.streams.extend(self.wals.branch(&self.store, &mut state, progress).await?);
         }
-
-        let number = previous.map_or(0, |previous| previous.number + 1);
-        let next = Generation { number, cluster: env.entropy.u128() };
-        progress("writing the new archive");
-        archive_of(&store, next).initialize(&state).await?;
-        progress("writing the data directory");
-        let _lock = env.blocking(move || dir.seed(ClusterId(next.cluster), &state).map(|()| dir)).await?;
-        match store.claim_generation(next).await {
+        let _lock = write_generation(&self.store, next, state, dir, progress).await?;
+        match self.store.claim_generation(next).await {
             Err(StoreError::ForeignCluster { .. }) => {
                 bail!(
                     "another restore finished first; empty this data directory to join its cluster. If no other \
@@ -173,6 +189,37 @@ impl Restore {
             claimed => Ok(claimed.map(|()| loss)?),
         }
     }
+
+    /// Seals the archive and the WALs of a superseded cluster, and advances to its final state.
+    async fn fence(&mut self, archive: &Archive, progress: Progress<'_>) -> Result<Loss> {
+        progress("fencing the old cluster");
+        let planned = std::mem::take(&mut self.state);
+        // Only now are the sessions and their trim points final.
+        let sealed = archive.seal(Some(planned)).await?;
+        let by = Session { node: self.options.node, epoch: Epoch(self.env.now_ms()) };
+        self.state = self.wals.seal(archive, sealed, by, progress).await?;
+        accepted_loss(&self.wals, &self.state, self.allows_missing_wals, "The old cluster is fenced already")
+    }
+
+    fn next_generation(&self) -> Generation {
+        let number = self.previous.map_or(0, |previous| previous.number + 1);
+        Generation { number, cluster: self.env.entropy.u128() }
+    }
+}
+
+/// Writes the archive and the data directory of a generation that is not claimed yet.
+async fn write_generation(
+    store: &Store,
+    generation: Generation,
+    state: State,
+    mut dir: DataDir,
+    progress: Progress<'_>,
+) -> Result<DataDir> {
+    progress("writing the new archive");
+    archive_of(store, generation).initialize(&state).await?;
+    progress("writing the data directory");
+    let seed = move || dir.seed(ClusterId(generation.cluster), &state).map(|()| dir);
+    Ok(store.env().blocking(seed).await?)
 }
 
 fn accepted_loss(wals: &Wals, state: &State, is_allowed: bool, status: &str) -> Result<Loss> {

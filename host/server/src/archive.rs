@@ -43,12 +43,21 @@ pub fn run(parts: Arc<Components>, archive: Archive) -> impl Future<Output = ()>
     }
 }
 
-/// Archives the local view before the node exits, so that its WAL store holds nothing that a restore needs.
+/// Waits until the archive has this node's session. An automatic restore waits for no session that it lacks.
+pub async fn announce_session(parts: &Components) {
+    let index = parts.metadata.view().index();
+    while let Err(why) = parts.metadata.archive(index).await {
+        tracing::warn!(%why, "cannot serve yet: waiting for the session to be archived");
+    }
+}
+
+/// Archives the local view before the node exits, so that its WAL store holds nothing that a restore needs, and
+/// an automatic restore finds no session to wait for.
 pub async fn flush(parts: &Components) {
-    if parts.stores.separate().is_some()
+    if (parts.stores.separate().is_some() || parts.settings.cluster.auto_restore)
         && let Err(error) = parts.metadata.archive(parts.metadata.view().index()).await
     {
-        tracing::warn!(%error, "exiting before the latest changes are archived; a restore needs the WAL store");
+        tracing::warn!(%error, "exiting before the latest changes are archived; a restore needs the WAL");
     }
 }
 
@@ -67,6 +76,12 @@ pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T
 
 /// Resolves when a restore has replaced this node's cluster.
 pub async fn superseded(parts: &Components) {
-    Archive::new(&parts.stores.main, parts.metadata.status().cluster).superseded().await;
-    tracing::error!("exiting: {}", ArchiveError::Superseded);
+    Archive::new(&parts.stores.main, parts.metadata.status().cluster).superseded(&parts.metadata).await;
+    if parts.settings.cluster.auto_restore {
+        tracing::error!(
+            "exiting: another process has restored the cluster from this store, and serves it now"
+        );
+    } else {
+        tracing::error!("exiting: {}", ArchiveError::Superseded);
+    }
 }

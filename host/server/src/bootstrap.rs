@@ -4,10 +4,12 @@
 //! the two is recoverable. Any other mismatch is an error that names both ids.
 
 use super::store_probe::retry;
+use crate::Settings;
 use headwater_env::Env;
+use headwater_metadata::NodeId;
 use headwater_node_archive::current_cluster;
 use headwater_raft::{ClusterId, DataDir, DirError};
-use headwater_store::{Kind, Store, StoreError, layout};
+use headwater_store::{Generation, Kind, Store, StoreError, layout};
 use std::time::Duration;
 
 /// How long to wait for the first node to bootstrap the cluster.
@@ -69,15 +71,7 @@ pub async fn resolve_cluster(
     store: &Store,
     join: &[String],
 ) -> Result<(), BootstrapError> {
-    let in_store = retry(env, || current_cluster(store)).await?;
-    if retry(env, || store.is_wal_store()).await? {
-        let reason =
-            "--store is a WAL store; pass it as --wal-store, and the cluster's store as --store".into();
-        return Err(StoreError::Failed { what: "open".into(), reason }.into());
-    }
-    if in_store.is_none() {
-        refuse_backup(env, store).await?;
-    }
+    let in_store = latest_generation(env, store).await?.map(|generation| ClusterId(generation.cluster));
     match (dir.cluster(), in_store) {
         (Some(own), Some(found)) if own == found => {}
         (Some(_), Some(found)) if dir.is_founder() && !dir.has_log() => join_instead(dir, found)?,
@@ -90,6 +84,20 @@ pub async fn resolve_cluster(
         (None, None) => dir.belong(wait_for_bootstrap(env, store).await?)?,
     }
     Ok(())
+}
+
+/// Returns `None` for an empty store. Fails for a WAL store and for a backup.
+pub async fn latest_generation(env: &Env, store: &Store) -> Result<Option<Generation>, StoreError> {
+    let latest = retry(env, || store.generation()).await?;
+    if retry(env, || store.is_wal_store()).await? {
+        let reason =
+            "--store is a WAL store; pass it as --wal-store, and the cluster's store as --store".into();
+        return Err(StoreError::Failed { what: "open".into(), reason });
+    }
+    if latest.is_none() {
+        refuse_backup(env, store).await?;
+    }
+    Ok(latest)
 }
 
 /// A backup has no cluster id, but bootstrapping an empty cluster in it would make it unrestorable.
@@ -143,14 +151,20 @@ pub async fn peers(
     env: &Env,
     dir: &DataDir,
     store: &Store,
-    join: &[String],
+    settings: &Settings,
 ) -> Result<Vec<String>, BootstrapError> {
-    let alone = !dir.is_founder() && !dir.has_log() && !dir.has_snapshot();
+    let may_be_joining = !dir.is_founder() && !dir.has_snapshot();
+    let alone = may_be_joining && !dir.has_log() && !settings.cluster.auto_restore;
+    let own_address = settings.advertise_peer_for(settings.cluster.peer).ok();
+    // Under this node's id, another address is that of a predecessor, which may still run.
+    let is_other = |(node, address): &(NodeId, String)| {
+        *node != dir.node() || (may_be_joining && Some(address) != own_address.as_ref())
+    };
     let started = env.clock.monotonic();
     loop {
         let stored = retry(env, || store.peers()).await?;
-        let mut peers = join.to_vec();
-        for (_, address) in stored.into_iter().filter(|(node, _)| *node != dir.node()) {
+        let mut peers = settings.cluster.join.clone();
+        for (_, address) in stored.into_iter().filter(is_other) {
             if !peers.contains(&address) {
                 peers.push(address);
             }

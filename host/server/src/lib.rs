@@ -6,6 +6,7 @@
 
 mod addresses;
 mod archive;
+mod auto_restore;
 mod bootstrap;
 mod callbacks;
 pub mod compat;
@@ -17,6 +18,7 @@ mod memory;
 mod peer_rtt;
 mod peer_service;
 mod policy_sync;
+mod process;
 mod removal;
 pub mod secret;
 mod serving;
@@ -32,6 +34,7 @@ pub use bootstrap::BootstrapError;
 pub use headwater_node_control::used_memory;
 pub use initial_policy::PolicyFlags;
 pub use memory::MemoryLimit;
+pub use process::run;
 pub use removal::exit_if_removed;
 pub use session::SessionError;
 pub use settings::Settings;
@@ -165,12 +168,14 @@ impl Node {
         if let Ok(exit) = &ended {
             parts.phase.send_replace(Phase::Ended(*exit));
         }
-        tasks.abort_all();
         // Concurrently, so that a slow collector does not delay the handover of the leadership.
         let leave = async {
             if matches!(ended, Ok(Exit::Done)) {
                 parts.metadata.announce_stop().await;
             }
+            // Until then, this node may still lead: its successor needs the archiver, and its supervisor `/health`.
+            parts.metadata.step_down().await;
+            tasks.abort_all();
             parts.metadata.shutdown().await;
         };
         match traces {

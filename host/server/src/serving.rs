@@ -274,7 +274,11 @@ async fn start_session(
         store_check::wal_store::verify(parts, None).await?;
         let store = parts.stores.wal();
         let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
-        Ok::<_, NodeError>((session, wal_store::record(parts, session).await?))
+        let may_serve = wal_store::record(parts, session).await?;
+        if may_serve && parts.settings.cluster.auto_restore {
+            archive::announce_session(parts).await;
+        }
+        Ok::<_, NodeError>((session, may_serve))
     };
     tokio::select! {
         biased;

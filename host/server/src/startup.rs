@@ -1,5 +1,6 @@
 //! The startup stages of a node, up to and including Raft.
 
+use crate::auto_restore::{self, Succession};
 use crate::callbacks::NodeCallbacks;
 use crate::components::Components;
 use crate::config::ConfigError;
@@ -21,6 +22,8 @@ use headwater_node_auth::{Authenticator, Loaded};
 use headwater_node_control::{Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::{ClusterPeers, Watermarks};
+use headwater_node_recovery::RestoreOptions;
+use headwater_node_recovery::auto::Successor;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::{self as subscriptions, Subscriptions};
 use headwater_node_traces::Tracer;
@@ -42,11 +45,17 @@ pub fn start(
     env: Env,
     stores: Option<Stores>,
 ) -> BoxFuture<'static, Result<Node, NodeError>> {
-    Box::pin(run_stages(settings, env, stores))
+    Box::pin(async { run_stages(settings, env, stores, &mut Succession::default()).await })
 }
 
-async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) -> Result<Node, NodeError> {
+pub(crate) async fn run_stages(
+    mut settings: Settings,
+    env: Env,
+    stores: Option<Stores>,
+    succession: &mut Succession,
+) -> Result<Node, NodeError> {
     settings.check_values()?;
+    auto_restore::detect_peer_address(&env, &mut settings).await?;
     settings.storage.max_open =
         memory::max_open(settings.storage.max_open, settings.process.memory_limit.budget());
     let (node, epoch) = (settings.node_id(), Epoch(env.now_ms()));
@@ -59,14 +68,18 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
         Tracer::start_if_enabled(&env, node, telemetry.otlp_endpoint.clone(), telemetry.otlp_sample_ratio);
     let (tracer, traces) = traces.map_err(|error| ConfigError(format!("{error:#}")))?.unzip();
     let peer_env = credentials.tls.peer_env(&resolving_env);
-    let mut dir = DataDir::open(&peer_env, &settings.node.data, node)?;
+    let dir = DataDir::open(&peer_env, &settings.node.data, node)?;
     let mut startup = Startup { settings, env, peer_env, credentials, tasks: JoinSet::new() };
 
     let listeners = startup.open_listeners().await?;
     let mut initial_policy =
         InitialPolicy::prepare(&startup.env, &startup.settings.policy, !dir.has_log()).await?;
-    let storage = startup.open_storage(&mut dir, stores).await?;
-    initial_policy.is_founder = dir.is_founder();
+    let stores = startup.open_store(stores)?;
+    let dir = startup.find_cluster(dir, &stores, succession).await?;
+    let storage = startup.open_storage(&dir, stores, succession.restored.is_some()).await?;
+    initial_policy.is_founder = dir.is_founder() || startup.settings.cluster.auto_restore;
+    // A restore has fenced all other processes, whatever their clocks said.
+    let epoch = succession.restored.map_or(epoch, |highest| epoch.max(Epoch(highest.0 + 1)));
     let member = startup.start_raft(dir, &storage, epoch).await?;
     let epoch = session::first_epoch(epoch, &member.metadata);
     let nonce = startup.env.entropy.u128();
@@ -98,6 +111,9 @@ async fn run_stages(mut settings: Settings, env: Env, stores: Option<Stores>) ->
         tasks.spawn(critical("memory-relief", memory::relieve(parts.clone(), limit)));
     }
     tasks.spawn(publish(parts.clone(), member.peer_address));
+    if parts.settings.cluster.auto_restore {
+        tasks.spawn(auto_restore::clean_up(parts.clone()));
+    }
     let admin_state = parts.admin_state();
     let service = LocalService::new(&parts, Some(admin_state.diagnosis.clone()));
     headwater_node_peer::register(&member.transport, Arc::new(service), member.watermarks);
@@ -126,11 +142,12 @@ struct Credentials {
 impl Credentials {
     fn load(settings: &Settings, env: &Env) -> Result<Credentials, NodeError> {
         let read = |file: &Option<PathBuf>| file.as_deref().map(|file| read_file(env, file)).transpose();
-        let secret = read(&settings.cluster.cluster_secret_file)?.unwrap_or_default().into_bytes();
+        let secret = read(&settings.cluster.cluster_secret_file)?.or(settings.secrets.cluster.clone());
+        let secret = secret.unwrap_or_default().into_bytes();
         let secondary_secret = read(&settings.cluster.secondary_secret_file)?.map(String::into_bytes);
         let tls = Tls::load(env, settings)?;
         tls.warn_of_plaintext(settings);
-        let admin_token = read(&settings.admin.admin_token_file)?;
+        let admin_token = read(&settings.admin.admin_token_file)?.or(settings.secrets.admin_token.clone());
         let admin_read_token = read(&settings.admin.admin_read_token_file)?;
         if admin_read_token.is_some() && admin_read_token == admin_token {
             let message = "--admin-read-token-file must not contain the admin token";
@@ -212,21 +229,56 @@ impl Startup {
         Ok(Listeners { client, address, admin, _unavailable: unavailable })
     }
 
-    /// Probes the store, bootstraps or finds the cluster, and compares the archive with the data directory.
-    async fn open_storage(&self, dir: &mut DataDir, stores: Option<Stores>) -> Result<Storage, NodeError> {
-        let Startup { settings, env, .. } = self;
-        let join = &settings.cluster.join;
+    fn open_store(&self, stores: Option<Stores>) -> Result<Stores, NodeError> {
         let mut stores = match stores {
             Some(stores) => stores,
-            None => Store::open(&settings.storage.store, env.clone())?.into(),
+            None => Store::open(&self.settings.storage.store, self.env.clone())?.into(),
         };
-        let store = stores.main.with_memory(settings.process.memory_limit.budget());
-        probe(env, &store, dir.has_log()).await?;
-        bootstrap::resolve_cluster(env, dir, &store, join).await?;
+        stores.main = stores.main.with_memory(self.settings.process.memory_limit.budget());
+        Ok(stores)
+    }
+
+    /// Probes the store, and bootstraps, finds or restores its cluster.
+    async fn find_cluster(
+        &self,
+        mut dir: DataDir,
+        stores: &Stores,
+        succession: &mut Succession,
+    ) -> Result<DataDir, NodeError> {
+        let Startup { settings, env, .. } = self;
+        if settings.cluster.auto_restore {
+            let secret = self.credentials.secret.clone();
+            let successor = Successor {
+                env: self.peer_env.clone(),
+                stores: stores.clone(),
+                wal_store: settings.wal_store().map(str::to_owned),
+                options: RestoreOptions { data: settings.node.data.clone(), node: dir.node(), secret },
+                previous: None,
+                may_take_over: true,
+            };
+            return headwater_env::boxed(|| succession.prepare(successor, dir)).await;
+        }
+        probe(env, &stores.main, dir.has_log()).await?;
+        bootstrap::resolve_cluster(env, &mut dir, &stores.main, &settings.cluster.join).await?;
+        Ok(dir)
+    }
+
+    /// Finds the peers, and compares the archive with the data directory, unless this process has just written both.
+    async fn open_storage(
+        &self,
+        dir: &DataDir,
+        mut stores: Stores,
+        is_restored: bool,
+    ) -> Result<Storage, NodeError> {
+        let Startup { settings, env, .. } = self;
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
-        let store = store.scoped_to(cluster.0);
-        let peers = archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, join)).await?;
-        let reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
+        let store = stores.main.scoped_to(cluster.0);
+        let mut peers = Vec::new();
+        let mut reached = None;
+        if !is_restored {
+            peers = archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, settings)).await?;
+            reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
+        }
         stores.main = store;
         if let Some(url) = settings.wal_store() {
             stores = wal_store::open(env, &stores, url, dir.has_log()).await?;
@@ -276,9 +328,7 @@ impl Startup {
         let archive = storage.archive.clone();
         dir.set_archive(Arc::new(move |sink| {
             let archive = archive.clone();
-            Box::pin(async move {
-                archive.load_into(sink).await.map(|it| it.state).map_err(Into::into)
-            })
+            Box::pin(async move { archive.load_into(sink).await.map(|it| it.state).map_err(Into::into) })
         }));
         let mut raft = settings.raft(storage.peers.clone())?;
         raft.reached = storage.reached;

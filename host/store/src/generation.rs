@@ -22,11 +22,24 @@ impl Store {
     pub async fn generation(&self) -> Result<Option<Generation>, StoreError> {
         let Some(cluster) = self.cluster_id().await? else { return Ok(None) };
         let mut latest = Generation { number: 0, cluster };
-        loop {
-            let path = layout::generation(latest.number + 1);
-            let Some(text) = self.read_object(&path).await? else { return Ok(Some(latest)) };
-            latest = Generation { number: latest.number + 1, cluster: parse_cluster(&path, &text)? };
+        while let Some(next) = self.generation_at(latest.number + 1).await? {
+            latest = next;
+            // A node without a volume starts a generation at each restart. The listing only saves requests.
+            if latest.number == 2 {
+                let keys = self.list(layout::generations()).await?;
+                let last =
+                    keys.iter().filter_map(|key| key.filename()?.parse().ok()).fold(latest.number, u64::max);
+                latest = self.generation_at(last).await?.unwrap_or(latest);
+            }
         }
+        Ok(Some(latest))
+    }
+
+    /// The generation with this number, if it has started.
+    pub async fn generation_at(&self, number: u64) -> Result<Option<Generation>, StoreError> {
+        let path = if number == 0 { layout::cluster() } else { layout::generation(number) };
+        let Some(text) = self.read_object(&path).await? else { return Ok(None) };
+        Ok(Some(Generation { number, cluster: parse_cluster(&path, &text)? }))
     }
 
     /// Starts a generation. Fails with [`StoreError::ForeignCluster`] if another cluster has its number.

@@ -20,6 +20,11 @@ pub(crate) fn generation(number: u64) -> Path {
     Path::from(format!("generations/{number}"))
 }
 
+/// Prefix of all generations.
+pub(crate) fn generations() -> Path {
+    Path::from("generations")
+}
+
 /// Prefix of all metadata archives.
 pub(crate) fn archives() -> Path {
     Path::from("meta")

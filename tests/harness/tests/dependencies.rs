@@ -32,7 +32,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls transport"),
     (
         "server",
-        "admin api archive auth control http peer policy protocol raft store stream subscriptions tls traces transport",
+        "admin api archive auth control http peer policy protocol raft recovery store stream subscriptions tls traces \
+         transport",
     ),
     ("cli", "api client control policy protocol recovery server store tls"),
     ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),

@@ -1,5 +1,6 @@
 //! Operating a cluster: commands, configuration, membership, stores, TLS, deployment and monitoring.
 
+mod auto_restore;
 mod azure;
 mod backup;
 mod bench;

@@ -1,6 +1,7 @@
 //! A simulated cluster: starts, pauses, kills and restarts complete nodes.
 
 mod client;
+mod container;
 pub mod cost;
 mod dns;
 mod drift;
@@ -16,6 +17,7 @@ mod webhooks;
 mod writer;
 
 pub use client::{Response, admin_url, client_url};
+pub use container::Container;
 pub use dns::Answer;
 pub use executor::{run, run_isolated};
 pub use node_fault::{FORWARD, NodeFault};
@@ -221,9 +223,7 @@ impl Cluster {
         let (process, env, stores) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
-        let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
-        settings.explicit.evict_after = !self.fast_failover;
-        settings.storage.wal_store = self.wal_store.map(str::to_owned);
+        let settings = self.settings(config);
         let started = process.spawn(async move {
             let node = headwater_node_server::start(settings, env, Some(stores)).await?;
             let parts = node.parts().clone();
@@ -238,6 +238,13 @@ impl Cluster {
             let (parts, exit) = started.await.expect("a fail point aborted the node")?;
             Ok(Running { machine, process, parts, stop, exit })
         }
+    }
+
+    fn settings(&self, config: ServeConfig) -> headwater_node_server::Settings {
+        let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
+        settings.explicit.evict_after = !self.fast_failover;
+        settings.storage.wal_store = self.wal_store.map(str::to_owned);
+        settings
     }
 
     /// Creates a process with its environment and its connection to the store.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The objects of a store, and the directory of its file WALs.
 #[derive(Clone)]
 pub struct StoreLocation {
-    pub(super) objects: Arc<InMemory>,
+    pub objects: Arc<InMemory>,
     pub(super) root: PathBuf,
 }
 

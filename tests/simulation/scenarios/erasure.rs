@@ -5,6 +5,7 @@ use super::{scenario, scenario_on};
 use crate::harness::{Cluster, Wal, machine, until};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::TryStreamExt;
+use headwater_env::sim::Offsets;
 use headwater_harness::chaos::{self, Random};
 use headwater_harness::load::Shape;
 use headwater_harness::{Admin, is_long, scale};
@@ -292,7 +293,15 @@ fn an_idle_cluster_erases_without_a_request_across_a_change_of_leader() {
         if is_long() {
             cluster.restart(leader).await?;
             model.trim(cluster, "/live", 2).await?;
-            sleep_ms(13 * 3_600_000).await;
+            // The next erasure is due after 12 hours on the wall clock. Skip all but the last ten minutes,
+            // because simulating that many heartbeats takes minutes.
+            let wall_ms = 12 * 3_600_000 - 600_000;
+            for node in NODES {
+                cluster.world.set_offsets(&machine(node), Offsets { wall_ms, ..Offsets::default() });
+            }
+            sleep_ms(200_000).await;
+            ensure!(!model.remains(cluster).await?.is_empty(), "the data was erased before that was due");
+            sleep_ms(520_000).await;
             model.verify(cluster).await?;
         }
         Ok(())

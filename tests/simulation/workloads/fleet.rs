@@ -4,10 +4,11 @@
 //! acknowledged append may be lost.
 
 use super::chaos::{Options, Report, report_of};
-use crate::harness::{Cluster, client_url};
+use crate::harness::{Cluster, Container, client_url};
 use anyhow::{Result, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
+use headwater_node::Exit;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -75,8 +76,27 @@ async fn run(seed: u64, mut cluster: Cluster) -> Result<()> {
         ensure!(cluster.voter_zones() == "abc", "voters {voters:?} in zones {}", cluster.voter_zones());
     }
     load.progress(3).await?;
-    let nodes = cluster.running().into_iter().take(2).map(|node| (node, client_url(node)));
+    let redeployed = redeploy(&mut cluster, &mut random).await?;
+    let hosts = redeployed.iter().map(|container| container.host);
+    let nodes = hosts.take(2).map(|host| (host, client_url(host)));
     load.verify_at(&cluster.client(), nodes.collect()).await?;
     cluster.assert_converged().await;
     Ok(())
+}
+
+/// Replaces all voters at about the same time, by containers with their ids and empty disks.
+async fn redeploy(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<Container>> {
+    let voters = cluster.voters();
+    let mut successors = Vec::new();
+    for &node in &voters {
+        successors.push(cluster.container(100 + node, node, false));
+        sleep(Duration::from_millis(random.below(2) * random.below(300))).await;
+    }
+    for &node in &voters {
+        ensure!(cluster.wait_for_exit(node).await? == Exit::Replaced);
+    }
+    for successor in &mut successors {
+        successor.ready(cluster).await?;
+    }
+    Ok(successors)
 }

@@ -6,6 +6,7 @@ mod any_node;
 mod availability;
 mod chaos;
 mod constraints;
+mod containers;
 mod disaster;
 mod fleet;
 mod no_retry;

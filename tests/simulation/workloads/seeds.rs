@@ -8,7 +8,7 @@
 //! | `HEADWATER_LOG` | A filter that enables the nodes' logs |
 
 use super::chaos::{Options, Report, simulate, wal_of};
-use super::{any_node, availability, constraints, disaster, fleet, no_retry, wrong_store};
+use super::{any_node, availability, constraints, containers, disaster, fleet, no_retry, wrong_store};
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
 use std::ops::Range;
@@ -33,6 +33,8 @@ pub const NO_RETRY: Workload = Workload { simulate: no_retry::simulate, test: "a
 pub const AVAILABILITY: Workload =
     Workload { simulate: availability::simulate, test: "a_few_availability_seeds_pass" };
 pub const FLEET: Workload = Workload { simulate: fleet::simulate, test: "a_few_fleet_seeds_pass" };
+pub const CONTAINERS: Workload =
+    Workload { simulate: containers::simulate, test: "a_few_container_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
 pub const WAL_STORES: Workload =
     Workload { simulate: disaster::wal_stores::simulate, test: "a_few_wal_store_disasters_pass" };
@@ -95,6 +97,11 @@ fn a_few_availability_seeds_pass() {
 #[test]
 fn a_few_fleet_seeds_pass() {
     run_here(FLEET, seeds(1, 2));
+}
+
+#[test]
+fn a_few_container_seeds_pass() {
+    run_here(CONTAINERS, seeds(1, 2));
 }
 
 #[test]
@@ -168,6 +175,12 @@ fn many_availability_seeds_pass() {
 #[ignore = "long"]
 fn many_fleet_seeds_pass() {
     run_in_parallel(FLEET, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_container_seeds_pass() {
+    run_in_parallel(CONTAINERS, seeds(1, 500));
 }
 
 #[test]

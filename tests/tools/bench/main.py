@@ -19,6 +19,7 @@ import forwarding
 import history
 import lifetime
 import monitoring
+import restart
 import s3
 import security
 import tenants
@@ -66,6 +67,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
     "s3-failover": s3.failover,
+    "auto-restore": restart.auto_restore,
     "wal-store": wal_store.everything,
     "database-latency": wal_store.database_latency,
     "database-rate": wal_store.database_rate,

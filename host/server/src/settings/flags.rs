@@ -134,7 +134,8 @@ pub struct AdminFlags {
     /// Listen address for the admin API.
     #[arg(long, env = "HEADWATER_ADMIN", value_name = "ADDR", default_value = "127.0.0.1:4537", value_parser = listen)]
     pub admin: SocketAddr,
-    /// File containing the bearer token for the admin API. Required unless --admin is a loopback address.
+    /// File containing the bearer token for the admin API. Defaults to the token in HEADWATER_ADMIN_TOKEN.
+    /// Required unless --admin is a loopback address.
     #[arg(long, env = "HEADWATER_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
     /// File containing a bearer token for GET requests to the admin API. Requires --admin-token-file.
@@ -149,7 +150,8 @@ pub struct ClusterFlags {
     /// Listen address for peer traffic.
     #[arg(long, env = "HEADWATER_PEER", value_name = "ADDR", default_value = "127.0.0.1:4637", value_parser = listen)]
     pub peer: SocketAddr,
-    /// Peer address advertised to other nodes. Defaults to the peer listen address.
+    /// Peer address advertised to other nodes. Defaults to the peer listen address. With --auto-restore, the address
+    /// of the host's name replaces a wildcard.
     #[arg(long, env = "HEADWATER_ADVERTISE_PEER", value_name = "URL", value_parser = peer)]
     pub advertise_peer: Option<String>,
     /// Peer address of an existing cluster member to join through. Can be repeated.
@@ -158,6 +160,10 @@ pub struct ClusterFlags {
     /// Number of Raft voters; other nodes are learners.
     #[arg(long, env = "HEADWATER_VOTERS", value_name = "N", default_value_t = 3)]
     pub voters: usize,
+    /// Run a cluster of one node that needs no volume. With an empty data directory, take over from a previous process
+    /// that still runs, or else restore from the store. Implies --voters 1.
+    #[arg(long, env = "HEADWATER_AUTO_RESTORE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub auto_restore: bool,
     /// When other nodes take over the streams of this node. May differ between nodes. The default is `fast`, or
     /// `timeout` if you set --evict-after or --drain-timeout 0s.
     #[arg(long, env = "HEADWATER_FAILOVER", value_name = "MODE", value_enum)]
@@ -179,7 +185,8 @@ pub struct ClusterFlags {
     #[arg(long, env = "HEADWATER_PEER_RTT", value_name = "TIME", value_parser = duration)]
     #[serde(serialize_with = "optional_duration")]
     pub peer_rtt: Option<Duration>,
-    /// File containing the secret shared by all nodes. Required unless --peer is a loopback address.
+    /// File containing the secret shared by all nodes. Defaults to the secret in HEADWATER_CLUSTER_SECRET.
+    /// Required unless --peer is a loopback address.
     #[arg(long, env = "HEADWATER_CLUSTER_SECRET_FILE", value_name = "FILE")]
     pub cluster_secret_file: Option<PathBuf>,
     /// File containing a second cluster secret, which is accepted but not sent. For rotating the secret by
@@ -201,19 +208,25 @@ pub enum Failover {
     Timeout,
 }
 
-/// Which timeouts were set, even if to their defaults.
+/// Which flags were set, even if to their defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct Explicit {
     /// The default of `--failover` is then `timeout`.
     pub evict_after: bool,
     /// It is then the default of `--finished-close`.
     pub idle_close: bool,
+    /// It must then agree with `--auto-restore`.
+    pub voters: bool,
 }
 
 impl FromArgMatches for Explicit {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Explicit, clap::Error> {
         let is_set = |flag| matches.value_source(flag) != Some(ValueSource::DefaultValue);
-        Ok(Explicit { evict_after: is_set("evict_after"), idle_close: is_set("idle_close") })
+        Ok(Explicit {
+            evict_after: is_set("evict_after"),
+            idle_close: is_set("idle_close"),
+            voters: is_set("voters"),
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -19,7 +19,7 @@ use flags::{
 };
 use headwater_env::Env;
 use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
-use headwater_node_api::values::{advertise_listener, advertised, labels, peer, show_duration};
+use headwater_node_api::values::{advertise_listener, advertised, is_wildcard, labels, peer, show_duration};
 use headwater_node_protocol::limits;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -29,14 +29,21 @@ use std::time::Duration;
 /// A read without a lease may wait for one interval and one write, and times out after two seconds.
 const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a single node tries to join its predecessor before it restores instead.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The settings of a node.
 #[derive(Args, Clone, Debug, Serialize)]
 #[command(after_long_help = limits::help())]
 pub struct Settings {
-    /// Which timeouts were set. It must come first, because clap consumes each value as it fills the fields.
+    /// Which flags were set. It must come first, because clap consumes each value as it fills the fields.
     #[command(flatten)]
     #[serde(skip)]
     pub explicit: Explicit,
+    /// The secrets that have no flag.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub secrets: crate::secret::Variables,
     /// Identity and capacity of the node.
     #[command(flatten, next_help_heading = "Node")]
     #[serde(flatten)]
@@ -94,6 +101,7 @@ impl Settings {
         let mut dump = serde_json::to_value(self)?;
         dump["failover"] = serde_json::to_value(self.failover())?;
         dump["finished_close"] = headwater_node_api::values::show_duration(self.finished_close()).into();
+        dump["voters"] = self.voters().into();
         dump["memory_limit"] = self.process.memory_limit.dump(env);
         Ok(dump)
     }
@@ -114,7 +122,12 @@ impl Settings {
     pub(crate) fn check_values(&self) -> Result<(), ConfigError> {
         // These checks do not depend on the port, so they can run before binding.
         self.advertise_for(self.client.listen)?;
-        self.advertise_peer_for(self.cluster.peer)?;
+        if !self.detects_peer_address() {
+            self.advertise_peer_for(self.cluster.peer)?;
+        }
+        if self.cluster.auto_restore {
+            self.check_single_node()?;
+        }
         if self.cluster.evict_after < Duration::from_secs(1) {
             let given = show_duration(self.cluster.evict_after);
             return invalid(format!("--evict-after {given} is too short: the minimum is 1s"));
@@ -146,28 +159,30 @@ impl Settings {
         if self.wal_store().is_some_and(|url| url.len() > MAX_WAL_STORE_URL) {
             return invalid(format!("--wal-store must be at most {MAX_WAL_STORE_URL} bytes long"));
         }
-        if !self.cluster.peer.ip().is_loopback() && self.cluster.cluster_secret_file.is_none() {
+        let has_secret = self.cluster.cluster_secret_file.is_some() || self.secrets.cluster.is_some();
+        let has_admin_token = self.admin.admin_token_file.is_some() || self.secrets.admin_token.is_some();
+        if !self.cluster.peer.ip().is_loopback() && !has_secret {
             return invalid(format!(
-                "the peer listener {} is not on a loopback address: set --cluster-secret-file, with the same \
-                 secret on every node",
+                "the peer listener {} is not on a loopback address: set --cluster-secret-file or \
+                 HEADWATER_CLUSTER_SECRET, with the same secret on every node",
                 self.cluster.peer
             ));
         }
-        if !self.admin.admin.ip().is_loopback() && self.admin.admin_token_file.is_none() {
+        if !self.admin.admin.ip().is_loopback() && !has_admin_token {
             return invalid(format!(
                 "the admin listener {} is not on a loopback address: set --admin-token-file \
-                 or listen on 127.0.0.1",
+                 or HEADWATER_ADMIN_TOKEN, or listen on 127.0.0.1",
                 self.admin.admin
             ));
         }
         raft_heartbeat(self.cluster.evict_after, self.cluster.peer_rtt)?;
         addresses::by_name(&self.client.advertise_named)?;
         self.tls.check(self.client.advertise.as_deref())?;
-        if self.cluster.secondary_secret_file.is_some() && self.cluster.cluster_secret_file.is_none() {
+        if self.cluster.secondary_secret_file.is_some() && !has_secret {
             return invalid("--secondary-secret-file requires --cluster-secret-file");
         }
         self.access.check()?;
-        if self.admin.admin_read_token_file.is_some() && self.admin.admin_token_file.is_none() {
+        if self.admin.admin_read_token_file.is_some() && !has_admin_token {
             return invalid("--admin-read-token-file requires --admin-token-file");
         }
         if self.storage.wal_interval > Some(MAX_WAL_INTERVAL) {
@@ -177,6 +192,31 @@ impl Settings {
             return invalid("--max-catch-up must be greater than 0");
         }
         Ok(())
+    }
+
+    fn check_single_node(&self) -> Result<(), ConfigError> {
+        if self.explicit.voters && self.cluster.voters > 1 {
+            return invalid("--auto-restore is for a cluster of one node; omit --voters, or set it to 1");
+        }
+        if !self.cluster.join.is_empty() {
+            return invalid("--auto-restore is for a cluster of one node; omit --join");
+        }
+        if self.storage.store.starts_with("memory:") {
+            return invalid(
+                "--auto-restore requires a persistent store, but memory:// loses its data at exit",
+            );
+        }
+        Ok(())
+    }
+
+    fn voters(&self) -> usize {
+        if self.cluster.auto_restore { 1 } else { self.cluster.voters }
+    }
+
+    /// Whether the peer address to advertise is looked up at startup.
+    pub(crate) fn detects_peer_address(&self) -> bool {
+        let ClusterFlags { auto_restore, peer, advertise_peer, .. } = &self.cluster;
+        *auto_restore && advertise_peer.is_none() && is_wildcard(peer.ip()) && peer.port() != 0
     }
 
     /// The base URL for clients, once the listener is bound.
@@ -235,7 +275,11 @@ impl Settings {
         let mut settings = headwater_raft::Settings::new(cluster.peer);
         settings.advertise = cluster.advertise_peer.clone();
         settings.join = join;
-        settings.voters = cluster.voters;
+        settings.voters = self.voters();
+        settings.single_node = cluster.auto_restore;
+        if cluster.auto_restore {
+            settings.join_deadline = TAKEOVER_TIMEOUT;
+        }
         settings.evict_after = cluster.evict_after;
         settings.evict = true;
         settings.probe = true;

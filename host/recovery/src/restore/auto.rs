@@ -1,0 +1,233 @@
+//! The restore of `serve --auto-restore`, which no operator confirms. See `docs/design/auto-restore.md`.
+
+pub use super::leftovers::delete_leftovers;
+
+use super::{Restore, RestoreOptions, archive_of, leftovers, with_remedy, write_generation};
+use crate::scan::{Progress, wal};
+use anyhow::{Result, anyhow, bail, ensure};
+use futures_util::future::{Either, select, try_join};
+use headwater_env::{BoxFuture, Env, boxed};
+use headwater_metadata::{Epoch, NodeId, State};
+use headwater_node_archive::Archive;
+use headwater_raft::internal::SURVIVOR_GRACE;
+use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
+use headwater_store::internal::Stores;
+use headwater_store::{Generation, Store};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+/// A predecessor that takes longer to respond is fenced instead. That is safe, but pauses the service.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// A process that starts without a usable data directory.
+pub struct Successor {
+    /// Connects to peers.
+    pub env: Env,
+    /// The stores, without the WAL store.
+    pub stores: Stores,
+    /// `--wal-store`.
+    pub wal_store: Option<String>,
+    /// The node.
+    pub options: RestoreOptions,
+    /// The store's latest generation, unless it is empty.
+    pub previous: Option<Generation>,
+    /// Whether to look for a predecessor that still runs.
+    pub may_take_over: bool,
+}
+
+/// How a [`Successor`] gets the cluster's state.
+pub enum Plan {
+    /// From a predecessor that runs in this cluster.
+    TakeOver(ClusterId),
+    /// From the store.
+    Restore(Box<Restore>),
+}
+
+/// The result of an automatic restore.
+pub struct Restored {
+    /// The data directory of the only voter.
+    pub dir: DataDir,
+    /// The highest epoch that the node has used.
+    pub highest: Epoch,
+    /// Whether the predecessor had not shut down.
+    pub had_live_session: bool,
+}
+
+impl Successor {
+    /// Runs the checks of `headwater restore`, and those that replace an operator's judgement. Changes nothing.
+    pub fn plan<'a>(&'a self, progress: Progress<'a>) -> BoxFuture<'a, Result<Plan>> {
+        boxed(|| self.check(progress))
+    }
+
+    async fn check(&self, progress: Progress<'_>) -> Result<Plan> {
+        let mut state = State::bootstrapped();
+        if let Some(generation) = self.previous {
+            progress("reading the metadata archive");
+            let Some(archived) = boxed(|| self.load_unless_running(generation)).await? else {
+                return Ok(Plan::TakeOver(ClusterId(generation.cluster)));
+            };
+            state = archived;
+        }
+        let stores = self.stores_for(&state).await?;
+        let options = self.options.clone();
+        let restore =
+            Restore::with_state(self.env.clone(), &stores, options, self.previous, state, progress).await?;
+        restore.check_missing_wals().map_err(needs_operator)?;
+        restore.loss().map_err(needs_operator)?;
+        restore.idle_wal_stores().await.map_err(needs_operator)?;
+        Ok(Plan::Restore(Box::new(restore)))
+    }
+
+    /// Fails if another node has published its address. The leader deletes those of nodes that have left.
+    /// Returns this node's last address.
+    pub async fn check_alone(&self, generation: Generation) -> Result<Option<String>> {
+        let mut peers = self.stores.main.scoped_to(generation.cluster).peers().await?;
+        self.refuse_others(peers.iter().map(|(node, _)| *node))?;
+        Ok(peers.pop().map(|(_, address)| address))
+    }
+
+    fn refuse_others(&self, nodes: impl Iterator<Item = NodeId>) -> Result<()> {
+        let others = BTreeSet::from_iter(nodes.filter(|node| *node != self.options.node));
+        let list = Vec::from_iter(others.iter().map(|node| format!("node {node}"))).join(", ");
+        ensure!(
+            others.is_empty(),
+            "the store's cluster has other members ({list}), but this is for a single node with a fixed id. Nothing \
+             was changed. Check --store and --node-id, or start without the flag. If those nodes are gone for good, \
+             run `headwater restore` once"
+        );
+        Ok(())
+    }
+
+    /// The archived state, or `None` if a predecessor responds.
+    async fn load_unless_running(&self, generation: Generation) -> Result<Option<State>> {
+        let archive = self.archive(generation);
+        let address = self.check_alone(generation).await?;
+        let responds = pin!(self.responds(generation, address));
+        let load = pin!(async { archive.load().await.map(|loaded| loaded.state).map_err(with_remedy) });
+        let state = match select(responds, load).await {
+            Either::Left((responds, load)) => match responds? {
+                true => return Ok(None),
+                false => load.await?,
+            },
+            Either::Right((state, responds)) => {
+                // The address of a container that is gone often responds to nothing, not even with a refusal.
+                let has_shut_down = state.as_ref().is_ok_and(|state| !has_live_session(state));
+                if !has_shut_down && responds.await? {
+                    return Ok(None);
+                }
+                state?
+            }
+        };
+        self.refuse_others(state.sessions().map(|live| live.session.node))?;
+        Ok(Some(state))
+    }
+
+    async fn responds(&self, generation: Generation, address: Option<String>) -> Result<bool> {
+        let Some(address) = address.filter(|_| self.may_take_over) else { return Ok(false) };
+        if self.archive(generation).is_superseded().await? {
+            return Ok(false);
+        }
+        let probe = probe_peer(&self.env, ClusterId(generation.cluster), &self.options.secret, &address);
+        match self.env.timeout(PROBE_TIMEOUT, probe).await.unwrap_or(PeerProbe::Absent) {
+            PeerProbe::Quorum | PeerProbe::Running => Ok(true),
+            PeerProbe::Absent => Ok(false),
+            PeerProbe::WrongSecret => {
+                bail!(
+                    "the process at {address} has another cluster secret. Use the same one, or stop that process first"
+                )
+            }
+            PeerProbe::TlsMismatch(why) => {
+                bail!(
+                    "cannot connect to the process at {address}: {why}. Use its --peer-tls flags, or stop it first"
+                )
+            }
+        }
+    }
+
+    /// Fails if the restore would seal a WAL in another store than `--wal-store`. If the main store is a copy, that
+    /// WAL belongs to the original.
+    async fn stores_for(&self, state: &State) -> Result<Stores> {
+        let mut stores = self.stores.clone();
+        for recorded in wal::unrecovered(state).filter_map(|wal| wal.location) {
+            let refusal = |cause: String| {
+                anyhow!(
+                    "the last process wrote to the WAL store {}, but {cause}. Nothing was changed. Pass that store as \
+                     --wal-store. If it is lost, or --store is a copy, run `headwater restore`",
+                    recorded.url
+                )
+            };
+            let url = self.wal_store.as_ref().ok_or_else(|| refusal("--wal-store is not set".to_owned()))?;
+            let opened = self.stores.with_wal_store(url).await;
+            stores = opened.map_err(|error| refusal(format!("--wal-store cannot be used: {error}")))?;
+            if stores.separate().is_none_or(|(own, _)| own.id != recorded.id) {
+                return Err(refusal("--wal-store is another one".to_owned()));
+            }
+        }
+        Ok(stores)
+    }
+
+    /// Fences the predecessor, fills the empty directory and starts the next generation.
+    pub async fn restore(
+        &self,
+        restore: Box<Restore>,
+        dir: DataDir,
+        progress: Progress<'_>,
+    ) -> Result<Restored> {
+        let next = restore.next_generation();
+        let restored = boxed(|| self.restore_as(next, restore, dir, progress)).await;
+        if restored.is_err() {
+            // The winner may have cleaned up before this attempt had finished writing.
+            let _ = boxed(|| leftovers::delete(self.store(), next)).await;
+        }
+        restored
+    }
+
+    async fn restore_as(
+        &self,
+        next: Generation,
+        mut restore: Box<Restore>,
+        dir: DataDir,
+        progress: Progress<'_>,
+    ) -> Result<Restored> {
+        let clock = &self.env.clock;
+        let record = leftovers::record(self.store(), next);
+        let mut leases_end = Duration::ZERO;
+        if let Some(generation) = self.previous {
+            let archive = self.archive(generation);
+            try_join(record, archive.supersede()).await?;
+            leases_end = clock.monotonic() + SURVIVOR_GRACE;
+            boxed(|| restore.fence(&archive, progress)).await?;
+        } else {
+            record.await?;
+        }
+        let had_live_session = has_live_session(&restore.state);
+        let highest = restore.state.node(self.options.node).map_or(Epoch(0), |node| node.highest);
+        let state = restore.state.into_restored(self.options.node);
+        let dir = write_generation(self.store(), next, state, dir, progress).await?;
+        // Before the claim, because the new generation does not show that there was a session.
+        if had_live_session {
+            progress("waiting until the previous process can no longer serve reads");
+            clock.sleep(leases_end.saturating_sub(clock.monotonic())).await;
+        }
+        self.store().claim_generation(next).await?;
+        Ok(Restored { dir, highest, had_live_session })
+    }
+
+    fn store(&self) -> &Store {
+        &self.stores.main
+    }
+
+    /// A container's directory for temporary files may be in memory, or read-only.
+    fn archive(&self, generation: Generation) -> Archive {
+        archive_of(self.store(), generation).with_scratch(self.options.data.clone())
+    }
+}
+
+fn has_live_session(state: &State) -> bool {
+    state.sessions().next().is_some()
+}
+
+fn needs_operator(error: anyhow::Error) -> anyhow::Error {
+    error.context("a check of `headwater restore` failed, and only that command can override it")
+}

@@ -1,0 +1,112 @@
+//! Whole `serve` processes from one template, which are known by their machine because they share node ids.
+
+use super::executor::Process;
+use super::{Cluster, admin_url, machine};
+use anyhow::{Context, Result, bail};
+use headwater_node::Exit;
+use headwater_node::node::NodeError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+pub struct Container {
+    /// The number of its machine, which stands for the node in the requests of [`Cluster`].
+    pub host: u64,
+    process: Process,
+    stop: Arc<Notify>,
+    exit: JoinHandle<Result<Exit, NodeError>>,
+}
+
+impl Container {
+    pub fn set_frozen(&self, is_frozen: bool) {
+        self.process.state.set_paused(is_frozen);
+    }
+
+    pub fn has_exited(&self) -> bool {
+        self.process.state.has_exited()
+    }
+
+    pub async fn wait(&mut self) -> Result<Exit> {
+        let ended = timeout(PATIENCE, &mut self.exit).await;
+        Ok(ended.with_context(|| format!("the container on host {} does not exit", self.host))???)
+    }
+
+    /// SIGTERM.
+    pub async fn stop(mut self) -> Result<Exit> {
+        self.stop.notify_one();
+        self.wait().await
+    }
+
+    /// SIGKILL.
+    pub fn kill(self, cluster: &Cluster) {
+        cluster.world.kill(&machine(self.host));
+    }
+
+    pub async fn responds(&self, cluster: &Cluster, path: &str) -> bool {
+        let response = cluster.client().get(format!("{}{path}", admin_url(self.host))).send().await;
+        response.is_ok_and(|response| response.status == 200)
+    }
+
+    pub async fn ready(&mut self, cluster: &Cluster) -> Result<()> {
+        let host = self.host;
+        let ready = async {
+            while !self.responds(cluster, "/ready").await {
+                if self.has_exited() {
+                    bail!("the container on host {host} has ended with {:?}", self.wait().await);
+                }
+                sleep(Duration::from_millis(50)).await;
+            }
+            Ok(())
+        };
+        timeout(PATIENCE, ready)
+            .await
+            .with_context(|| format!("the container on host {host} is not ready"))?
+    }
+}
+
+impl Cluster {
+    /// Starts node 1 with `--auto-restore` and an empty disk.
+    pub fn new_container(&mut self, host: u64) -> Container {
+        self.erase(&machine(host));
+        self.restart_container(host)
+    }
+
+    /// Like [`Cluster::new_container`], but keeps the disk.
+    pub fn restart_container(&mut self, host: u64) -> Container {
+        self.world.kill(&machine(host));
+        self.container(host, 1, true)
+    }
+
+    /// Starts a container, and waits until it is ready.
+    pub async fn deploy(&mut self, host: u64) -> Result<Container> {
+        let mut container = self.new_container(host);
+        container.ready(self).await?;
+        Ok(container)
+    }
+
+    pub fn container(&mut self, host: u64, node: u64, auto_restore: bool) -> Container {
+        let (process, env, stores) = self.process(&machine(host), host);
+        let mut settings = self.settings(self.config(node));
+        settings.cluster.join.clear();
+        settings.cluster.auto_restore = auto_restore;
+        let stop = Arc::new(Notify::new());
+        let stopped = Box::pin(stop.clone().notified_owned());
+        let state = process.state.clone();
+        let world = self.world.clone();
+        let exit = process.spawn(async move {
+            let exit = headwater_node_server::run(settings, env, Some(stores), stopped).await;
+            world.kill(&machine(host));
+            state.exit();
+            exit
+        });
+        Container { host, process, stop, exit }
+    }
+
+    pub fn set_store_cut(&mut self, host: u64, is_cut: bool) {
+        self.store_links.entry(host).or_default().send_modify(|link| link.is_cut = is_cut);
+    }
+}

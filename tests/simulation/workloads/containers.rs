@@ -1,0 +1,156 @@
+//! One container with `--auto-restore`, which is replaced again and again under load.
+//!
+//! The platform only starts, stops and restarts containers. No acknowledged append may be lost, and no read may be
+//! stale.
+
+use super::chaos::{Options, Report, report_of};
+use crate::harness::{Cluster, Container, Wal, Writer, client_url, machine};
+use anyhow::{Result, bail, ensure};
+use headwater_harness::chaos::Random;
+use headwater_harness::load::{Load, Shape};
+use headwater_node::Exit;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const ROUNDS: usize = 5;
+const HOSTS: u64 = 3;
+const WAL_STORE: &str = "s3://wal";
+
+/// What happens to the old container, or between the two.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Event {
+    Overlap,
+    Stop,
+    Kill,
+    Freeze,
+    KillSuccessor,
+    Partition,
+    PartitionFromStore,
+    SecondSuccessor,
+}
+
+use Event::*;
+const EVENTS: [Event; 8] =
+    [Overlap, Stop, Kill, Freeze, KillSuccessor, Partition, PartitionFromStore, SecondSuccessor];
+
+/// Runs one seed.
+pub fn simulate(seed: u64, options: Options) -> Report {
+    report_of(seed, options, async |cluster| Platform { cluster, random: Random::new(seed) }.run(seed).await)
+}
+
+struct Platform {
+    cluster: Cluster,
+    random: Random,
+}
+
+impl Platform {
+    async fn run(mut self, seed: u64) -> Result<()> {
+        self.cluster.max_store_latency_ms = self.random.below(60);
+        let mut events = &EVENTS[..];
+        if self.random.below(5) == 0 {
+            self.cluster.add_wal_store(WAL_STORE, Wal::Objects);
+            self.cluster.wal_store = Some(WAL_STORE);
+            // A successor refuses to seal a WAL store to which its predecessor still writes.
+            events = &[Overlap, Stop, Kill, Freeze, KillSuccessor];
+        }
+        let mut current = self.cluster.deploy(1).await?;
+        let shape =
+            Shape { streams: 2, writers: 1, producers: 1, readers: 1, pause: Duration::from_millis(250) };
+        let load =
+            Load::start_at(&self.cluster.client(), (1..=HOSTS).map(client_url).collect(), shape).await?;
+        // Unlike the load, it never waits for a frozen container.
+        let mut writer = Writer::new(&self.cluster, "/w").await;
+        for round in 0..ROUNDS {
+            self.pause(2_000).await;
+            let event = events[self.random.below(events.len() as u64) as usize];
+            println!("seed {seed}: {event:?} on host {}", current.host);
+            self.cluster.create(current.host, &format!("/created/{round}")).await;
+            current = self.replace(current, event, &mut writer).await?;
+            self.cluster.read(current.host, &format!("/created/{round}")).await;
+            writer.verify(&self.cluster, current.host).await;
+            load.progress(3).await?;
+        }
+        load.verify_at(&self.cluster.client(), vec![(1, client_url(current.host))]).await
+    }
+
+    async fn pause(&mut self, max_ms: u64) {
+        sleep(Duration::from_millis(self.random.below(max_ms))).await;
+    }
+
+    /// Mostly with an empty disk, and otherwise with whatever the host's last container has left.
+    fn start(&mut self, host: u64) -> Container {
+        match self.random.below(4) {
+            0 => self.cluster.restart_container(host),
+            _ => self.cluster.new_container(host),
+        }
+    }
+
+    async fn replace(&mut self, old: Container, event: Event, writer: &mut Writer) -> Result<Container> {
+        let old_host = old.host;
+        let host = old_host % HOSTS + 1;
+        let mut new = None;
+        // The event precedes the start, or interrupts the takeover.
+        if self.random.below(2) == 0 {
+            new = Some(self.start(host));
+            self.pause(400 + 25 * self.cluster.max_store_latency_ms).await;
+        }
+        let old = self.disturb(old, event, host).await?;
+        let mut new = new.unwrap_or_else(|| self.start(host));
+        if event == KillSuccessor {
+            self.pause(1_500).await;
+            new.kill(&self.cluster);
+            new = self.start(host);
+        }
+        if event == SecondSuccessor {
+            let rival = self.start(host % HOSTS + 1);
+            new = self.winner_of([new, rival]).await?;
+        }
+        new.ready(&self.cluster).await?;
+        writer.run(&self.cluster, new.host, Duration::from_secs(1)).await;
+
+        self.cluster.rejoin(old_host);
+        self.cluster.set_store_cut(old_host, false);
+        if let Some(old) = old {
+            old.set_frozen(false);
+            self.pause(3_000).await;
+            // It may have lost its quorum in the middle of the handover, or find out only while it stops.
+            let exit = old.stop().await?;
+            ensure!(matches!(exit, Exit::Replaced | Exit::Fenced | Exit::Done), "{exit:?}");
+        }
+        Ok(new)
+    }
+
+    /// Returns the old container, unless it has ended.
+    async fn disturb(&mut self, old: Container, event: Event, successor: u64) -> Result<Option<Container>> {
+        let is_killed =
+            event == Kill || (matches!(event, KillSuccessor | SecondSuccessor) && self.random.below(2) == 0);
+        if is_killed {
+            old.kill(&self.cluster);
+            return Ok(None);
+        }
+        match event {
+            Stop => return old.stop().await.map(|_| None),
+            Freeze => old.set_frozen(true),
+            Partition | PartitionFromStore => {
+                self.cluster.world.cut(&machine(old.host), &machine(successor));
+                self.cluster.set_store_cut(old.host, event == PartitionFromStore);
+            }
+            Overlap | Kill | KillSuccessor | SecondSuccessor => {}
+        }
+        Ok(Some(old))
+    }
+
+    async fn winner_of(&self, mut rivals: [Container; 2]) -> Result<Container> {
+        for _ in 0..90 {
+            sleep(Duration::from_secs(1)).await;
+            rivals.sort_by_key(Container::has_exited);
+            if rivals[1].has_exited() {
+                let [winner, mut loser] = rivals;
+                let exit = loser.wait().await?;
+                ensure!(matches!(exit, Exit::Replaced | Exit::Fenced), "the loser has ended with {exit:?}");
+                return Ok(winner);
+            }
+        }
+        bail!("both successors keep running")
+    }
+}
