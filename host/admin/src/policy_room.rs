@@ -2,10 +2,7 @@
 
 use crate::metadata::{check_outcome, latest_view};
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, Digest, MAX_COMPONENT, MAX_POLICIES, Outcome, Rejection, State};
-
-/// The limit that apply enforces on all components together.
-const MAX_COMPONENTS: usize = 2 * MAX_COMPONENT;
+use headwater_metadata::{Command, Digest, MAX_COMPONENTS, MAX_POLICIES, Outcome, Rejection, State};
 
 /// A component that is about to be stored.
 #[derive(Clone, Copy)]

@@ -33,7 +33,8 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
     };
     let mut before = traffic();
     let mut tests = Tests::default();
-    let (mut until, mut is_logged_as_failing) = (Duration::ZERO, false);
+    let mut test_until = Duration::ZERO;
+    let mut was_down = false;
     loop {
         env.clock.sleep(INTERVAL).await;
         let now = env.clock.monotonic();
@@ -43,13 +44,13 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         let is_failing = after.retries > before.retries && stores.all().any(|store| store.is_failing());
         let is_troubled = after.durable < before.started || is_failing;
         if is_troubled || tests.sample.is_slow() || wants_store_samples(metadata) {
-            until = now + LINGER;
+            test_until = now + LINGER;
         }
         // Another node's WAL may be failing. An idle one has to write to show whether that is so for all.
         if lease.shall_try_store() && after.started == before.durable {
             env.timeout(UPDATE_INTERVAL, streams.wal().prove()).await;
         }
-        if now < until {
+        if now < test_until {
             tests.observe_wal(before, after, now);
             tests.run(&controller).await;
         } else {
@@ -58,13 +59,14 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         }
         before = after;
         // One failed test can be any transient error.
-        let works = !(was_failing && tests.health() == StoreHealth::Fails);
-        if works == is_logged_as_failing {
-            is_logged_as_failing = !works;
+        let is_down = was_failing && tests.health() == StoreHealth::Fails;
+        if is_down != was_down {
             let has_two = stores.separate().is_some();
             let subject = if has_two { "the shared store or the WAL store" } else { "the shared store" };
-            tracing::warn!(works, "{subject} {}", if works { "has recovered" } else { "is failing" });
+            let change = if is_down { "is failing" } else { "has recovered" };
+            tracing::warn!(works = !is_down, "{subject} {change}");
         }
+        was_down = is_down;
     }
 }
 

@@ -252,7 +252,9 @@ impl Engine {
     }
 
     fn report(&self, failure: &Failure) {
-        self.0.on_failure.get().into_iter().for_each(|handler| handler(failure));
+        if let Some(handler) = self.0.on_failure.get() {
+            handler(failure);
+        }
     }
 }
 

@@ -28,8 +28,7 @@ struct Account {
     /// `u64::MAX` without a limit, as is `max_readers`.
     max_bytes: AtomicU64,
     max_readers: AtomicU64,
-    /// The committed usage, and the log index that it is from.
-    committed: Mutex<(u64, u64)>,
+    committed: Mutex<CommittedUsage>,
     /// Collects the uncommitted bytes during a refresh.
     uncommitted: AtomicU64,
     /// Adding `appended` gives the usage. Wraps around.
@@ -39,6 +38,13 @@ struct Account {
     created: AtomicU64,
     read: AtomicU64,
     readers: AtomicU64,
+}
+
+/// The bytes of a prefix according to the metadata at one log index.
+#[derive(Default)]
+struct CommittedUsage {
+    bytes: u64,
+    index: u64,
 }
 
 /// The counters of the quotas that cover one stream. Cheap to clone.
@@ -84,9 +90,17 @@ pub(crate) struct Ledger {
 
 /// The accounts of an open stream, and the generation of the ledger that they are from.
 #[derive(Default)]
-pub(crate) struct CachedAccounts(u64, Accounts);
+pub(crate) struct CachedAccounts {
+    generation: u64,
+    accounts: Accounts,
+}
 
 impl Account {
+    /// Whether a stream or a request holds the account. Call it on the ledger's own reference, not on a clone.
+    fn is_in_use(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1
+    }
+
     fn set_limits(&self, quota: Quota) {
         self.max_bytes.store(quota.bytes.unwrap_or(u64::MAX), Relaxed);
         self.max_readers.store(quota.live_readers.unwrap_or(u64::MAX), Relaxed);
@@ -95,12 +109,12 @@ impl Account {
     /// Recomputes the usage, and returns the room that the committed bytes leave.
     fn refresh(&self, view: &View, uncommitted: u64) -> u64 {
         let mut committed = self.committed.lock();
-        if committed.1 != view.index() {
-            *committed = (view.usage(&self.prefix).bytes, view.index());
+        if committed.index != view.index() {
+            *committed = CommittedUsage { bytes: view.usage(&self.prefix).bytes, index: view.index() };
         }
-        let usage = committed.0.saturating_add(uncommitted);
+        let usage = committed.bytes.saturating_add(uncommitted);
         self.base.store(usage.wrapping_sub(self.appended.load(Relaxed)), Release);
-        self.max_bytes.load(Relaxed).saturating_sub(committed.0)
+        self.max_bytes.load(Relaxed).saturating_sub(committed.bytes)
     }
 }
 
@@ -118,9 +132,11 @@ impl Accounts {
     pub fn admit_reader(&self) -> Result<ReaderSlot, QuotaExceeded> {
         let mut result = Ok(());
         for account in self.iter() {
-            let (limit, others) = (account.max_readers.load(Relaxed), account.readers.fetch_add(1, Relaxed));
+            let limit = account.max_readers.load(Relaxed);
+            let others = account.readers.fetch_add(1, Relaxed);
             result = result.and_then(|()| Resource::LiveReaders.check(&account.prefix, Some(limit), others));
         }
+        // After a refusal, dropping the slot takes the counts back.
         let slot = ReaderSlot(self.clone());
         result.map(|()| slot)
     }
@@ -154,10 +170,10 @@ impl Drop for ReaderSlot {
 impl CachedAccounts {
     pub(crate) fn get(&mut self, ledger: &Ledger, name: &str) -> &Accounts {
         let generation = ledger.generation.load(Acquire);
-        if self.0 != generation {
-            *self = CachedAccounts(generation, ledger.accounts(name));
+        if self.generation != generation {
+            *self = CachedAccounts { generation, accounts: ledger.accounts(name) };
         }
-        &self.1
+        &self.accounts
     }
 }
 
@@ -170,8 +186,10 @@ impl Ledger {
     /// Starts a new generation if the quotas have changed, and returns the current one.
     fn observe(&self, view: &View) -> u64 {
         let mut version = self.version.lock();
+        let current = view.quotas_version();
         // Every append reads the generation, so write it only to change it.
-        if std::mem::replace(&mut *version, view.quotas_version()) != *version {
+        if *version != current {
+            *version = current;
             self.generation.fetch_add(1, Release);
         }
         self.generation.load(Relaxed)
@@ -184,33 +202,37 @@ impl Ledger {
         if view.quotas().next().is_none() {
             return Accounts::default();
         }
-        let find = |(prefix, quota): (&str, Quota)| {
-            let mut accounts = self.accounts.lock();
-            let account = accounts.get(prefix).cloned().unwrap_or_else(|| {
-                let account = Arc::new(Account { prefix: prefix.into(), ..Account::default() });
-                accounts.insert(account.prefix.clone(), account.clone());
-                account
-            });
-            account.set_limits(quota);
-            // The background task skips accounts that nobody uses. They have no uncommitted bytes.
-            if Arc::strong_count(&account) == 2 {
-                account.refresh(&view, 0);
-            }
-            account
-        };
-        let found: Vec<_> = view.quotas_for(&canonical_name(name)).map(find).collect();
+        let name = canonical_name(name);
+        let found: Vec<_> =
+            view.quotas_for(&name).map(|(prefix, quota)| self.account(&view, prefix, quota)).collect();
         Accounts((!found.is_empty()).then(|| found.into()))
+    }
+
+    /// Finds or creates the account of a prefix, with its current limits.
+    fn account(&self, view: &View, prefix: &str, quota: Quota) -> Arc<Account> {
+        let mut accounts = self.accounts.lock();
+        if !accounts.contains_key(prefix) {
+            let account = Account { prefix: prefix.into(), ..Account::default() };
+            accounts.insert(account.prefix.clone(), Arc::new(account));
+        }
+        let account = &accounts[prefix];
+        account.set_limits(quota);
+        // The background task skips accounts that nobody uses. They have no uncommitted bytes.
+        if !account.is_in_use() {
+            account.refresh(view, 0);
+        }
+        account.clone()
     }
 
     /// Drops the accounts of prefixes that have lost their quota or all their streams.
     fn prune(&self, view: &View) {
         self.accounts.lock().retain(|prefix, account| {
-            view.quota(prefix).is_some() && (Arc::strong_count(account) > 1 || view.usage(prefix).streams > 0)
+            view.quota(prefix).is_some() && (account.is_in_use() || view.usage(prefix).streams > 0)
         });
     }
 
     fn in_use(&self) -> Vec<Arc<Account>> {
-        self.accounts.lock().values().filter(|account| Arc::strong_count(account) > 1).cloned().collect()
+        self.accounts.lock().values().filter(|account| account.is_in_use()).cloned().collect()
     }
 }
 
@@ -218,19 +240,25 @@ impl Inner {
     pub(crate) async fn quota_loop(self: Arc<Self>) {
         /// Refreshes between two prunings.
         const PRUNE_EVERY: u64 = 120;
-        let (mut ended, mut generation) = (self.ended.subscribe(), 0);
+        let mut ended = self.ended.subscribe();
+        let mut pruned_generation = 0;
         let mut next_commit = Duration::ZERO;
         for round in 1u64.. {
             if self.env.timeout(REFRESH_INTERVAL, ended.wait_for(|ended| *ended)).await.is_some() {
                 return;
             }
             let view = self.log.view();
-            let have_changed = std::mem::replace(&mut generation, self.ledger.observe(&view)) != generation;
-            if have_changed || round % PRUNE_EVERY == 0 {
+            let generation = self.ledger.observe(&view);
+            if generation != pruned_generation || round % PRUNE_EVERY == 0 {
                 self.ledger.prune(&view);
+                pruned_generation = generation;
             }
             let now = self.env.clock.monotonic();
-            if view.quotas().next().is_some() && self.refresh_accounts() && now >= next_commit {
+            if view.quotas().next().is_none() {
+                continue;
+            }
+            let should_commit = self.refresh_accounts();
+            if should_commit && now >= next_commit {
                 next_commit = now + COMMIT_INTERVAL;
                 self.signal.request();
             }
@@ -240,13 +268,15 @@ impl Inner {
     /// Returns whether this node should commit, because the other nodes need to know its bytes.
     fn refresh_accounts(&self) -> bool {
         // In this order, so that the view has the bytes of every stream that the list lacks.
-        let (streams, view) = (self.registry.ahead.streams(), self.log.view());
+        let streams = self.registry.ahead.streams();
+        let view = self.log.view();
         for stream in streams {
             let (accounts, end) = stream.accounts(&self.ledger);
             let bytes = view.stream(stream.id).map_or(0, |it| end.0.saturating_sub(it.end.0));
             accounts.iter().for_each(|account| _ = account.uncommitted.fetch_add(bytes, Relaxed));
         }
-        let (nodes, mut is_near) = (view.sessions().count() as u64, false);
+        let nodes = view.sessions().count() as u64;
+        let mut is_near = false;
         for account in self.ledger.in_use() {
             let uncommitted = account.uncommitted.swap(0, Relaxed);
             let room = account.refresh(&view, uncommitted);

@@ -29,7 +29,8 @@ pub(super) async fn run(
     streams: &Streams,
     sizes: &mut ObjectSizes,
 ) -> Result<Erased, Vec<String>> {
-    let (metadata, erasures) = (&controller.metadata, &controller.movement.erasures);
+    let metadata = &controller.metadata;
+    let erasures = &controller.movement.erasures;
     let enter = |step| erasures.update(|it| (it.step, it.blockers) = (step, Vec::new()));
     if metadata.view().is_pinned() {
         erasures.update(|it| (it.step, it.blockers) = (PurgeStep::Blocked, vec![PINNED.to_owned()]));
@@ -38,8 +39,10 @@ pub(super) async fn run(
     enter(PurgeStep::Starting);
     let started_ms = controller.env.now_ms();
     metadata.barrier().await.map_err(|error| vec![format!("cannot read the metadata: {error}")])?;
-    let (view, earlier) = (metadata.view(), erasures.state.lock().current.clone());
-    let (erased, is_recorded) = (Erased { index: view.index(), started_ms }, view.version() >= V18);
+    let view = metadata.view();
+    let earlier = erasures.state.lock().current.clone();
+    let erased = Erased { index: view.index(), started_ms };
+    let can_record = view.version() >= V18;
     let report = |progress: Progress| {
         erasures.update(|it| {
             it.unchecked_objects = progress.unchecked;
@@ -68,7 +71,7 @@ pub(super) async fn run(
     if !blockers.is_empty() {
         return Err(if metadata.view().is_pinned() { vec![PINNED.to_owned()] } else { blockers });
     }
-    if is_recorded {
+    if can_record {
         let recorded = metadata.propose(Command::Erasure(ErasureCommand::Finish(erased))).await;
         recorded.map_err(|error| vec![format!("cannot record the erasure in the metadata: {error}")])?;
     }
@@ -80,7 +83,8 @@ async fn erase_live_sessions(controller: &Controller) -> Vec<String> {
     let Controller { env, metadata, peers, .. } = controller;
     let sessions: Vec<Session> = metadata.view().sessions().map(|live| live.session).collect();
     let calls = sessions.into_iter().map(|session| async move {
-        let (node, has_ended) = (session.node, |view: &View| view.session_of(session.node) != Some(session));
+        let node = session.node;
+        let has_ended = |view: &View| view.session_of(node) != Some(session);
         let blocker = tokio::select! {
             biased;
             () = metadata.wait_for(has_ended) => return None,
@@ -113,19 +117,28 @@ async fn erase_ended_sessions(controller: &Controller) -> Vec<String> {
             Err(error) => blockers.push(error.to_string()),
         }
     }
-    let clean = |session| async move {
-        // Only a call that finds no orphan succeeds.
-        (session, delete_orphans(controller, session).await || delete_orphans(controller, session).await)
-    };
+    let clean = |session| async move { (session, clean_session(controller, session).await) };
     let mut results = iter(sessions).map(clean).buffered(CONCURRENT_SESSIONS);
     while let Some((session, is_clean)) = results.next().await {
-        if !is_clean && !view.retired(session).is_some_and(|ended| view.keeps_log(ended)) {
-            blockers.push(format!(
-                "cannot delete the WAL and unused objects of session {session}; check the stores with `headwater doctor`"
-            ));
+        // `kept_wal` has already reported a WAL that must stay.
+        if is_clean || view.retired(session).is_some_and(|ended| view.keeps_log(ended)) {
+            continue;
         }
+        blockers.push(format!(
+            "cannot delete the WAL and unused objects of session {session}; check the stores with `headwater doctor`"
+        ));
     }
     blockers
+}
+
+/// Deletes the WAL and the orphans of an ended session. Returns whether nothing is left.
+async fn clean_session(controller: &Controller, session: Session) -> bool {
+    let is_clean = delete_orphans(controller, session).await;
+    if is_clean {
+        return true;
+    }
+    // A pass that deletes orphans returns false. Only another listing shows that they are gone.
+    delete_orphans(controller, session).await
 }
 
 /// Why the WAL of an ended session must stay.

@@ -44,7 +44,9 @@ impl Planner {
         let windows = MergeWindows::of(state, stream.id, now_ms);
         // Skip trimmed runs retained for forks, which may have gaps.
         let from = stream.start.max(self.lost_until);
-        if self.sweep.is_none() && self.swept_window.replace(windows.current()) != Some(windows.current()) {
+        let is_new_window = self.swept_window != Some(windows.current());
+        if self.sweep.is_none() && is_new_window {
+            self.swept_window = Some(windows.current());
             self.sweep = Some(from);
         }
         if self.sweep.is_none() && self.seen == Some(stream.end) {
