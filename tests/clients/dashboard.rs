@@ -17,7 +17,7 @@ struct Script {
 
 impl Script {
     fn start(name: &str, cluster: &Cluster, parameters: &[&str]) -> Result<Self> {
-        let node = cluster.node(1);
+        let node = cluster.nodes().first().context("no node")?;
         let (admin, client) = (node.admin(), node.base());
         let arguments = [&[admin.base(), &client], parameters].concat();
         let program = Program::node(&format!("dashboard/{name}.js"), &arguments)?;
@@ -93,6 +93,18 @@ fn subscriptions_show_their_backlog_and_last_error() {
             .await?;
         }
         Ok(())
+    });
+}
+
+#[test]
+fn large_node_ids_are_shown_and_sent_exactly() {
+    run(async {
+        let ids = ["13594955364557583094", "13594955364557583095"];
+        let mut cluster = headwater_harness::cluster!().nodes(0).slow_eviction().prepare().await?;
+        for id in ids {
+            cluster.add(id.parse()?).await?.start().await?;
+        }
+        Script::start("ids", &cluster, &ids)?.finish().await
     });
 }
 

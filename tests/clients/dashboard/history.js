@@ -78,9 +78,16 @@ await inBrowser(
     await press("Load earlier")
     await shows(140, 240)
 
-    step("follow, up to the limit of loaded messages")
-    await append("/log", `[${numbers(240, 1100)}]`, JSON_TYPE)
+    step("follow, with a gap only if messages are skipped")
+    await append("/log", `[${numbers(240, 500)}]`, JSON_TYPE)
     await press("Follow")
+    await shows(140, 500)
+    await append("/log", `[${numbers(500, 1100)}]`, JSON_TYPE)
+    await showsRows(page, [...numbers(140, 700), ...numbers(1000, 1100)])
+    assert.deepEqual(await page.locator(".gap + li .line").allTextContents(), ["1000"])
+
+    step("the limit of loaded messages")
+    await press("Newest")
     await shows(1000, 1100)
     for (let from = 900; from >= 0; from -= 100) {
       await press("Load earlier")

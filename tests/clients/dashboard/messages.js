@@ -61,7 +61,13 @@ await inBrowser(
     step("filter")
     for (const [phrase, matches] of [
       ['"CITY":"münchen"', ['"city":"München"']],
-      ['"id": 9007199254740993', ['"id": 9007199254740993']],
+      ['"id": 9007199254740993', ['"id":9007199254740993']],
+      ['"city": "München"', ['"city":"München"']],
+      ['city" : "München","at": [ [ ', ['city":"München","at":[[']],
+      ['"__proto__": "a\\u{202E}', ['"__proto__":"a\\u{202E}']],
+      [String.raw`M\u00fc`, [String.raw`M\u00fc`]],
+      ["Mün chen", []],
+      ["imgsrc", []],
       ["9007199254740992", []],
       ["[[-0", ["[[-0"]],
       [".*", []],
@@ -72,9 +78,13 @@ await inBrowser(
       await sees(messages, `${matches.length} of 2 loaded messages`)
     }
 
-    step("new messages pass the filter, and the stream closes")
+    step("opening a row pauses, new messages pass the filter, and the stream closes")
+    await button(messages, "Follow").click()
+    await sees(messages, "Live")
     await rows.click()
+    await sees(messages, "Paused")
     await append("/orders", '["<SCRIPT>",3]', JSON_TYPE, { "stream-closed": "true" })
+    await button(messages, "Follow").click()
     await sees(messages, "2 of 4 loaded messages")
     await sees(messages, "End of stream")
     assert.equal(await body.count(), 1, "the open message was closed")
@@ -114,6 +124,22 @@ await inBrowser(
     await showsBody(`0000  ${"00 ff 41".padEnd(48)} ..A`)
     await sees(facts, "Never")
     await fitsPhone(page)
+
+    step("the size includes fresh and inherited messages")
+    const showsSize = (scope, size) => scope.getByText(size, { exact: true }).waitFor()
+    // As if nothing were committed yet.
+    await page.route(/admin\/(explain|streams).*/, async (route) => {
+      const text = await (await fetch(route.request().url())).text()
+      await route.fulfill({ body: text.replace(/"(end|bytes)":\s*\d+/g, '"$1":0') })
+    })
+    await visit("/fresh", "text/plain")
+    await append("/fresh", "line\n".repeat(9))
+    await showsSize(facts, "45 B")
+    await showsSize(page.locator("tr.current"), "45 B")
+    await visit("/fork", "text/plain", undefined, { "stream-forked-from": "/fresh" })
+    await showsSize(facts, "45 B")
+    await showsSize(page.getByRole("row", { name: "/fresh" }), "≥ 0 B")
+    await page.unrouteAll({ behavior: "ignoreErrors" })
 
     step("an empty stream with a deadline")
     await visit("/empty", JSON_TYPE, undefined, { "stream-expires-at": "2100-01-31T12:00:00Z" })

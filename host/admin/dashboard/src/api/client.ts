@@ -1,5 +1,6 @@
 import { recall, remember } from "../lib/storage"
 import { Store } from "../lib/store"
+import { parse, stringify } from "./json"
 
 /** The admin token. It is never put in a cookie, so a request from another site cannot carry it. */
 export const token = new Store(recall("sessionStorage", "token"))
@@ -36,7 +37,7 @@ export async function request<T>(method: Method, path: string, body?: object, si
   const headers = new Headers()
   if (bearer !== null) headers.set("authorization", `Bearer ${bearer}`)
   if (body) headers.set("content-type", body instanceof Blob ? "application/wasm" : "application/json")
-  const payload = body instanceof Blob ? body : body && JSON.stringify(body)
+  const payload = body instanceof Blob ? body : body && stringify(body)
   const response = await fetch(`admin/${path}`, { method, headers, body: payload, signal, cache: "no-store" }).catch(
     () => {
       throw new ApiError(0, "the node did not respond")
@@ -45,7 +46,7 @@ export async function request<T>(method: Method, path: string, body?: object, si
   if (response.ok && response.headers.get("content-type")?.startsWith("text/html")) {
     throw new ApiError(response.status, "a proxy responded instead of the node; reload the page to sign in")
   }
-  if (response.ok) return (await response.json()) as T
+  if (response.ok) return parse(await response.text()) as T
 
   const problem = (await response.json().catch(() => null)) as { detail?: string } | null
   signal?.throwIfAborted()

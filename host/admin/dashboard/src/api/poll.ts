@@ -19,11 +19,15 @@ export interface Resource<T> {
 /** The pause after a result, or null to stop until the next change. */
 type Pause<T> = number | ((data: T) => number | null)
 
-/** Repeats `load`, one call at a time and only while the tab is visible. A new `key` starts over; null stops. */
+/**
+ * Repeats `load`, one call at a time and only while the tab is visible. A new `key` starts over; null stops. A new
+ * `revision` loads at once, and keeps the result until then.
+ */
 export function useRepeated<T>(
   key: string | null,
   load: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
   pause: Pause<T>,
+  revision?: string,
 ): Resource<T> {
   const [state, setState] = useState<Resource<T> & { key?: string }>({})
   const latest = useRef({ state, load, pause })
@@ -66,7 +70,7 @@ export function useRepeated<T>(
       stop.abort()
       clearTimeout(timer)
     }
-  }, [key, changeCount])
+  }, [key, changeCount, revision])
 
   return key === null || state.key === key ? state : {}
 }

@@ -1,5 +1,8 @@
 // The fields of the admin API that the page reads. host/api defines and documents them.
 
+/** A string of digits if a number would round it. A key of this type must be listed in json.ts. */
+export type NodeId = number | string
+
 export interface Access {
   role: "operator" | "reader"
 }
@@ -7,7 +10,7 @@ export interface Access {
 export interface Problem {
   code: string
   severity: "error" | "warning"
-  node: number | null
+  node: NodeId | null
   message: string
   remedy: string
   stale: boolean
@@ -15,19 +18,19 @@ export interface Problem {
 
 export interface Cluster {
   cluster: string
-  node: number
-  leader: number | null
+  node: NodeId
+  leader: NodeId | null
   quorum: boolean
   stale: boolean
   term: number
-  voters: number[]
+  voters: NodeId[]
   streams: { total: number; opened: number }
   transfers: number
   policy: { name: string; fallbacks: number }
 }
 
 export interface Node {
-  id: number
+  id: NodeId
   address: string | null
   slots: number
   labels: Record<string, string>
@@ -41,7 +44,7 @@ export interface Node {
 }
 
 export interface NodeTraffic {
-  id: number
+  id: NodeId
   time: number
   requests: number
   errors: number
@@ -53,7 +56,7 @@ export interface NodeTraffic {
 export interface Traffic {
   latency_bounds: number[]
   nodes: NodeTraffic[]
-  missing_nodes: number[]
+  missing_nodes: NodeId[]
 }
 
 export interface TrafficHistory {
@@ -76,16 +79,16 @@ export interface TrafficSum {
 export interface Top {
   window_seconds: number
   total: TrafficSum
-  nodes: { id: number; total: TrafficSum }[]
-  prefixes: { prefix: string; owners: number[]; total: TrafficSum }[]
+  nodes: { id: NodeId; total: TrafficSum }[]
+  prefixes: { prefix: string; owners: NodeId[]; total: TrafficSum }[]
   streams: {
     name: string
-    owner: number | null
+    owner: NodeId | null
     rates: TrafficRates
     forwarded: number | null
-    via: { node: number }[]
+    via: { node: NodeId }[]
   }[]
-  missing_nodes: number[]
+  missing_nodes: NodeId[]
 }
 
 export interface Events {
@@ -95,8 +98,8 @@ export interface Events {
 
 export interface Move {
   stream: string
-  from: number
-  to: number
+  from: NodeId
+  to: NodeId
   reason: string | null
 }
 
@@ -118,16 +121,19 @@ export interface Stream {
   id: number
   content_type: string
   ownership: string
-  owner: number | null
-  last_owner: number | null
-  bytes: number
+  owner: NodeId | null
+  last_owner: NodeId | null
+  start: number
+  end: number
+  /** Only in the response for one stream. */
+  tail?: number | null
   retention: { age: string | null; bytes: number | null }
   /** Absent, like `expires_at`, if a proxy led the request to an older node. */
   ttl_seconds?: number | null
   expires_at?: string | null
   eof: boolean
   damaged: boolean
-  transfer: { source: number; target: number } | null
+  transfer: { source: NodeId; target: NodeId } | null
   waits_for: string | null
 }
 
@@ -151,7 +157,7 @@ export interface UsageReport {
 }
 
 export interface Decision {
-  node: number | null
+  node: NodeId | null
   trigger: string
   by: string
   reason: string | null
@@ -161,7 +167,7 @@ export interface Decision {
 export interface PlacementEvent {
   index: number
   at_ms: number
-  from: number | null
+  from: NodeId | null
   decision: Decision
 }
 
@@ -209,7 +215,7 @@ export interface Subscription {
   description?: string | null
   wake?: { delivered: boolean; worker: string | null } | null
   backlog?: Backlog
-  last_error?: { message: string; at_ms: number; node: number } | null
+  last_error?: { message: string; at_ms: number; node: NodeId } | null
 }
 
 export interface Policy {
@@ -251,13 +257,13 @@ export interface PolicyFailures {
   failures: {
     id: string
     at_ms: number
-    nodes: number[]
+    nodes: NodeId[]
     name: string
     cause: string
     message: string
     input: string
   }[]
-  missing_nodes: number[]
+  missing_nodes: NodeId[]
 }
 
 export interface Rehearsal {
@@ -274,7 +280,7 @@ export interface Preview {
   streams: number
   evaluated: number
   groups: string[]
-  nodes: { id: number; slots: number; before: number[]; after: number[] }[]
+  nodes: { id: NodeId; slots: number; before: number[]; after: number[] }[]
   moves: number
   examples: Move[]
   blocked: number

@@ -1,3 +1,5 @@
+import type { NodeId } from "../api/types"
+
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 })
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 })
 const precise = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 })
@@ -9,7 +11,8 @@ export const compact = (value: number) => short.format(value)
 export const rate = (value: number) => compact(Math.round(value * 10) / 10)
 export const plural = (value: number, noun: string) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`
 export const percent = (fraction: number) => `${count(fraction * 100)}%`
-export const nodeList = (ids: number[]) => `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`
+export const nodeList = (ids: NodeId[]) => `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`
+export const isLongId = (id: NodeId) => String(id).length > 6
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1)
 export const sum = (values: number[]) => values.reduce((total, value) => total + value, 0)
 

@@ -9,21 +9,22 @@ import { Row } from "./Row"
 import { useRange } from "./useRange"
 import { useScrolling } from "./useScrolling"
 
+type Item = { message: Message; match?: Match } | { gap: string }
+
 export function MessageList({ stream, start, phrase }: { stream: string; start: Start; phrase: string }) {
-  const { range, source, isLive, loadEarlier, loadLater, follow, pause } = useRange(stream, start)
-  const rows = useMemo(
-    () => select(range?.messages ?? [], phrase).map((it) => <Row key={it.message.offset} stream={stream} {...it} />),
-    [range?.messages, phrase],
-  )
-  const { box, toEnd, hold } = useScrolling(rows, isLive)
+  const { range, source, isLive, loadEarlier, loadLater, loadGap, follow, pause } = useRange(stream, start)
+  const items = useMemo(() => select(range?.messages ?? [], phrase), [range?.messages, phrase])
+  const gaps = items.filter((item) => "gap" in item).length
+  const matches = items.length - gaps
+  const { box, toEnd, hold } = useScrolling(items, isLive)
   const resume = () => {
     toEnd()
     follow()
   }
   const isBusy = !source.data && !source.error
-  const more = (label: string, edge: 0 | -1, load: () => void) => {
+  const more = (label: string, heldRow: number, load: () => void) => {
     const onClick = () => {
-      hold(edge)
+      hold(heldRow)
       // The button is gone after the last page.
       box.ref.current?.focus({ preventScroll: true })
       load()
@@ -34,6 +35,17 @@ export function MessageList({ stream, start, phrase }: { stream: string; start: 
       </button>
     )
   }
+  // New messages would push an open one out of the list.
+  const onOpen = () => isLive && pause()
+  const row = (item: Item, index: number) =>
+    "gap" in item ? (
+      <li key={`gap ${item.gap}`} class="gap">
+        {more("Messages were skipped here. Load them", index - 1, () => loadGap(item.gap))}
+      </li>
+    ) : (
+      <Row key={item.message.offset} stream={stream} onOpen={onOpen} {...item} />
+    )
+  const rows = useMemo(() => items.map(row), [items, isLive, isBusy, range?.isClosed])
   return (
     <>
       {(source.error?.status !== 0 || !source.data) && <Failure error={source.error} />}
@@ -51,11 +63,12 @@ export function MessageList({ stream, start, phrase }: { stream: string; start: 
       >
         {range?.hasEarlier && more("Load earlier", 0, loadEarlier)}
         <ol>{rows}</ol>
-        {rows.length === 0 && (range ? <Empty>{whyEmpty(range, start)}</Empty> : isBusy && <Empty>Loading…</Empty>)}
+        {matches === 0 && (range ? <Empty>{whyEmpty(range, start)}</Empty> : isBusy && <Empty>Loading…</Empty>)}
         {range?.hasLater && !isLive && more("Load later", -1, loadLater)}
       </div>
       <div class="row messages-status">
-        <span class="muted grow">{range && summary(range, phrase ? rows.length : undefined)}</span>
+        <span class="muted grow">{range && summary(range, phrase ? matches : undefined)}</span>
+        {gaps > 0 && <Badge tone="warning">{plural(gaps, "gap")}</Badge>}
         <Staleness source={source} />
         {range && (
           <span class="muted">
@@ -66,6 +79,7 @@ export function MessageList({ stream, start, phrase }: { stream: string; start: 
         {range && !range.isClosed && (
           <>
             {isLive && !source.error && <Badge tone="good">Live</Badge>}
+            {!isLive && <Badge>Paused</Badge>}
             <button type="button" onClick={isLive ? pause : resume}>
               {isLive ? "Pause" : "Follow"}
             </button>
@@ -76,10 +90,16 @@ export function MessageList({ stream, start, phrase }: { stream: string; start: 
   )
 }
 
-function select(messages: Message[], phrase: string): { message: Message; match?: Match }[] {
-  if (!phrase) return messages.map((message) => ({ message }))
-  const find = matcher(phrase)
-  return messages.map((message) => ({ message, match: find(message) })).filter(({ match }) => match)
+/** The matching messages, and all gaps, because they may hide more. */
+function select(messages: Message[], phrase: string): Item[] {
+  const find = phrase ? matcher(phrase) : undefined
+  const items: Item[] = []
+  for (const message of messages) {
+    const match = find?.(message)
+    if (!find || match) items.push({ message, match })
+    if (message.gap) items.push({ gap: message.gap })
+  }
+  return items
 }
 
 function whyEmpty({ messages, hasEarlier, isClosed }: Range, { since }: Start): string {

@@ -12,8 +12,15 @@ const PREVIEW = 200
 /** The characters before a match that are always shown. */
 const CONTEXT = 16
 
+interface Props {
+  stream: string
+  message: Message
+  match?: Match
+  onOpen: () => void
+}
+
 /** A message on one line, which opens to its content. The arrow keys reach it, so that Tab can pass the list. */
-export function Row({ stream, message, match }: { stream: string; message: Message; match?: Match }) {
+export function Row({ stream, message, match, onOpen }: Props) {
   const [isOpen, setOpen] = useState(false)
   const item = useRef<HTMLLIElement>(null)
   useLayoutEffect(() => {
@@ -21,9 +28,13 @@ export function Row({ stream, message, match }: { stream: string; message: Messa
   }, [isOpen])
   // Unchanged elements are not rendered again, which keeps a long list fast while it follows the stream.
   const line = useMemo(() => (match ? <Excerpt {...match} /> : <Preview {...message} />), [message, match])
+  const toggle = () => {
+    if (!isOpen) onOpen()
+    setOpen(!isOpen)
+  }
   return (
     <li ref={item}>
-      <button type="button" class="message" aria-expanded={isOpen} tabIndex={-1} onClick={() => setOpen(!isOpen)}>
+      <button type="button" class="message" aria-expanded={isOpen} tabIndex={-1} onClick={toggle}>
         <Icon name="fold" />
         <span class="offset muted">{message.offset}</span>
         <span class="line">{line}</span>

@@ -18,6 +18,8 @@ export interface Message {
   text: string
   /** The format that suits it best. */
   format: Format
+  /** The offset after this message, if the messages from there to the next row are not loaded. */
+  gap?: string
 }
 
 /** What the node divides a stream into. */

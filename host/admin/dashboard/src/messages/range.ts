@@ -1,4 +1,4 @@
-// Loads consecutive messages of a stream, and extends them in either direction.
+// Loads messages of a stream, and extends them in either direction.
 
 import { request, toApiError } from "../api/client"
 import type { TailPage } from "../api/types"
@@ -16,7 +16,7 @@ export interface Start {
   since?: string
 }
 
-/** Messages without a gap. */
+/** Messages in order. They are consecutive, except after one with a `gap`. */
 export interface Range {
   contentType: string
   messages: Message[]
@@ -69,9 +69,19 @@ export function load(stream: string, start: Start, signal: AbortSignal): Promise
 export async function loadEarlier(stream: string, range: Range, signal: AbortSignal): Promise<Range> {
   const { messages: added, start, hasEarlier } = await lastPage(stream, range.start, signal)
   const messages = [...added, ...range.messages]
-  const dropped = messages.splice(MAX_LOADED).at(0)
-  const end = dropped && { next: dropped.offset, hasLater: true, isClosed: false }
-  return { ...range, messages, start: added.length > 0 ? start : range.start, hasEarlier, ...end }
+  return keepFirst(MAX_LOADED, { ...range, messages, start: added.length > 0 ? start : range.start, hasEarlier })
+}
+
+function keepFirst(count: number, range: Range): Range {
+  const [last, dropped] = range.messages.slice(count - 1)
+  if (!last || !dropped) return range
+  const messages = endWithGap(range.messages.slice(0, count), undefined)
+  return { ...range, messages, next: last.gap ?? dropped.offset, hasLater: true, isClosed: false }
+}
+
+function endWithGap(messages: Message[], gap: string | undefined): Message[] {
+  const last = messages.at(-1)
+  return last ? messages.with(-1, { ...last, gap }) : messages
 }
 
 export async function loadLater(stream: string, range: Range, signal: AbortSignal, limit = PAGE_SIZE): Promise<Range> {
@@ -81,7 +91,12 @@ export async function loadLater(stream: string, range: Range, signal: AbortSigna
   if (last && added.messages.length > 0 && mayContinue(last, range.contentType)) {
     ;[kept, added] = [kept.slice(0, -1), await page(stream, { offset: last.offset }, limit, signal)]
   }
-  if (added.skipped || kept.length === 0) return added
+  return added.skipped ? added : extend({ ...range, messages: kept }, added)
+}
+
+function extend(range: Range, added: Range): Range {
+  const kept = range.messages
+  if (kept.length === 0) return added
   const messages = added.messages.length > 0 ? [...kept, ...added.messages].slice(-MAX_LOADED) : kept
   const start = messages[0]?.offset ?? range.start
   return { ...added, messages, start, hasEarlier: range.hasEarlier || start !== kept[0]?.offset }
@@ -91,10 +106,22 @@ function mayContinue(message: Message, contentType: string): boolean {
   return unit(contentType) !== "message" && !isCut(message) && message.bytes.at(-1) !== LINE_FEED
 }
 
-/** Adds the new messages, or starts over at the newest if they do not fit into one page. */
+/** Adds the new messages, and leaves a gap before the newest if there are too many. */
 export async function follow(stream: string, range: Range, signal: AbortSignal): Promise<Range> {
   const extended = await loadLater(stream, range, signal, MAX_PAGE_SIZE)
-  return extended.hasLater ? lastPage(stream, undefined, signal) : extended
+  if (!extended.hasLater) return extended
+  const newest = await lastPage(stream, undefined, signal)
+  // Offsets sort as strings.
+  if (newest.start <= extended.next || newest.messages.length === 0) {
+    return loadLater(stream, extended, signal, MAX_PAGE_SIZE)
+  }
+  return extend({ ...extended, messages: endWithGap(extended.messages, extended.next) }, newest)
+}
+
+/** Replaces the messages after a gap with the first that it skipped. */
+export function loadGap(stream: string, range: Range, gap: string, signal: AbortSignal): Promise<Range> {
+  const before = range.messages.findIndex((message) => message.gap === gap) + 1
+  return loadLater(stream, keepFirst(before, range), signal)
 }
 
 /** Loads up to 1 MiB of a message that is cut. */

@@ -1,6 +1,10 @@
-import { useState } from "preact/hooks"
+import { useEffect, useState } from "preact/hooks"
 import { FAST, useRepeated } from "../api/poll"
-import { follow, isNewest, load, loadEarlier, loadLater, type Range, type Start } from "./range"
+import { Store } from "../lib/store"
+import { follow, isNewest, load, loadEarlier, loadGap, loadLater, type Range, type Start } from "./range"
+
+/** The offset after the last message on the page. */
+export const loadedUpTo = new Store<string | undefined>(undefined)
 
 /** What the user last asked for. */
 interface Plan {
@@ -25,6 +29,7 @@ export function useRange(stream: string, start: Start) {
     ({ isClosed }) => (plan.isLive && !isClosed ? FAST : null),
   )
   const range = source.data ?? plan.shown
+  useEffect(() => loadedUpTo.set(range?.next), [range?.next])
   const command =
     (step: (stream: string, range: Range, signal: AbortSignal) => Promise<Range>, isLive: boolean) => () =>
       range && setPlan({ number: plan.number + 1, step: (signal) => step(stream, range, signal), shown: range, isLive })
@@ -34,6 +39,7 @@ export function useRange(stream: string, start: Start) {
     isLive: plan.isLive,
     loadEarlier: command(loadEarlier, false),
     loadLater: command(loadLater, false),
+    loadGap: (gap: string) => command((stream, range, signal) => loadGap(stream, range, gap, signal), false)(),
     follow: command(follow, true),
     pause: command((_, range) => Promise.resolve(range), false),
   }

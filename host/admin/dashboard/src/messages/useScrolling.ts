@@ -18,8 +18,8 @@ export function useScrolling(rows: unknown, isLive: boolean) {
     anchor.current = null
     ref.current?.scrollTo({ top: ref.current.scrollHeight })
   }
-  /** Keeps the first or the last row in its place at the next change. */
-  const hold = (index: 0 | -1) => {
+  /** Keeps a row in its place at the next change. The last has the index -1. */
+  const hold = (index: number) => {
     const row = all("li").at(index)
     anchor.current = row ? { row, top: row.offsetTop - (ref.current?.scrollTop ?? 0) } : null
   }
@@ -27,8 +27,7 @@ export function useScrolling(rows: unknown, isLive: boolean) {
     const held = anchor.current
     anchor.current = null
     if (held?.row.isConnected) ref.current?.scrollTo({ top: held.row.offsetTop - held.top })
-    // An open message stays in view.
-    else if (isLive && isAtEnd.current && !all(".content").some(endsBelowTop)) toEnd()
+    else if (isLive && isAtEnd.current) toEnd()
   }, [rows])
 
   const onScroll = () => {

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact"
 import type { Resource } from "../api/poll"
 import type { Node } from "../api/types"
-import { count, plural } from "../lib/format"
+import { count, isLongId, plural } from "../lib/format"
 import { link } from "../lib/route"
 import { useSession } from "../shell/session"
 import { Staleness } from "../ui/Card"
@@ -25,7 +25,11 @@ export function Summary({ nodes }: { nodes: Resource<Node[]> }) {
         {members && hasQuorum ? `${up ?? 0} of ${members.length}` : "Unknown"}
       </Figure>
       <Figure name="Leader" note={hasQuorum ? note(`Term ${cluster.term}`) : "No quorum"}>
-        {hasQuorum && cluster.leader !== null ? `Node ${cluster.leader}` : "Unknown"}
+        {hasQuorum && cluster.leader !== null ? (
+          <span class={isLongId(cluster.leader) ? "long" : undefined}>Node {cluster.leader}</span>
+        ) : (
+          "Unknown"
+        )}
       </Figure>
       <Figure
         name="Streams"

@@ -1,6 +1,6 @@
 // Turns successive readings of the nodes' counters into rates and latency quantiles.
 
-import type { NodeTraffic, Traffic, TrafficHistory } from "../api/types"
+import type { NodeId, NodeTraffic, Traffic, TrafficHistory } from "../api/types"
 import { sum } from "../lib/format"
 
 /** How much history is kept, in seconds. */
@@ -13,7 +13,7 @@ export const MAX_INTERVAL = 20
 const COUNTERS = ["requests", "errors", "appends", "appended_bytes"] as const
 
 /** `node1` is the append rate of node 1. */
-export type Metric = (typeof COUNTERS)[number] | "p50" | "p99" | `node${number}`
+export type Metric = (typeof COUNTERS)[number] | "p50" | "p99" | `node${NodeId}`
 
 /** The cluster's rates per second and its latencies in seconds. What is unknown is absent. */
 export interface Sample extends Partial<Record<Metric, number>> {

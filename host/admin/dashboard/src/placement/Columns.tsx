@@ -1,4 +1,5 @@
-import { compact, count, plural, sum } from "../lib/format"
+import type { NodeId } from "../api/types"
+import { compact, count, isLongId, plural, sum } from "../lib/format"
 import { Text } from "../ui/Text"
 
 /** With more nodes, the columns have no room for text. */
@@ -11,7 +12,7 @@ export interface Group {
 }
 
 export interface Column {
-  id: number
+  id: NodeId
   /** Streams in each group. */
   counts: number[]
   share?: number
@@ -56,7 +57,7 @@ export function Columns({ label, columns, groups, top = tallest(columns) }: Prop
                 {share !== undefined && share > 0 && <div class="share" style={{ bottom: height(share) }} />}
               </div>
               <div class="caption" aria-hidden="true">
-                {isDense ? (position + 1) % tickEvery === 0 && id : <strong>Node {id}</strong>}
+                {isDense ? (position + 1) % tickEvery === 0 && <Tick id={id} /> : <strong>Node {id}</strong>}
                 {!isDense &&
                   Object.entries(labels)
                     .slice(0, 2)
@@ -69,6 +70,8 @@ export function Columns({ label, columns, groups, top = tallest(columns) }: Prop
     </div>
   )
 }
+
+const Tick = ({ id }: { id: NodeId }) => (isLongId(id) ? <span class="long">{id}</span> : <>{id}</>)
 
 function describe({ id, counts, share }: Column, groups: Group[]): string {
   const total = `Node ${id}: ${plural(sum(counts), "stream")}`

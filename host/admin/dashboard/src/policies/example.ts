@@ -1,6 +1,6 @@
 // Builds a configuration for `rules` from the cluster's own prefixes and labels.
 
-import type { Node } from "../api/types"
+import type { Node, NodeId } from "../api/types"
 import { takesStreams } from "../placement/shares"
 
 const MAX_RULES = 3
@@ -8,7 +8,7 @@ const MAX_RULES = 3
 interface Label {
   key: string
   value: string
-  nodes: number[]
+  nodes: NodeId[]
 }
 
 export function exampleRules(prefixes: string[], nodes: Node[]): string {

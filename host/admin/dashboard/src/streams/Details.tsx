@@ -1,7 +1,6 @@
 import type { ComponentChildren } from "preact"
 import { useLayoutEffect, useRef } from "preact/hooks"
-import { query } from "../api/client"
-import { FAST, SLOW, usePoll } from "../api/poll"
+import type { Resource } from "../api/poll"
 import type { Explanation, Stream } from "../api/types"
 import { bytes, duration, time } from "../lib/format"
 import { Messages } from "../messages/Messages"
@@ -9,14 +8,13 @@ import { Action } from "../ui/action"
 import { Pending, Staleness } from "../ui/Card"
 import { ask } from "../ui/dialog"
 import { Text } from "../ui/Text"
+import { size } from "./size"
 import { StreamState } from "./StreamState"
 import { TransferDialog } from "./TransferDialog"
 import { Why } from "./Why"
 
-export function Details({ name }: { name: string }) {
-  const isSettling = ({ stream }: Explanation) => stream.transfer !== null || stream.ownership === "placed"
-  const source = usePoll<Explanation>(`explain${query({ stream: name })}`, (data) => (isSettling(data) ? FAST : SLOW))
-  const explanation = source.error?.status === 404 ? undefined : source.data
+export function Details({ name, source }: { name: string; source: Resource<Explanation> }) {
+  const explanation = source.data
   const stream = explanation?.stream
   const heading = useRef<HTMLHeadingElement>(null)
   // Saves keyboard users the rest of the list.
@@ -55,8 +53,8 @@ function decode(name: string): string {
 }
 
 function Facts({ stream }: { stream: Stream }) {
-  const { age, bytes: size } = stream.retention
-  const limits = [age, size === null ? null : bytes(size)].filter((limit) => limit !== null)
+  const { age, bytes: maxBytes } = stream.retention
+  const limits = [age, maxBytes === null ? null : bytes(maxBytes)].filter((limit) => limit !== null)
   const expires = (stream.ttl_seconds ?? stream.expires_at ?? null) !== null
   return (
     <dl class="facts">
@@ -68,7 +66,7 @@ function Facts({ stream }: { stream: Stream }) {
         <Text>{stream.content_type}</Text>
       </Fact>
       <Fact name="Size">
-        <span title="Excludes the latest appends, and data that a fork inherits">{bytes(stream.bytes)}</span>
+        <span title="Includes the data that a fork inherits, and the separators of JSON messages">{size(stream)}</span>
       </Fact>
       <Fact name="Retention">{limits.join(", ") || (expires ? "Until it expires" : "Unlimited")}</Fact>
       <Fact name="Expires">

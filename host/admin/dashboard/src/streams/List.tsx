@@ -1,19 +1,26 @@
 import { useEffect, useState } from "preact/hooks"
 import { query } from "../api/client"
 import { SLOW, usePoll } from "../api/poll"
-import type { StreamPage } from "../api/types"
-import { bytes } from "../lib/format"
+import type { Stream, StreamPage } from "../api/types"
 import { link, route } from "../lib/route"
 import { Card, Pending, Staleness } from "../ui/Card"
 import { Empty } from "../ui/status"
 import { Table } from "../ui/Table"
 import { Text } from "../ui/Text"
+import { size } from "./size"
 import { StreamState } from "./StreamState"
 
 const PAGE_SIZE = 50
 const TYPING_PAUSE = 250
 
-export function List({ prefix, selected }: { prefix: string; selected: string | undefined }) {
+interface Props {
+  prefix: string
+  selected: string | undefined
+  /** The selected stream, with its tail. */
+  detailed: Stream | undefined
+}
+
+export function List({ prefix, selected, detailed }: Props) {
   const [typed, setTyped] = useState(prefix)
   /** The last name of each earlier page. */
   const [paging, setPaging] = useState({ prefix, cursors: [] as string[] })
@@ -53,7 +60,7 @@ export function List({ prefix, selected }: { prefix: string; selected: string | 
                   <Text>{stream.name}</Text>
                 </a>
               </th>
-              <td class="number">{bytes(stream.bytes)}</td>
+              <td class="number">{size(stream.id === detailed?.id ? detailed : stream)}</td>
               <td class="number">{stream.owner ?? "–"}</td>
               <td>
                 <StreamState stream={stream} />

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks"
 import { change, toApiError } from "../api/client"
 import { usePoll } from "../api/poll"
-import type { Node, Stream } from "../api/types"
+import type { Node, NodeId, Stream } from "../api/types"
 import { plural } from "../lib/format"
 import { Pending } from "../ui/Card"
 import { Confirm } from "../ui/dialog"
@@ -13,8 +13,8 @@ export function TransferDialog({ stream }: { stream: Stream }) {
   const targets = nodes.data?.filter(
     (node) => node.state === "registered" && !node.set_aside && node.id !== stream.owner,
   )
-  const [chosen, setChosen] = useState<number>()
-  const [forbidden, setForbidden] = useState<number>()
+  const [chosen, setChosen] = useState<NodeId>()
+  const [forbidden, setForbidden] = useState<NodeId>()
   const [isForced, setForced] = useState(false)
   const to = chosen ?? targets?.[0]?.id
   const canForce = to !== undefined && to === forbidden
@@ -41,7 +41,7 @@ export function TransferDialog({ stream }: { stream: Stream }) {
       {to !== undefined && (
         <label class="field">
           Target node
-          <select value={to} onChange={(event) => setChosen(Number(event.currentTarget.value))}>
+          <select value={to} onChange={(event) => setChosen(targets?.[event.currentTarget.selectedIndex]?.id)}>
             {targets?.map(({ id, assigned }) => (
               <option value={id}>{`Node ${id} (${plural(assigned, "stream")})`}</option>
             ))}

@@ -1,4 +1,4 @@
-import type { Decision, Explanation } from "../api/types"
+import type { Decision, Explanation, NodeId } from "../api/types"
 import { time } from "../lib/format"
 import { Card } from "../ui/Card"
 import { Notice } from "../ui/status"
@@ -23,7 +23,7 @@ function describe(decision: Decision): string {
   return parts.filter(Boolean).join(" ") + because(decision)
 }
 
-function forecast(now: Decision, owner: number | null): string {
+function forecast(now: Decision, owner: NodeId | null): string {
   if (now.node === null) return `Now ${now.policy} would refuse it${because(now)}`
   return `Now ${now.policy} would ${now.node === owner ? "keep it on" : "choose"} node ${now.node}${because(now)}`
 }

@@ -7,15 +7,15 @@ import { Card } from "../ui/Card"
 const COLORS = ["#2f81f7", "#e08a1e", "#14a394", "#9868f0", "#e5484d", "#8b949e"]
 
 /** The nodes with the highest peaks, in the order of their ids. */
-function busiest(samples: Sample[]): number[] {
-  const peaks = new Map<number, number>()
+function busiest(samples: Sample[]): string[] {
+  const peaks = new Map<string, number>()
   for (const [metric, value] of samples.flatMap((sample) => Object.entries(sample))) {
     if (!metric.startsWith("node")) continue
-    const id = Number(metric.slice("node".length))
+    const id = metric.slice("node".length)
     peaks.set(id, Math.max(peaks.get(id) ?? 0, Number(value)))
   }
   const ranked = [...peaks].sort((a, b) => b[1] - a[1]).map(([id]) => id)
-  return ranked.slice(0, COLORS.length).sort((a, b) => a - b)
+  return ranked.slice(0, COLORS.length).sort((a, b) => Number(BigInt(a) - BigInt(b)))
 }
 
 /** Shows a rebalance or a failover as lines that part or meet. */

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact"
 import { query } from "../api/client"
 import { FAST, SLOW, usePoll } from "../api/poll"
-import type { Top as Ranking, TrafficSum } from "../api/types"
+import type { NodeId, Top as Ranking, TrafficSum } from "../api/types"
 import { bytes, count, nodeList, percent, plural, rate } from "../lib/format"
 import { link, route } from "../lib/route"
 import { useStore } from "../lib/store"
@@ -100,7 +100,7 @@ function summarize({ total: { streams, forwarded }, window_seconds }: Ranking): 
   return `${plural(streams, "active stream")}${share}. Rates are ${window_seconds} s averages.`
 }
 
-function ids(nodes: number[]): string {
+function ids(nodes: NodeId[]): string {
   return nodes.length > 5 ? plural(nodes.length, "node") : nodes.join(", ") || "–"
 }
 

@@ -2,20 +2,21 @@ import { useState } from "preact/hooks"
 import { count } from "../lib/format"
 
 /** Control and formatting characters other than tab and newline. They could hide or reorder the text around them. */
-const INVISIBLE = /((?:(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/u
+const INVISIBLE = /((?:(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/gu
 
 function escape(character: string): string {
   const hex = (character.codePointAt(0) ?? 0).toString(16).toUpperCase()
   return character === "\r" ? "\\r" : `\\u{${hex}}`
 }
 
+/** The characters that `Text` shows. */
+export const spellOut = (text: string) => text.replace(INVISIBLE, (part) => Array.from(part, escape).join(""))
+
 /** Text that users or policies wrote, with invisible characters spelled out. */
 export function Text({ children }: { children: string }) {
   const parts = children.split(INVISIBLE)
   return (
-    <bdi dir="ltr">
-      {parts.map((part, index) => (index % 2 ? <span class="escape">{Array.from(part, escape).join("")}</span> : part))}
-    </bdi>
+    <bdi dir="ltr">{parts.map((part, index) => (index % 2 ? <span class="escape">{spellOut(part)}</span> : part))}</bdi>
   )
 }
 
