@@ -9,6 +9,7 @@ use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::process::Command;
@@ -94,6 +95,46 @@ fn streams_and_webhooks_work_behind_nginx() {
     });
 }
 
+/// Starts nginx before a node that accepts connections and never reads, and two that respond.
+async fn with_frozen_node(check: impl AsyncFnOnce(&str, &Path) -> Result<()>) -> Result<()> {
+    let (dir, frozen) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0").await?);
+    Certificate::make(dir.path())?;
+    let [healthy, tls, plain, chain] = [(); 4].map(|()| ports::reserve());
+    let proxy = configuration([frozen.local_addr()?.port(), healthy, healthy], [tls, plain, chain])?;
+    let node = format!("server {{ listen 127.0.0.1:{healthy}; return 204; }}");
+    let _nginx = Nginx::start(dir.path(), &format!("{proxy} {node}"), chain).await?;
+    check(&format!("http://127.0.0.1:{plain}/s"), dir.path()).await
+}
+
+/// How many requests the nginx in `dir` has given up waiting for.
+pub fn timeouts(dir: &Path) -> Result<usize> {
+    Ok(std::fs::read_to_string(dir.join("nginx.log"))?.matches("upstream timed out").count())
+}
+
+#[test]
+fn nginx_waits_for_a_frozen_node_once() {
+    let client = Client::new();
+    let appends = async |header: &str, first_status: u16| {
+        with_frozen_node(async |url, dir| {
+            for status in std::iter::once(first_status).chain([204; 9]) {
+                client.post(url).header(header, "p").body("x").send().await?.expect(status)?;
+            }
+            assert_eq!(timeouts(dir)?, 1, "{header}");
+            Ok(())
+        })
+        .await
+    };
+    let live_read = with_frozen_node(async |url, _| {
+        let read = client.get(format!("{url}?offset=now&live=long-poll"));
+        let response = tokio::time::timeout(Duration::from_secs(13), read.send()).await;
+        ensure!(response.is_err(), "a live read was cut short");
+        Ok(())
+    });
+    run(async {
+        tokio::try_join!(appends("producer-id", 204), appends("stream-seq", 504), live_read).map(drop)
+    });
+}
+
 /// Every node reads the request, and dies without a response.
 #[test]
 fn nginx_retries_only_the_appends_of_producers_that_do_not_retry() {
@@ -112,7 +153,8 @@ fn nginx_retries_only_the_appends_of_producers_that_do_not_retry() {
         let client = Client::new();
         for (headers, expected) in [
             (&[("user-agent", "node")][..], 1),
-            (&[("user-agent", "node"), ("producer-id", "0")][..], 3),
+            // The two nodes that have not failed yet, and the three backup entries.
+            (&[("user-agent", "node"), ("producer-id", "0")][..], 5),
             (&[("user-agent", "headwater/0.1.1"), ("producer-id", "p")][..], 1),
         ] {
             let request = client.post(format!("http://127.0.0.1:{port}/s")).body("x");

@@ -1,7 +1,7 @@
 //! The official producer during failovers, and at quotas and other refusals.
 
 use crate::common::{ENTRY, move_all};
-use crate::nginx::documented_nginx;
+use crate::nginx::{documented_nginx, timeouts};
 use crate::program::Program;
 use anyhow::{Context, Result, ensure};
 use headwater_client::ErrorKind;
@@ -105,6 +105,30 @@ fn the_default_producer_survives_a_rolling_restart_behind_nginx() {
         }
         cluster.node(cluster.agreed_owner("/s").await?).kill().await?;
         producer.progress().await?;
+        assert_eq!(producer.finish().await?, json!({ "errors": [], "is_complete": true }));
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn the_default_producer_pauses_once_for_a_frozen_owner_behind_nginx() {
+    run(async {
+        let cluster = with_tokens().arg("--routing", "forward").start().await?;
+        let upstreams = [1, 2, 3].map(|node| cluster.node(node).settings().port);
+        let (_nginx, [_, port, _]) = documented_nginx(cluster.dir(), upstreams).await?;
+        let producer = Producer::start(&cluster, format!("http://127.0.0.1:{port}/s"), "").await?;
+        producer.progress().await?;
+        cluster.node(cluster.agreed_owner("/s").await?).pause()?;
+        let timeouts_after = async |seconds| {
+            tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
+            producer.progress().await?;
+            timeouts(cluster.dir())
+        };
+        // Several appends are in flight, and the last may reach the node just before the first times out.
+        let first = timeouts_after(25).await?;
+        assert_ne!(first, 0);
+        assert_eq!(timeouts_after(30).await?, first);
         assert_eq!(producer.finish().await?, json!({ "errors": [], "is_complete": true }));
         Ok(())
     });
