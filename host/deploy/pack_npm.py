@@ -1,4 +1,4 @@
-"""Writes the npm packages: `headwater`, with the launcher and the test helper, and its dependency with the binary."""
+"""Writes the npm packages: `headwater`, with the launcher and the test helper, and its peer with the binary."""
 
 import gzip
 import io
@@ -30,8 +30,9 @@ def write_launcher(release: Release, binary_package: str) -> None:
     manifest = json.loads((source / "package.json").read_bytes())
     # It only prevents publishing the source directory, which has no version.
     del manifest["private"]
-    # No other platform is listed, because `npm ci` fails if an optional dependency does not exist.
-    manifest["optionalDependencies"] = {binary_package: release.version}
+    # Yarn and pnpm ask the registry for any other kind of dependency, even if its file is installed with this one.
+    manifest["peerDependencies"] = {binary_package: release.version}
+    manifest["peerDependenciesMeta"] = {binary_package: {"optional": True}}
     files = {name: (source / name).read_bytes() for name in manifest["files"]}
     write(release, manifest, files | release.read("LICENSE"), manifest["bin"]["headwater"])
 

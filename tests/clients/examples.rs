@@ -1,4 +1,5 @@
-//! The programs in `docs/examples`. The node that dies owns their streams and is the first that they know.
+//! The programs in `docs/examples`, and the fixture in `docs/testing.md`. A node that dies owns the program's
+//! streams and is the first that it knows.
 
 use crate::program::Program;
 use crate::shell::Shell;
@@ -75,6 +76,16 @@ fn the_rust_program_survives_a_failover() {
             }
             result = counts_through_failover(&cluster, "/examples/rust", || printed.borrow().clone()) => result,
         }
+    });
+}
+
+#[test]
+fn the_pytest_fixture_ends_while_forked_workers_live() {
+    run(async {
+        let dir = tempfile::tempdir()?;
+        let arguments = [env!("CARGO_BIN_EXE_headwater"), dir.path().to_str().context("invalid path")?];
+        assert_eq!(Program::python("pytest_fixture.py", &arguments)?.result().await?, "passed");
+        Ok(())
     });
 }
 

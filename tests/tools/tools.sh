@@ -13,7 +13,7 @@ declare -A TOOL_GROUPS=(
     [linters]="python-linters bench-packages npm dashboard-packages"
     [network]="ip nft bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
-    [long]="build tests network kubernetes dh c++ schemathesis cargo-deny aarch64-apple-darwin"
+    [long]="build tests network kubernetes dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
     [bench]="network wrk npm curl openssl minio postgresql electric"
 )
 # The directory below $TOOLS, and the requirements file.
@@ -27,6 +27,7 @@ declare -A NPM_PROJECTS=(
     [node-packages]=tests
     [chat-packages]=docs/examples/chat
     [typescript-packages]=host/cli/typescript
+    [npm-tools]=tests/tools/npm-tools
     [dashboard-packages]=host/admin/dashboard
 )
 # Programs that Debian lacks.

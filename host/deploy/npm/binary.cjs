@@ -3,7 +3,7 @@
 
 const { accessSync, constants, statSync } = require("node:fs")
 const path = require("node:path")
-const { optionalDependencies } = require("./package.json")
+const { peerDependencies } = require("./package.json")
 
 const ALTERNATIVES = "Use a Linux container, or build Headwater from source and set HEADWATER_BINARY to its path"
 
@@ -22,8 +22,8 @@ function findBinary() {
 function packagedBinary() {
   const platform = `${process.platform}-${process.arch}`
   const name = `headwater-${platform}`
-  if (!(name in optionalDependencies)) {
-    const available = Object.keys(optionalDependencies).join(", ").replaceAll("headwater-", "")
+  if (!(name in peerDependencies)) {
+    const available = Object.keys(peerDependencies).join(", ").replaceAll("headwater-", "")
     throw new Error(`this package has no binary for ${platform}, only for ${available}. ${ALTERNATIVES}`)
   }
   const glibc = glibcVersion()

@@ -1,6 +1,7 @@
 // The test helper. `index.d.cts` documents it.
 //
 // `headwater dev` cleans up by itself when its stdin closes, so that needs no code to run in a dying test process.
+// Test runners replace globals such as `setTimeout` and `AbortSignal`, so use only those of the language and `process`.
 "use strict"
 
 const { spawn } = require("node:child_process")
@@ -11,11 +12,14 @@ const { Socket } = require("node:net")
 const { tmpdir } = require("node:os")
 const path = require("node:path")
 const { createInterface } = require("node:readline")
+const { setTimeout: sleep } = require("node:timers/promises")
 const { findBinary } = require("./binary.cjs")
 
 const DEV = ["dev", "--nodes", "1", "--port", "0", "--temporary", "--exit-with-stdin", "--json"]
 const START_TIMEOUT_SECONDS = 60
 const MAX_LOG_LENGTH = 65_536
+/** @type {typeof Symbol.asyncDispose} Jest's sandbox lacks it on Node 20. Babel then uses the second symbol. */
+const DISPOSE = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose")
 
 /**
  * @param {import("./index.d.cts").PolicyOptions | undefined} policy
@@ -52,12 +56,12 @@ class Dev {
 
   /** @returns {Promise<{ url: string, admin_url: string }>} */
   async ready() {
-    const signal = AbortSignal.timeout(START_TIMEOUT_SECONDS * 1000)
-    const printed = once(createInterface(this.child.stdout), "line", { signal }).catch(() => {
+    const printed = once(createInterface(this.child.stdout), "line")
+    const late = sleep(START_TIMEOUT_SECONDS * 1000, undefined, { ref: false }).then(() => {
       throw new Error(`it was not ready after ${START_TIMEOUT_SECONDS} seconds`)
     })
     const exited = this.ended.then((status) => Promise.reject(new Error(`it exited with ${status}`)))
-    const [line] = await Promise.race([printed, exited])
+    const [line] = await Promise.race([printed, late, exited])
     return JSON.parse(line).nodes[0]
   }
 
@@ -108,7 +112,7 @@ exports.startServer = async function startServer({ flags = [], policy } = {}) {
     const { url, admin_url: adminUrl } = await dev.ready()
     dev.setHandles("unref")
     const stop = () => dev.stop()
-    return { url, adminUrl, log: () => dev.log, stop, [Symbol.asyncDispose]: stop }
+    return { url, adminUrl, log: () => dev.log, stop, [DISPOSE]: stop }
   } catch (cause) {
     await started?.stop()
     const reason = cause instanceof Error ? cause.message : cause

@@ -4,8 +4,10 @@ import assert from "node:assert/strict"
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs"
+import { createRequire } from "node:module"
 import { tmpdir } from "node:os"
 import path from "node:path"
+import { runInNewContext } from "node:vm"
 import { startServer } from "../../../host/deploy/npm/index.cjs"
 import { SOURCE, until } from "./common.js"
 
@@ -36,8 +38,16 @@ function startTest(afterwards) {
   return spawn(process.execPath, ["-e", script], { detached: true, stdio: ["pipe", "pipe", "inherit"] })
 }
 
+/** Loads the helper without Node's globals, which Jest replaces with those of jsdom. */
+function sandboxed() {
+  const [file, exports] = [`${SOURCE}/index.cjs`, {}]
+  runInNewContext(readFileSync(file, "utf8"), { exports, process, require: createRequire(file) })
+  return exports
+}
+
 async function serversAreSeparate() {
-  const [first, second] = await Promise.all([startServer(), startServer({ flags: ["--long-poll", "10ms"] })])
+  const flags = ["--long-poll", "10ms"]
+  const [first, second] = await Promise.all([sandboxed().startServer(), startServer({ flags })])
   const headers = { "Content-Type": "text/plain" }
   assert.equal((await fetch(`${second.url}/a`, { method: "PUT", headers })).status, 201)
   assert.equal((await fetch(`${second.url}/a`, { method: "POST", headers, body: "one" })).status, 204)

@@ -12,7 +12,7 @@ const root = mkdtempSync(path.join(tmpdir(), "headwater-launcher-"))
 process.on("exit", () => rmSync(root, { recursive: true, force: true }))
 cpSync(SOURCE, `${root}/node_modules/headwater`, { recursive: true })
 const binaryPackage = `headwater-linux-${process.arch}`
-const manifest = { optionalDependencies: { [binaryPackage]: "1.0.0" } }
+const manifest = { peerDependencies: { [binaryPackage]: "1.0.0" } }
 writeFileSync(`${root}/node_modules/headwater/package.json`, JSON.stringify(manifest))
 const launcher = `${root}/node_modules/headwater/cli.cjs`
 delete process.env.HEADWATER_BINARY
