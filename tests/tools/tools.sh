@@ -13,7 +13,8 @@ declare -A TOOL_GROUPS=(
     [linters]="python-linters bench-packages npm dashboard-packages"
     [network]="ip nft bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
-    [long]="build tests network kubernetes dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
+    [arm]="python3 aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
+    [long]="build tests network kubernetes arm dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
     [bench]="network wrk npm curl openssl minio postgresql electric"
 )
 # The directory below $TOOLS, and the requirements file.
@@ -60,7 +61,9 @@ is_installed() {
         electric) [[ -x $TOOLS/peer/bin/durable-streams-server ]] ;;
         ursula) [[ -x $TOOLS/ursula/bin/ursula ]] ;;
         postgresql) [[ -x $TOOLS/postgresql/bin/initdb && -x $TOOLS/postgresql/pgbouncer ]] ;;
-        wasm32-unknown-unknown | aarch64-apple-darwin) [[ -d $(rustc --print target-libdir --target "$1") ]] ;;
+        wasm32-unknown-unknown | aarch64-apple-darwin | aarch64-unknown-linux-gnu)
+            [[ -d $(rustc --print target-libdir --target "$1") ]]
+            ;;
         *) has "$1" ;;
         esac
     fi
