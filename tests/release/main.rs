@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests read fixtures and run real processes")]
 
+mod arm;
 mod chats;
 mod compare;
 mod fixtures;
@@ -11,6 +12,7 @@ mod peers;
 mod restore;
 mod rolling;
 mod sandbox;
+mod stages;
 mod storage;
 mod transcript;
 mod upgrade;
