@@ -82,6 +82,12 @@ impl Archive {
         keys.iter().filter_map(parse)
     }
 
+    /// The lowest segment number on the first page of a listing, or 0.
+    pub(crate) async fn first_listed(&self) -> Result<u64, ArchiveError> {
+        let page = self.store.listing(self.path(LOG), None).next_page().await?.unwrap_or_default();
+        Ok(self.numbers(LOG, &page).min().unwrap_or(0))
+    }
+
     /// The highest segment number in a listing, or `from` if that is higher.
     async fn last_listed(&self, from: u64) -> Result<u64, ArchiveError> {
         let list_after = |number: u64| {

@@ -15,6 +15,15 @@ use std::sync::Arc;
 
 /// Segments that are read, and held in memory, at a time.
 const READ_AHEAD: usize = 16;
+/// The same for a log that fits into memory as a whole. A single node reads it at every start.
+const SMALL_LOG_READ_AHEAD: usize = 64;
+const SMALL_LOG_WEIGHT: u64 = 16 << 20;
+
+/// The segment at which a replay begins.
+struct Start {
+    number: u64,
+    weight_before: u64,
+}
 
 /// The contents of an archive.
 pub struct Loaded {
@@ -92,10 +101,12 @@ impl Archive {
         }
     }
 
-    async fn replay(&self, state: State, first: u64, head: Head) -> Result<Loaded, ArchiveError> {
+    async fn replay(&self, state: State, first: Start, head: Head) -> Result<Loaded, ArchiveError> {
         let mut replay = Replay::new(state);
-        let reads = stream::iter(first..=head.number).map(|number| self.require_segment(number));
-        let mut batches = reads.buffered(READ_AHEAD).chunks(READ_AHEAD);
+        let reads = stream::iter(first.number..=head.number).map(|number| self.require_segment(number));
+        let is_small = head.weight.saturating_sub(first.weight_before) <= SMALL_LOG_WEIGHT;
+        let read_ahead = if is_small { SMALL_LOG_READ_AHEAD } else { READ_AHEAD };
+        let mut batches = reads.buffered(read_ahead).chunks(read_ahead);
         while let Some(batch) = batches.next().await {
             let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
             self.check_connected(replay.state.index(), &batch)?;
@@ -104,10 +115,17 @@ impl Archive {
         Ok(Loaded { state: replay.finish()?, sealed: head.is_seal })
     }
 
-    /// The number of the first segment with entries after the snapshot at `base`, or the one after `head`.
-    async fn first_segment_after(&self, base: u64, head: Head) -> Result<u64, ArchiveError> {
+    /// The first segment with entries after the snapshot at `base`, or the one after `head`.
+    async fn first_segment_after(&self, base: u64, head: Head) -> Result<Start, ArchiveError> {
         if head.last.index <= base {
-            return Ok(head.number + 1);
+            return Ok(Start { number: head.number + 1, weight_before: head.weight });
+        }
+        // Pruning leaves one earlier segment, so this guess usually saves the search.
+        let guess = self.first_listed().await?.saturating_add(1).min(head.number);
+        if let Ok(Some((_, segment))) = self.read_segment(guess).await
+            && (segment.after..segment.index).contains(&base)
+        {
+            return Ok(Start { number: guess, weight_before: segment.weight_before });
         }
         let (mut low, mut high) = (0, head.number);
         while low < high {
@@ -124,7 +142,8 @@ impl Archive {
             // This fails if the search has passed a segment that is needed.
             self.require_segment(low - 1).await?;
         }
-        self.check_connected(base, &[first]).map(|()| low)
+        let start = Start { number: low, weight_before: first.1.weight_before };
+        self.check_connected(base, &[first]).map(|()| start)
     }
 
     async fn require_segment(&self, number: u64) -> Result<(Path, Segment), ArchiveError> {
