@@ -208,6 +208,8 @@ fn lost_member_is_removed_after_its_successors_promotion() {
         let old = nodes.pop().unwrap().metadata.me();
         world.kill("n3");
         world.disk("n3").wipe();
+        // A member that has just responded would be demoted at once, so that it can exit.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         let back = start(&world, "n3", &setup).await;
         let status = || nodes[0].metadata.status();
         until(|| status().voters.contains(&back.metadata.me())).await;

@@ -78,9 +78,7 @@ pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T
 pub async fn superseded(parts: &Components) {
     Archive::new(&parts.stores.main, parts.metadata.status().cluster).superseded(&parts.metadata).await;
     if parts.settings.cluster.auto_restore {
-        tracing::error!(
-            "exiting: another process has restored the cluster from this store, and serves it now"
-        );
+        tracing::error!("exiting: another process has fenced this one to restore the cluster from the store");
     } else {
         tracing::error!("exiting: {}", ArchiveError::Superseded);
     }

@@ -12,14 +12,13 @@ use headwater_node_archive::Archive;
 use headwater_node_recovery::Reporter;
 use headwater_node_recovery::auto::{self, Plan, Successor};
 use headwater_raft::{ClusterId, DataDir};
-use headwater_store::{Store, StoreError};
+use headwater_store::Store;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
-const OPERATION: &str = "provide a cluster for --auto-restore";
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// What a process has found out about the others of its node.
@@ -60,7 +59,7 @@ impl Succession {
         match &prepared {
             Ok(dir) => self.cluster = dir.cluster(),
             // The winner deletes the archive, so losing can look like any damage.
-            Err(NodeError::Store(StoreError::Failed { what, .. })) if what == OPERATION => {
+            Err(NodeError::Config(_)) => {
                 self.has_lost |= store.generation().await.is_ok_and(|latest| latest != successor.previous);
             }
             Err(_) => {}
@@ -105,6 +104,9 @@ impl Succession {
         mut dir: DataDir,
         reporter: &Reporter,
     ) -> Result<DataDir, NodeError> {
+        if dir.has_log() {
+            reporter.step("discarding the outdated data directory");
+        }
         // Only now is it certain that the state can be had without this directory.
         let mut dir = successor.env.blocking(move || dir.discard().map(|()| dir)).await?;
         match plan {
@@ -145,7 +147,7 @@ async fn is_usable(store: &Store, dir: &DataDir, latest: ClusterId) -> Result<bo
 }
 
 fn failed(error: anyhow::Error) -> NodeError {
-    StoreError::Failed { what: OPERATION.to_owned(), reason: format!("{error:#}") }.into()
+    ConfigError(format!("--auto-restore failed: {error:#}")).into()
 }
 
 /// Deletes the archives that restores have left, once the store is known to be the cluster's.
@@ -176,6 +178,9 @@ pub async fn detect_peer_address(env: &Env, settings: &mut Settings) -> Result<(
             "cannot find the address of this host's name: {error:#}. Set --advertise-peer, or leave --peer on loopback"
         ))
     })?;
+    if ip.is_loopback() {
+        tracing::warn!(%ip, "this host's name has only a loopback address; set --advertise-peer to allow takeovers");
+    }
     settings.cluster.advertise_peer = Some(SocketAddr::new(ip, listen.port()).to_string());
     Ok(())
 }

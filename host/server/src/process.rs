@@ -1,7 +1,7 @@
 //! The life of a `serve` process: one node, or with `--auto-restore` a second one after an interrupted takeover.
 
 use crate::auto_restore::Succession;
-use crate::{NodeError, Settings, exit_if_removed, startup};
+use crate::{Node, NodeError, Settings, exit_if_removed, startup};
 use futures_util::FutureExt;
 use headwater_env::{BoxFuture, Env};
 use headwater_node_api::Exit;
@@ -11,7 +11,7 @@ use headwater_store::internal::Stores;
 use std::time::Duration;
 
 /// A process that is replaced this soon after it has replaced another may be one of two under a supervisor.
-const RIVALRY_WINDOW: Duration = Duration::from_secs(300);
+const RIVALRY_WINDOW: Duration = Duration::from_secs(120);
 /// How long such a process delays its exit, and so its restart.
 const EXIT_DELAY: Duration = Duration::from_secs(30);
 /// The listeners of a node close a moment after it has ended.
@@ -40,7 +40,6 @@ struct Process {
 
 impl Process {
     async fn run(mut self) -> Result<Exit, NodeError> {
-        let started = self.env.clock.monotonic();
         let mut ended = self.run_node().await;
         if !self.settings.cluster.auto_restore {
             return ended;
@@ -51,11 +50,10 @@ impl Process {
             tracing::warn!(%error, "cannot take over from the previous process; restoring from the store instead");
             ended = self.restore_instead().await;
         }
-        let is_young = self.env.clock.monotonic() < started + RIVALRY_WINDOW;
-        if matches!(ended, Ok(Exit::Replaced | Exit::Fenced)) && self.succession.had_rival && is_young {
-            tracing::error!(
-                "another process serves this store now. Run only one container with --auto-restore. Exiting in {} s \
-                 or on SIGTERM, so that two that are restarted do not keep replacing each other",
+        if matches!(ended, Ok(Exit::Replaced | Exit::Fenced)) && self.succession.had_rival {
+            tracing::warn!(
+                "replaced soon after starting. If two containers run with --auto-restore, stop one. Exiting in {} s \
+                 or on SIGTERM, so that they do not keep replacing each other",
                 EXIT_DELAY.as_secs()
             );
             self.env.timeout(EXIT_DELAY, self.stop).await;
@@ -74,6 +72,20 @@ impl Process {
         self.run_node().await
     }
 
+    async fn serve(&mut self, node: Node) -> Result<Exit, NodeError> {
+        let metadata = node.parts.metadata.clone();
+        let started = self.env.clock.monotonic();
+        let ended = node.run(self.stop.clone()).await;
+        let is_old = self.env.clock.monotonic() > started + RIVALRY_WINDOW;
+        // Its successor has probably died, so the restart must not wait.
+        let has_kept_vote =
+            matches!(ended, Ok(Exit::Replaced)) && metadata.status().voters.contains(&metadata.me());
+        if is_old || has_kept_vote {
+            self.succession.had_rival = false;
+        }
+        ended
+    }
+
     async fn run_node(&mut self) -> Result<Exit, NodeError> {
         let starting = startup::run_stages(
             self.settings.clone(),
@@ -87,7 +99,7 @@ impl Process {
             started = starting => started,
         };
         match started {
-            Ok(node) => node.run(self.stop.clone()).await,
+            Ok(node) => self.serve(node).await,
             Err(_) if self.succession.has_lost => {
                 tracing::error!("exiting: another process has restored the cluster first");
                 Ok(Exit::Fenced)

@@ -26,16 +26,14 @@ async fn replace(old: &Node, new: &Node, how: Replacement) -> Result<()> {
         Replacement::Freeze => old.pause()?,
     }
     new.start().await?;
-    if old.is_running() {
-        // It may have exited just now.
-        let _ = old.resume();
+    if matches!(how, Replacement::Overlap | Replacement::Freeze) {
+        old.resume()?;
         eventually("the old process to notice", || async {
             ensure!(old.log_since_start().contains("exiting"));
             Ok(())
         })
         .await?;
-        let _ = old.terminate().await;
-        let ended = old.wait_exit(Duration::from_secs(60)).await?;
+        let ended = old.terminate().await?;
         ensure!(matches!(ended, Ended::Code(3 | 4)), "{ended:?}");
     }
     old.wipe()
@@ -73,7 +71,8 @@ fn a_container_is_replaced_under_load() {
 #[test]
 fn the_variables_of_the_manual_give_a_node_with_tokens() {
     run(async {
-        let manual = include_str!("../../../docs/deploying.md");
+        let manual =
+            include_str!("../../../docs/deploying.md").replace("$(openssl rand -hex 32)", "5ec7e75ec7e7");
         let file =
             manual.split("<<EOF\n").nth(1).and_then(|rest| rest.split("EOF\n").next()).context("no file")?;
         let mut variables = BTreeMap::from_iter(file.lines().filter_map(|line| line.split_once('=')));

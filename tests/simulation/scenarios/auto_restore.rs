@@ -6,6 +6,7 @@ use crate::harness::{Cluster, Container, Wal, Writer, machine};
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;
 use headwater_node::Exit;
+use headwater_node_archive::{Archive, current_cluster};
 use http::Method;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -185,6 +186,24 @@ fn a_predecessor_that_wakes_three_generations_later_acknowledges_nothing() {
         ensure!(first.wait().await? == Exit::Fenced);
         ensure!(cluster.read(4, "/a").await == "123");
         ensure!(cluster.request(4, Method::HEAD, "/new", "").await.status == 404);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_free_segment_number_does_not_hide_a_restore_after_a_takeover() {
+    with_first(async |cluster, _first| {
+        let _second = cluster.deploy(2).await?;
+        cluster.append(2, "/a", "2").await;
+        cluster.create(2, "/settled").await;
+        // This is what a writer finds whose next number the cleanup has freed.
+        let store = cluster.store(&cluster.world.env("operator"));
+        let id = current_cluster(&store).await?.unwrap();
+        Archive::new(&store, id).supersede().await?;
+        let created = cluster.client().put(url(2, "/b")).send().await;
+        ensure!(!created.is_ok_and(|response| response.status.is_success()));
+        let archived = Archive::new(&store, id).load().await?.state;
+        ensure!(archived.stream_by_name("/b").is_some(), "the write itself must have succeeded");
         Ok(())
     });
 }

@@ -24,7 +24,7 @@ async def auto_restore(settings: Settings) -> AsyncIterator[Row]:
             seconds = []
             for _ in range(settings.repetitions(3)):
                 await load.wrk(node.url, 512, min(streams, MAX_OPEN), settings.seconds or 6)
-                opened = await node.metric("headwater_streams_open")
+                opened = await node.metric("headwater_open_streams")
                 if ending == "stop":
                     await node.stop()
                 else:

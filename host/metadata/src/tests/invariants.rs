@@ -30,6 +30,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.wal_servers.recomputed());
     sums.add(state.doubts.recomputed());
     sums.add(state.health.recomputed());
+    sums.add(state.overridden_labels.recomputed());
     sums.add(state.lease_bounds.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
