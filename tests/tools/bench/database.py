@@ -31,22 +31,36 @@ class Database:
         # Another user must reach it, and /tmp may be in memory.
         directory = tempfile.TemporaryDirectory(dir="/var/tmp")
         self.path = Path(testbed.enter_context(directory))
-
-    async def start(self) -> None:
-        user, data = [], self.path / "data"
+        user = []
         if os.geteuid() == 0:
             # PostgreSQL refuses to run as root.
             shutil.chown(self.path, 65534)
             user = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
-        launch = [*user, "env", f"--chdir={self.path}"]
+        self.launch = [*user, "env", f"--chdir={self.path}"]
+
+    async def start(self) -> None:
         (self.path / "password").write_text(self.password)
         login = ["--username=bench", "--pwfile=password", "--auth=scram-sha-256"]
-        await load.output(*launch, PROGRAMS / "initdb", *login, "--no-sync", data)
-        (data / "pg_hba.conf").write_text("host all bench all scram-sha-256\n")
+        await load.output(*self.launch, PROGRAMS / "initdb", *login, "--no-sync", "data")
+        rule = "host all,replication bench all scram-sha-256\n"
+        (self.path / "data/pg_hba.conf").write_text(rule)
+        await self.serve("postgres")
+
+    async def add_standby(self) -> None:
+        """Makes each commit wait until a second server has flushed it."""
+        standby = Database(self.testbed)
+        standby.password = self.password
+        copy = [PROGRAMS / "pg_basebackup", "-Ddata", "-R", "-cfast", "-d", self.url]
+        await load.output(*standby.launch, f"PGPASSWORD={self.password}", *copy)
+        await standby.serve("standby")
+        setting = "ALTER SYSTEM SET synchronous_standby_names = '*'"
+        await self.client("psql", "-Xc", setting, "-c", "SELECT pg_reload_conf()")
+
+    async def serve(self, name: str) -> None:
         os.sync()
         listen = [f"-h{self.testbed.store_host}", f"-p{self.port}", "-k", ""]
-        command = [*launch, str(PROGRAMS / "postgres"), f"-D{data}", *listen]
-        process = self.testbed.spawn("postgres", command, self.port).process
+        command = [*self.launch, str(PROGRAMS / "postgres"), "-Ddata", *listen]
+        process = self.testbed.spawn(name, command, self.port).process
         # Unlike SIGKILL, this also ends its children and frees its shared memory.
         self.testbed.callback(process.wait)
         self.testbed.callback(process.send_signal, signal.SIGQUIT)
@@ -56,7 +70,7 @@ class Database:
                 await self.client("pg_isready", "-d")
                 return
             await asyncio.sleep(0.05)
-        raise RuntimeError(f"PostgreSQL did not start: see {self.testbed.logs}/postgres.log")
+        raise RuntimeError(f"PostgreSQL did not start: see {self.testbed.logs}/{name}.log")
 
     async def client(self, program: str, *options: object) -> None:
         password = f"PGPASSWORD={self.password}"

@@ -19,6 +19,7 @@ import forwarding
 import history
 import lifetime
 import monitoring
+import replicated
 import restart
 import s3
 import security
@@ -72,7 +73,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[Row]]] = {
     "database-latency": wal_store.database_latency,
     "database-rate": wal_store.database_rate,
     "first-token-s3": wal_store.first_token_s3,
-    "first-token-cluster": wal_store.first_token_cluster,
+    "ursula": replicated.beside_ursula,
     "first-token-disk": wal_store.first_token_disk,
     "chat-latency": partial(chats.first_token, True),
     "chat-latency-s3": partial(chats.first_token, False),

@@ -20,12 +20,12 @@ async def auto_restore(settings: Settings) -> AsyncIterator[Row]:
         await bucket.start()
         (node,) = await bucket.cluster(settings.binary, 1, "--auto-restore")
         await load.create(node.url, streams)
-        for ending in "stop", "kill":
+        for is_killed in False, True:
             seconds = []
             for _ in range(settings.repetitions(3)):
                 await load.wrk(node.url, 512, min(streams, MAX_OPEN), settings.seconds or 6)
                 opened = await node.metric("headwater_open_streams")
-                if ending == "stop":
+                if not is_killed:
                     await node.stop()
                 else:
                     node.kill()
@@ -36,7 +36,7 @@ async def auto_restore(settings: Settings) -> AsyncIterator[Row]:
                 await append(f"{node.url}/s1")
                 seconds.append(time.monotonic() - start)
             yield {
-                "after": ending,
+                "killed": is_killed,
                 "streams": streams,
                 "open": opened,
                 "median_s": statistics.median(seconds),

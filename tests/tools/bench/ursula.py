@@ -61,5 +61,8 @@ async def cluster(bucket: Bucket, namespace: str) -> list[Server]:
         while True:
             with suppress(aiohttp.ClientError):
                 await http.put(f"{nodes[0].url}/{namespace}")
+                # Each Raft group needs a leader, which all nodes must know.
+                for number in range(90):
+                    await http.put(f"{nodes[number % 3].url}/{namespace}/ready-{number}")
                 return nodes
             await asyncio.sleep(0.2)

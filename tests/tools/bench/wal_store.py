@@ -7,11 +7,10 @@ from statistics import median
 
 import disk
 import load
-import ursula
 from bucket import DELAY_MS, Bucket
 from database import Database
 from servers import Server, Testbed
-from settings import HERE, Row, Settings, medians, show
+from settings import HERE, Row, Settings, show
 
 CONNECTIONS = STREAMS = 64
 
@@ -83,24 +82,6 @@ async def first_token_s3(settings: Settings) -> AsyncIterator[Row]:
         nodes = await three_nodes(bucket, settings)
         row = await responses(nodes, settings.seconds or 7, tokens=2)
         yield {"round_trips": row["first_p50_ms"] / DELAY_MS} | row
-
-
-async def first_token_cluster(settings: Settings) -> AsyncIterator[Row]:
-    """Three nodes with the WAL in PostgreSQL take turns with three of Ursula."""
-    with Bucket() as bucket:
-        await bucket.start()
-        database = Database(bucket)
-        await database.start()
-        clusters = {
-            "headwater": await three_nodes(bucket, settings, f"--wal-store={database.url}"),
-            "ursula": await ursula.cluster(bucket, "responses"),
-        }
-        runs: dict[str, list[Row]] = {name: [] for name in clusters}
-        for _ in range(settings.rounds or 3):
-            for name, nodes in clusters.items():
-                runs[name].append(await responses(nodes, settings.seconds or 4))
-        row = medians(runs)
-        yield {"ratio": row["headwater_first_p50_ms"] / row["ursula_first_p50_ms"]} | row
 
 
 async def first_token_disk(settings: Settings) -> AsyncIterator[Row]:
