@@ -80,7 +80,7 @@ service:
   port: 4437
   annotations: {}
 
-# Holds the Raft log and the metadata, but no stream data. See "Sizing" in docs/performance.md.
+# Holds the Raft log and the metadata, but no stream data. See docs/sizing.md.
 persistence:
   # If empty, an existing release keeps its size, and a new one gets 300Gi, for ten months of a million chats a day.
   # `helm template` and Argo CD cannot see which it is, and use 10Gi. To change it, see "Grow the volumes" in
