@@ -1,8 +1,8 @@
-//! Runs the commands of `docs/policies.md` in a shell, from an empty directory to an active policy.
+//! Runs the commands of the README and `docs/policies.md` in a shell, from an empty directory to an active policy.
 
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::Workspace;
-use headwater_harness::{placed_stream, run};
+use headwater_harness::{Cluster, placed_stream, run};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -11,6 +11,55 @@ fn commands(page: &str) -> Result<Vec<&str>> {
     let from = page.find("headwater policy new spread").context("the page lacks the first command")?;
     let block = page[from..].split("```").next().context("the code block does not end")?;
     Ok(block.lines().filter(|line| !line.is_empty()).collect())
+}
+
+/// Runs a script in an empty directory, and returns what it printed.
+async fn run_script(cluster: &Cluster, script: &str) -> Result<String> {
+    let root = Workspace::default().root().to_owned();
+    let dir = cluster.dir().join("newcomer");
+    std::fs::create_dir_all(&dir)?;
+    let binary =
+        Path::new(env!("CARGO_BIN_EXE_headwater")).parent().context("the binary has no parent directory")?;
+    let path = std::env::var("PATH")?;
+    let done = tokio::process::Command::new("sh")
+        .args(["-c", script])
+        .current_dir(&dir)
+        .env("PATH", format!("{}:{path}", binary.display()))
+        .env("HEADWATER_URL", cluster.node(2).base())
+        .env("HEADWATER_ADMIN_URL", cluster.node(2).admin().base())
+        // The dependencies are the same in every run, so build them once.
+        .env("CARGO_TARGET_DIR", root.join("target/newcomer"))
+        .env_remove("CARGO_MANIFEST_DIR")
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output()
+        .await?;
+    let printed = [String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr)].concat();
+    ensure!(done.status.success(), "{printed}");
+    Ok(printed)
+}
+
+#[test]
+fn the_policy_of_the_readme_is_tested_and_swapped_in() {
+    run(async {
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+        let root = Workspace::default().root().to_owned();
+        let page = std::fs::read_to_string(root.join("README.md"))?;
+        let (_, section) = page.split_once("## Write a policy").context("the section is missing")?;
+        let blocks = section.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
+        let [("sh", create), ("rust", policy), ("toml", test), ("sh", swap)] = Vec::from_iter(blocks)[..]
+        else {
+            anyhow::bail!("the section has other code blocks");
+        };
+        let create = create.lines().last().context("no command")?;
+        let lock = root.join("Cargo.lock");
+        let files = format!(
+            "cp {lock:?} .\ncat >src/lib.rs <<'END'\n{policy}END\ncat >tiers.toml <<'END'\n{test}END"
+        );
+        let printed = run_script(&cluster, &["set -ex", create, &files, swap].join("\n")).await?;
+        ensure!(printed.contains("node 3, by tiers"), "{printed}");
+        Ok(())
+    });
 }
 
 #[test]
@@ -25,27 +74,7 @@ fn the_documented_commands_activate_a_policy() {
         let lock = format!("cp '{}' .", root.join("Cargo.lock").display());
         let script = [&["set -ex", commands[0], &lock][..], &commands[1..]].concat().join("\n");
 
-        let dir = cluster.dir().join("newcomer");
-        std::fs::create_dir_all(&dir)?;
-        let binary = Path::new(env!("CARGO_BIN_EXE_headwater"))
-            .parent()
-            .context("the binary has no parent directory")?;
-        let path = std::env::var("PATH")?;
-        let done = tokio::process::Command::new("sh")
-            .args(["-c", &script])
-            .current_dir(&dir)
-            .env("PATH", format!("{}:{path}", binary.display()))
-            .env("HEADWATER_URL", cluster.node(2).base())
-            .env("HEADWATER_ADMIN_URL", cluster.node(2).admin().base())
-            // The dependencies are the same in every run, so build them once.
-            .env("CARGO_TARGET_DIR", root.join("target/newcomer"))
-            .env_remove("CARGO_MANIFEST_DIR")
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .output()
-            .await?;
-        let printed = [String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr)].concat();
-        ensure!(done.status.success(), "{printed}");
+        let printed = run_script(&cluster, &script).await?;
         cluster.settled().await?;
         let policy = &cluster.node(3).admin().cluster().await?["policy"];
         ensure!(policy["name"] == "spread", "{policy}\n{printed}");
