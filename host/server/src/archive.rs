@@ -69,7 +69,8 @@ pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T
     }
     tracing::warn!(
         "the store holds a cluster, but lists no other node of it. Pass --join, or start this node with its \
-         original data directory. If it was the only node and that is lost, run `headwater restore`"
+         original data directory. If it was the only node and that is lost, run `headwater restore` or pass \
+         --auto-restore"
     );
     step.await
 }

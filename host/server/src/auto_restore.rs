@@ -154,7 +154,9 @@ fn failed(error: anyhow::Error) -> NodeError {
 pub async fn clean_up(parts: Arc<Components>) {
     parts.registered().await;
     while let Err(error) = auto::delete_leftovers(&parts.stores.main).await {
-        tracing::warn!("failed to delete the archives of earlier generations; will retry: {error:#}");
+        tracing::warn!(
+            "failed to delete the metadata archives from before the restore; will retry: {error:#}"
+        );
         parts.env.clock.sleep(CLEANUP_RETRY_DELAY).await;
     }
 }

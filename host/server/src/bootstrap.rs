@@ -58,8 +58,8 @@ pub enum BootstrapError {
     /// The store has a cluster but no peer addresses.
     #[error(
         "cannot join cluster {0}: the store lists no peer address; pass one with --join. If this was \
-         the only node, start it with its original data directory, or run `headwater restore` if that is \
-         lost"
+         the only node, start it with its original data directory. If that is lost, run `headwater restore` \
+         or pass --auto-restore"
     )]
     NobodyToAsk(ClusterId),
 }

@@ -85,7 +85,8 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
     let (member, node) = (hello.me.member, hello.me.node);
     if core.settings.single_node && node != core.me.node {
         return Err(format!(
-            "node {} runs with --auto-restore, which allows no other node; restart it with a volume and without that flag",
+            "node {} runs with --auto-restore, which allows no other node. Give it a volume, start it once with that \
+             flag, and then restart it without the flag",
             core.me.node
         ));
     }

@@ -153,7 +153,8 @@ impl Successor {
             let refusal = |cause: String| {
                 anyhow!(
                     "the last process wrote to the WAL store {}, but {cause}. Nothing was changed. Pass that store as \
-                     --wal-store. If it is lost, or --store is a copy, run `headwater restore`",
+                     --wal-store. If it is lost for good, run `headwater restore --allow-missing-wals`. If --store is \
+                     a copy, do neither, and run `headwater restore --older-copy`",
                     recorded.url
                 )
             };
