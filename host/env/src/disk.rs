@@ -42,7 +42,7 @@ pub trait Disk: Send + Sync {
         let _ = (path, contents);
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Syncs an existing file and its directory entry.
+    /// Syncs an existing file or directory, and the directory that contains it.
     fn flush(&self, path: &Path) -> io::Result<()> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())

@@ -108,6 +108,8 @@ impl DataDir {
         for file in files {
             disk.remove(&file).map_err(|error| DirError::io(&file, error))?;
         }
+        // Otherwise, a power failure could bring a snapshot back for the next cluster.
+        disk.flush(&snapshots).map_err(|error| DirError::io(&snapshots, error))?;
         self.identity.cluster = None;
         self.save()
     }

@@ -311,6 +311,14 @@ impl Disk for SimDisk {
         self.open_folder(path)
     }
 
+    fn flush(&self, path: &Path) -> io::Result<()> {
+        if self.access(path, |volume| Ok(volume.dirs.contains(path)))? {
+            self.access(path, |volume| volume.flush(path))
+        } else {
+            self.open(path, false)?.sync()
+        }
+    }
+
     fn open_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
         self.access(path, |volume| {
             let path = Arc::new(Mutex::new(volume.dirs.get(path).ok_or_else(|| not_found(path))?.clone()));
