@@ -48,6 +48,9 @@ use tokio::sync::watch;
 /// How often a node that cannot join logs why.
 const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a single node tries to join its predecessor before it restores instead.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long shutdown waits for the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -288,13 +291,14 @@ impl Metadata {
                 }
             }
         };
+        let timeout = if core.settings.single_node { TAKEOVER_TIMEOUT } else { core.settings.join_deadline };
         let mut fatal = core.fatal.subscribe();
         tokio::select! {
             biased;
             Ok(Some(why)) = async { fatal.wait_for(Option::is_some).await.map(|why| why.clone()) } => {
                 Err(why.into())
             }
-            joined = core.env.timeout(core.settings.join_deadline, joining) => {
+            joined = core.env.timeout(timeout, joining) => {
                 joined.unwrap_or_else(|| Err(self.join_timeout(&last_error.lock())))
             }
         }

@@ -29,9 +29,6 @@ use std::time::Duration;
 /// A read without a lease may wait for one interval and one write, and times out after two seconds.
 const MAX_WAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a single node tries to join its predecessor before it restores instead.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The settings of a node.
 #[derive(Args, Clone, Debug, Serialize)]
 #[command(after_long_help = limits::help())]
@@ -277,9 +274,6 @@ impl Settings {
         settings.join = join;
         settings.voters = self.voters();
         settings.single_node = cluster.auto_restore;
-        if cluster.auto_restore {
-            settings.join_deadline = TAKEOVER_TIMEOUT;
-        }
         settings.evict_after = cluster.evict_after;
         settings.evict = true;
         settings.probe = true;
