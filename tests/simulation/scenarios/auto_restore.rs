@@ -123,6 +123,27 @@ fn an_interrupted_takeover_falls_back_to_the_restore() {
 }
 
 #[test]
+fn a_predecessor_exits_without_the_delay_if_its_successor_dies_before_it_has_the_vote() {
+    with_first(async |cluster, first| {
+        // Only a process that has had a rival delays its exit.
+        first.kill(cluster);
+        let mut old = cluster.deploy(2).await?;
+        let doomed = cluster.new_container(3);
+        while old.responds(cluster, "/ready").await {
+            sleep_ms(1).await;
+        }
+        doomed.kill(cluster);
+
+        let start = Instant::now();
+        ensure!(old.wait().await? == Exit::Replaced);
+        ensure!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
+        let _last = cluster.deploy(4).await?;
+        ensure!(cluster.read(4, "/a").await == "1");
+        Ok(())
+    });
+}
+
+#[test]
 fn kills_during_the_bootstrap_and_the_restore_leave_only_fences() {
     scenario_on(Wal::Objects, async |cluster| {
         cluster.base_store_latency = Duration::from_millis(30);
@@ -327,6 +348,7 @@ fn it_seals_only_its_own_idle_and_complete_wal_store() {
         first.kill(cluster);
         for (wal_store, words) in [
             (None, "is not set"),
+            (None, "--older-copy"),
             (Some("s3://empty"), "cannot be used"),
             (Some("s3://old"), "--allow-missing-wals"),
         ] {
