@@ -93,7 +93,7 @@ pub(crate) fn plan(
     let planner = Planner { members, me, evict_after };
     // A leader without a quorum is itself partitioned, and its proposal could still apply after the partition
     // heals.
-    if !planner.has_majority(|voter| planner.is_alive(voter)) {
+    if !has_majority(planner.members, |voter| planner.is_alive(voter)) {
         return None;
     }
     let urgent = plan_removal(members, me)
@@ -111,6 +111,10 @@ pub(crate) fn plan(
 
 pub(super) fn count_voters(members: &MemberStates<'_>, matches: impl Fn(&MemberState<'_>) -> bool) -> usize {
     members.values().filter(|state| state.votes && matches(state)).count()
+}
+
+fn has_majority(members: &MemberStates<'_>, matches: impl Fn(&MemberState<'_>) -> bool) -> bool {
+    count_voters(members, matches) * 2 > count_voters(members, |_| true)
 }
 
 /// Whether there is a quorum now, which the votes of nodes that are gone would prevent once another voter stops.
@@ -140,10 +144,6 @@ impl Planner<'_> {
         member.caught_up && self.is_alive(member) && !member.left
     }
 
-    fn has_majority(&self, matches: impl Fn(&MemberState<'_>) -> bool) -> bool {
-        count_voters(self.members, matches) * 2 > count_voters(self.members, |_| true)
-    }
-
     /// A node has several members after a start with an empty directory. The registered one replaces the others.
     fn pass_to_successor(&self) -> Option<Change> {
         let mut successors = self.members.iter().filter(|(_, it)| it.registered && self.may_get_vote(it));
@@ -157,7 +157,7 @@ impl Planner<'_> {
         let predecessor = &self.members[&old];
         let successor = &self.members[&new];
         let is_dead = predecessor.is_silent_for(self.evict_after);
-        let can_commit = successor.is_current() && self.has_majority(|voter| voter.responds());
+        let can_commit = successor.is_current() && has_majority(self.members, |voter| voter.responds());
         let waits_to_exit = predecessor.left && predecessor.responds() && can_commit;
         match (predecessor.votes, successor.votes) {
             (false, _) => is_dead.then_some(Change::Remove(old)),
@@ -180,7 +180,7 @@ impl Planner<'_> {
         let has_stopping_voter = count_voters(self.members, |it| is_leaving(it) && it.stopping) > 0;
         let is_due = has_stopping_voter
             && gone_voters_prevent_a_stop(self.members)
-            && self.has_majority(|voter| !voter.gone && voter.responds());
+            && has_majority(self.members, |voter| !voter.gone && voter.responds());
         voters.find(|(_, it)| is_due && it.gone).map(|(id, _)| Change::Demote(id))
     }
 
@@ -239,7 +239,7 @@ fn best_learner(
 fn plan_swap(members: &MemberStates<'_>, me: u64, grace: Duration) -> Option<Change> {
     let voters = || members.iter().filter(|(_, state)| state.votes);
     // A change that the voters cannot commit would block the log.
-    if voters().filter(|(_, state)| state.responds()).count() * 2 <= voters().count() {
+    if !has_majority(members, |voter| voter.responds()) {
         return None;
     }
     let swap = |(out, voter): (&u64, &MemberState), may_succeed: &dyn Fn(&MemberState) -> bool| {
