@@ -127,14 +127,14 @@ fn a_leader_that_has_lost_references_deletes_no_object_and_repairs_itself() {
         cluster.stop(1).await;
         lose_rows(cluster, 1, REFERENCES)?;
         cluster.restart(1).await?;
-        for _ in 0..10 {
-            let leader = cluster.wait_for_leader().await;
-            if leader == 1 || cluster.has_crashed(1) {
-                break;
-            }
-            cluster.stop(leader).await;
-            cluster.restart(leader).await?;
-        }
+        let leader = cluster.wait_for_leader().await;
+        ensure!(leader != 1);
+        // The leader hands over to the longest log, so the third node must fall behind.
+        let third = if leader == 2 { 3 } else { 2 };
+        cluster.world.cut(&machine(leader), &machine(third));
+        cluster.stop(leader).await;
+        cluster.world.heal(&machine(leader), &machine(third));
+        cluster.restart(leader).await?;
         cluster.wait_for_crash(1).await;
         cluster.restart(1).await?;
         ensure!(cluster.parts(1).metadata.status().counters.states_taken == 1);
