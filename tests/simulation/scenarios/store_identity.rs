@@ -187,6 +187,10 @@ fn a_lost_object_does_not_prevent_a_start() {
     scenario(async |cluster| {
         cluster.start(1).await;
         cluster.open_stream("/lost").await?;
+        // A shutdown commits the stream, but may end before that is archived. A create waits for the archive.
+        cluster.stop(1).await;
+        cluster.start(1).await;
+        cluster.create(1, "/empty").await;
         cluster.stop(1).await;
         cluster.discard(1);
         let lost = cluster.stored("data/").await;
