@@ -351,6 +351,7 @@ fn it_seals_only_its_own_idle_and_complete_wal_store() {
             (None, "--older-copy"),
             (Some("s3://empty"), "cannot be used"),
             (Some("s3://old"), "--allow-missing-wals"),
+            (Some("s3://old"), "a check of `headwater restore` failed"),
         ] {
             cluster.wal_store = wal_store;
             expect_refusal(cluster, words).await?;
