@@ -39,7 +39,14 @@ fn bind(port: u16) -> io::Result<TcpSocket> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{Shutdown, TcpListener, TcpStream};
+    use std::os::fd::OwnedFd;
+
+    /// Closing is not enough: a process that another test is spawning holds a copy of the socket until `exec`.
+    fn stop_listening(server: TcpListener) {
+        let socket = TcpStream::from(OwnedFd::from(server));
+        socket.shutdown(Shutdown::Both).unwrap();
+    }
 
     #[test]
     fn a_port_stays_reserved_while_servers_come_and_go() {
@@ -48,8 +55,9 @@ mod tests {
             let address = (Ipv4Addr::LOCALHOST, port);
             assert_eq!(bind(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
             assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-            let _server = TcpListener::bind(address).unwrap();
+            let server = TcpListener::bind(address).unwrap();
             TcpStream::connect(address).unwrap();
+            stop_listening(server);
         }
     }
 }
