@@ -6,10 +6,12 @@ use crate::transcript::Replay;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, files_below};
 use headwater_node::Exit;
+use headwater_node::config::ServeConfig;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 test_releases!(
     since_089f542: admin_api_and_metrics,
@@ -52,7 +54,12 @@ const VOLATILE_IN_OPERATIONS: &[&str] = &[
 ];
 
 async fn start_node(sandbox: &Sandbox, id: u16, zone: &str) -> Result<Server> {
-    sandbox.serve(id, |config| config.labels = [("zone".into(), zone.into())].into()).await
+    let configure = |config: &mut ServeConfig| {
+        config.labels = [("zone".into(), zone.into())].into();
+        // The recorded plans count a closed stream, which by default loses its owner after a few seconds.
+        config.idle_close = Duration::from_secs(3600);
+    };
+    sandbox.serve(id, configure).await
 }
 
 async fn admin_api_and_metrics(release: Release) -> Result<()> {
@@ -71,8 +78,8 @@ async fn added_commands_routes_and_metrics(release: Release) -> Result<()> {
     let sandbox = Sandbox::new(release)?;
     let first = start_node(&sandbox, 1, "a").await?;
     let _second = start_node(&sandbox, 2, "b").await?;
-    // The committed bytes of a stream, and the size of a rehearsal's sample.
-    let volatile = &[VOLATILE, &["body.bytes", "body.streams", "body.requests", "body.summary"]].concat();
+    // The size of a rehearsal's sample.
+    let volatile = &[VOLATILE, &["body.streams", "body.requests", "body.summary"]].concat();
     Replay { sandbox: &sandbox, server: Some(&first), volatile }.run("additions").await?;
     check_metrics(release, &first).await?;
     check_documented_routes(release, &first).await
