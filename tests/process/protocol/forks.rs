@@ -4,9 +4,7 @@
 use crate::common::{three_nodes, transferred};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{
-    Client, Cluster, Node, REQUEST_TIMEOUT, Response, eventually, placed_stream, reads_everywhere, run,
-};
+use headwater_harness::{Client, Cluster, Node, Response, eventually, placed_stream, reads_everywhere, run};
 
 const BYTES: &str = "application/octet-stream";
 
@@ -300,34 +298,60 @@ impl<'c> Forked<'c> {
         append.header("producer-seq", seq).body(seq.to_owned()).follow().await
     }
 
+    /// Creates the fork, and runs `fault` once the source's owner has paused the request at `point`.
+    /// Returns the result of the request.
+    async fn create_paused(
+        &self,
+        victim: Victim,
+        point: &str,
+        fault: impl Future<Output = Result<()>>,
+    ) -> Result<Result<Response>> {
+        let owner = self.cluster.node(self.owner).admin();
+        let passed = owner.hits(point).await?;
+        owner.arm(point, "pause").await?;
+        let inject = async {
+            eventually("the fork at the fail point", || async {
+                ensure!(owner.hits(point).await? > passed, "not reached");
+                Ok(())
+            })
+            .await?;
+            fault.await
+        };
+        let (response, injected) = tokio::join!(self.create(victim), inject);
+        injected?;
+        Ok(response)
+    }
+
     /// Kills the victim at the fail point. Returns what was appended to the fork up to then.
     async fn loses(&self, victim: Victim, point: &str) -> Result<&'static str> {
         let dying = self.victim(victim);
         match victim {
             Victim::Source => {
-                dying.admin().arm(point, "exit").await?;
+                let first = if point == "raft.propose.answer" {
+                    // Load reports reach this point too, so arm it only just before the fork's proposal.
+                    let crash = async {
+                        // The node may exit before it responds to either request.
+                        let _ = dying.admin().arm(point, "exit").await;
+                        let _ = dying.admin().arm("create.object_put", "off").await;
+                        Ok(())
+                    };
+                    self.create_paused(victim, "create.object_put", crash).await?
+                } else {
+                    dying.admin().arm(point, "exit").await?;
+                    self.create(victim).await
+                };
                 // The response is lost with the node, so the client does not know the outcome.
-                let first = tokio::time::timeout(REQUEST_TIMEOUT, self.create(victim)).await;
-                let made = matches!(&first, Ok(Ok(response)) if response.status.is_success());
+                let made = matches!(&first, Ok(response) if response.status.is_success());
                 ensure!(!made, "{first:?}");
                 dying.wait_exit(WAIT_TIMEOUT).await?;
                 Ok("")
             }
             Victim::Leader => {
-                let making = self.cluster.node(self.owner).admin();
-                let passed = making.hits(point).await?;
-                making.arm(point, "pause").await?;
                 let kill = async {
-                    eventually("the fork at the fail point", || async {
-                        ensure!(making.hits(point).await? > passed, "not reached");
-                        Ok(())
-                    })
-                    .await?;
                     dying.kill().await?;
-                    making.arm(point, "off").await
+                    self.cluster.node(self.owner).admin().arm(point, "off").await
                 };
-                let (first, killed) = tokio::join!(self.create(victim), kill);
-                killed?;
+                let first = self.create_paused(victim, point, kill).await?;
                 // The request waits for the next leader or times out.
                 let first = first?;
                 ensure!(matches!(first.status.as_u16(), 201 | 503), "{}", first.describe());
