@@ -1,11 +1,11 @@
-//! Follows `docs/tutorial.md`: saves its programs, runs its commands and expects the output that it shows.
+//! Follows `docs/guide/tutorial.md`: saves its programs, runs its commands and expects the output that it shows.
 
 use crate::shell::Shell;
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::{eventually, ports, run};
 use std::fs;
 
-const PAGE: &str = include_str!("../../docs/tutorial.md");
+const PAGE: &str = include_str!("../../docs/guide/tutorial.md");
 
 /// Replaces what the tests cannot use: the default ports and the npm registry.
 fn adapt(page: &str, port: u16) -> Result<String> {

@@ -27,7 +27,7 @@ def run_code(page: Path, marker: str, url: str, edit: tuple[str, str] = ("", "")
 
 
 def test_the_guide(url: str) -> None:
-    output = run_code(ROOT / "docs/replies.md", "asyncio.run", url)
+    output = run_code(ROOT / "docs/guide/replies.md", "asyncio.run", url)
     assert output == "Every\nreply\nends,\nand\nsays\nhow\nstopped\n"
 
 

@@ -1,4 +1,4 @@
-// Follows docs/replies.md in an empty directory: saves its programs, runs its commands, and uses its pages.
+// Follows docs/guide/replies.md in an empty directory: saves its programs, runs its commands, and uses its pages.
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs"
@@ -8,7 +8,7 @@ import { check, eventually, Headwater, inRepository, range } from "./common.js"
 import { esbuild, EXAMPLE, grows, inChromium, press, send, shows } from "./pages.js"
 import { appPort, binary, directory, firstLine, kill, serverPort, start } from "./servers.js"
 
-const original = readFileSync(inRepository("docs/replies.md"), "utf8")
+const original = readFileSync(inRepository("docs/guide/replies.md"), "utf8")
 const adapted = original
   .replace(/\b(4437|3000)\b/g, (port) => (port === "4437" ? serverPort : appPort))
   .replace("headwater serve", "headwater serve --exit-with-stdin")
