@@ -82,9 +82,9 @@ service:
 
 # Holds the Raft log and the metadata, but no stream data. See docs/sizing.md.
 persistence:
-  # If empty, an existing release keeps its size, and a new one gets 300Gi, for ten months of a million chats a day.
+  # If empty, an existing release keeps its size, and a new one gets 300Gi, for seven months of a million chats a day.
   # `helm template` and Argo CD cannot see which it is, and use 10Gi. To change it, see "Grow the volumes" in
-  # docs/deploying.md.
+  # docs/kubernetes.md.
   size: ""
   storageClassName: ""
 
@@ -97,7 +97,7 @@ resources:
     memory: 2Gi
 
 # `RollingUpdate` replaces a pod even while another is down, so start it only when all pods are ready. With
-# `OnDelete`, you evict the pods, and the disruption budget keeps the quorum. See docs/deploying.md.
+# `OnDelete`, you evict the pods, and the disruption budget keeps the quorum. See docs/kubernetes.md.
 updateStrategy: RollingUpdate
 
 # How long a terminating pod keeps serving while load balancers remove it. Needs Kubernetes 1.30.

@@ -1,4 +1,4 @@
-//! Follows the set-up of one container in `docs/deploying.md`, with processes in place of containers.
+//! Follows the set-up of one container in `docs/guide/one-container.md`, with processes in place of containers.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::minio::{Minio, STORE_URL};
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-const MANUAL: &str = include_str!("../../../docs/deploying.md");
+const MANUAL: &str = include_str!("../../../docs/guide/one-container.md");
 
 /// The first block of code in the manual that contains `text`.
 fn block(text: &str) -> Result<&'static str> {

@@ -138,7 +138,7 @@ def grow_volumes(release: Release, previous: Path) -> None:
     expect_in(f"cannot change persistence.size from {old} to 500Gi", message)
     expect(release.claim_sizes(), [old] * 3)
     commands = remedy(message)
-    documented = " ".join((ROOT / "docs/deploying.md").read_text().replace("\\\n", "").split())
+    documented = " ".join((ROOT / "docs/kubernetes.md").read_text().replace("\\\n", "").split())
     expect_in(" ".join(commands.replace(f"--namespace {release.namespace}", "").split()), documented)
 
     # After the first step, only the second remains.
