@@ -1,4 +1,4 @@
-//! Runs the commands of the README and `docs/policies.md` in a shell, from an empty directory to an active policy.
+//! Runs the commands of the README and the guide in a shell, from an empty directory to an active policy.
 
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::Workspace;
@@ -68,7 +68,7 @@ fn the_documented_commands_activate_a_policy() {
     run(async {
         let cluster = headwater_harness::cluster!().slow_eviction().slots(&[1, 4, 4]).start().await?;
         let root = Workspace::default().root().to_owned();
-        let page = std::fs::read_to_string(root.join("docs/policies.md"))?;
+        let page = std::fs::read_to_string(root.join("docs/guide/first-policy.md"))?;
         let commands = commands(&page)?;
         ensure!(commands.len() <= 10, "{} commands", commands.len());
         // Use this repository's dependency versions, because the newest ones would need a network.
