@@ -1,4 +1,4 @@
-//! Follows the set-up of one container in `docs/guide/one-container.md`, with processes in place of containers.
+//! Follows `docs/guide/one-container.md`, with processes in place of containers.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::minio::{Minio, STORE_URL};
