@@ -40,6 +40,12 @@ fn same_syntax(released: &str, current: &str) -> bool {
 }
 
 fn has_annotation(description: &str, key: &str, released: &str) -> bool {
+    // `--help` lists values that have descriptions one to a line.
+    if key == "possible values"
+        && let Some((_, list)) = description.split_once("Possible values:")
+    {
+        return released.split(", ").all(|value| list.contains(&format!(" - {value}:")));
+    }
     let current = description.split_once(&format!("[{key}: ")).and_then(|(_, rest)| rest.split_once(']'));
     current.is_some_and(|(current, _)| {
         released.split(", ").all(|value| current.trim_end_matches('=').split(", ").any(|it| it == value))
@@ -50,8 +56,10 @@ async fn released_arguments_are_still_offered(release: Release) -> Result<()> {
     let sandbox = Sandbox::new(release)?;
     let mut missing = Vec::new();
     for released in release.jsonl::<Subcommand>("flags")? {
+        // `serve -h` shows only the common flags.
+        let flag = if released.command == ["serve"] { "--help" } else { "-h" };
         let output =
-            sandbox.command().args(&released.command).arg("-h").env("COLUMNS", "10000").output().await?;
+            sandbox.command().args(&released.command).arg(flag).env("COLUMNS", "10000").output().await?;
         let help = String::from_utf8(output.stdout)?;
         let current = arguments(&help);
         for (syntax, annotations) in &released.arguments {

@@ -70,6 +70,6 @@ pub struct RouterState {
 
 impl RouterState {
     pub fn node(&self) -> Result<Arc<AdminState>, Problem> {
-        self.node.load_full().ok_or_else(|| Problem::unavailable("the node is starting"))
+        self.node.load_full().ok_or_else(|| Problem::unavailable("the node is starting, or is standing by"))
     }
 }

@@ -1,6 +1,8 @@
-//! Groups the commands in the help of `headwater` and `headwater policy`, which clap can do only for flags.
+//! What clap cannot do alone: groups of commands, the summary that `serve -h` prints, and suggestions by meaning.
 
-use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, Command};
+use std::ffi::OsString;
 
 /// Each heading and its commands. A command that is missing here is missing from the help.
 type Groups = &'static [(&'static str, &'static [&'static str])];
@@ -23,6 +25,77 @@ const POLICY_GROUPS: Groups = &[
     ("Single steps of deploy", &["build", "check", "test", "push", "activate"]),
     ("More tools", &["simulate", "forecast", "shadow", "history", "remove", "help"]),
 ];
+
+/// The flags that `serve -h` shows, by id and in this order, each with a short description.
+const COMMON_SERVE_FLAGS: &[(&str, &str)] = &[
+    ("store", "Where streams are kept: a directory, or an s3://, az://, gs:// or postgres:// URL"),
+    ("single", "Run as one container, which needs only --store and a token"),
+    ("node_id", "Stable node ID, unique within the cluster. Optional with --single"),
+    ("data", "Directory for the Raft log and all metadata. Optional with --single"),
+    ("join", "Peer address of a member of the cluster to join"),
+    ("listen", "Listen address for clients"),
+    ("advertise", "Base URL at which clients reach this node, if not the listen address"),
+    ("admin", "Listen address for the admin API"),
+    ("peer", "Listen address for other nodes"),
+    ("auth", "Whether clients need credentials"),
+    ("config", "TOML file whose keys are flags"),
+];
+
+const SERVE_EXAMPLES: &str = concat!(
+    "  # One node on this machine\n",
+    "  headwater serve --node-id 1 --data ./node1 --store ./store\n\n",
+    "  # A second node that joins it\n",
+    "  headwater serve --node-id 2 --data ./node2 --store ./store --join 127.0.0.1:4637 \\\n",
+    "    --listen 127.0.0.1:4438 --admin 127.0.0.1:4538 --peer 127.0.0.1:4638\n\n",
+    "  # One container on a bucket, with a secret of 32 characters or more in HEADWATER_APP_TOKEN\n",
+    "  headwater serve --single --store s3://bucket/prefix\n",
+);
+
+const SERVE_FOOTER: &str = "Flags can also be set as variables, such as HEADWATER_STORE=./store.\n\
+    `headwater serve --help` lists all flags, including those for TLS, tokens, failover and limits.";
+
+/// Commands that other programs have, and ours for the same purpose. clap compares only spellings.
+const SYNONYMS: &[(&str, &str)] = &[("status", "cluster"), ("start", "serve"), ("run", "serve")];
+
+/// Reduces the help of `serve` to the common case if the command line asks for it with `-h`.
+pub fn summarize_serve(cli: Command, arguments: &[OsString]) -> Command {
+    let is_serve = arguments.get(1).is_some_and(|command| command == "serve");
+    if is_serve && arguments.iter().any(|argument| argument == "-h") {
+        return cli.mut_subcommand("serve", with_summary);
+    }
+    cli
+}
+
+fn with_summary(serve: Command) -> Command {
+    let style = *serve.get_styles().get_header();
+    serve.mut_args(summarize_flag).help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n\
+         {style}Examples:{style:#}\n{SERVE_EXAMPLES}\n\
+         {style}Common options:{style:#}\n{{options}}\n\n{SERVE_FOOTER}"
+    ))
+}
+
+fn summarize_flag(flag: Arg) -> Arg {
+    for (position, &(id, description)) in COMMON_SERVE_FLAGS.iter().enumerate() {
+        if flag.get_id().as_str() == id {
+            return flag.help(description).hide_env(true).display_order(position);
+        }
+    }
+    flag.hide_short_help(true)
+}
+
+/// Replaces clap's suggestion if the unknown command in `arguments` is a synonym of one of ours.
+pub fn suggest_synonym(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return error;
+    }
+    for &(synonym, command) in SYNONYMS {
+        if arguments.get(1).is_some_and(|given| given == synonym) {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(command.to_owned()));
+        }
+    }
+    error
+}
 
 /// Replaces the lists of commands in the help of `cli`.
 pub fn grouped(cli: Command) -> Command {
@@ -78,6 +151,58 @@ mod tests {
                 help.split("\n\n").find(|it| it.starts_with(&format!("{heading}:\n"))).expect(&help);
             assert!(names.iter().all(|name| section.contains(&format!("\n  {name} "))), "{section}");
         }
+    }
+
+    /// The help or the error that a command line prints.
+    fn printed(line: &str) -> String {
+        let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        match crate::parse(crate::Cli::command().term_width(100), arguments) {
+            Ok(_) => panic!("`{line}` is a valid command"),
+            Err(error) => error.render().to_string(),
+        }
+    }
+
+    #[test]
+    fn the_summary_of_serve_fits_a_screen() {
+        let help = printed("headwater serve -h");
+        assert!(help.lines().count() <= 40, "{help}");
+        assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
+        let (examples, options) = help.split_once("Common options:").expect(&help);
+        assert!(examples.contains("\n  headwater serve --single --store "), "{help}");
+        for (id, _) in COMMON_SERVE_FLAGS {
+            assert!(options.contains(&format!("\n      --{} ", id.replace('_', "-"))), "{id}: {help}");
+        }
+        assert!(!help.contains("--wal-interval"), "{help}");
+        assert!(printed("headwater serve --help").contains("--wal-interval"));
+    }
+
+    #[test]
+    fn the_examples_of_serve_parse() {
+        let examples = SERVE_EXAMPLES.replace("\\\n", "");
+        let mut count = 0;
+        for line in examples.lines().filter(|line| line.starts_with("  headwater ")) {
+            let mut arguments: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+            let env = headwater_env::Env::real();
+            let cli = crate::serve_arguments::complete(&env, crate::Cli::command(), &mut arguments).unwrap();
+            if let Err(error) = crate::parse(cli, arguments) {
+                panic!("{line}: {error}");
+            }
+            count += 1;
+        }
+        assert_eq!(count, 3);
+    }
+
+    #[test]
+    fn a_synonym_suggests_the_command_for_its_purpose() {
+        for (line, expected) in [
+            ("headwater status", "exists: 'cluster'"),
+            ("headwater start", "exists: 'serve'"),
+            ("headwater rebalanse", "'rebalance'"),
+        ] {
+            let error = printed(line);
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(!printed("headwater policy status").contains("'cluster'"));
     }
 
     #[test]

@@ -86,9 +86,10 @@ enum Command {
     Stream(stream::StreamCommand),
     /// Copy streams between any two Durable Streams servers.
     ///
-    /// Keeps bytes, JSON messages, content type, expiry, closure and its reason, but not offsets, producer state or
-    /// close timers. Repeat the command to resume: it compares what the destination holds, and refuses a stream with
-    /// other data. If streams of a prefix fail, it copies the others, prints the failed names to stdout and exits with 1.
+    /// Keeps bytes, JSON messages, content type, expiry, and whether and why a stream is closed, but not offsets,
+    /// producer state or close timers. Repeat the command to resume: it compares what the destination holds, and
+    /// refuses a stream with other data. If streams of a prefix fail, it copies the others, prints the failed names to
+    /// stdout and exits with 1.
     Copy(Box<copy::CopyArgs>),
     #[command(flatten)]
     Cluster(cluster::ClusterCommand),
@@ -173,7 +174,9 @@ pub fn main() -> ExitCode {
 }
 
 fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut matches = help::grouped(definition).try_get_matches_from(arguments)?;
+    let definition = help::summarize_serve(help::grouped(definition), &arguments);
+    let matches = definition.try_get_matches_from(&arguments);
+    let mut matches = matches.map_err(|error| help::suggest_synonym(error, &arguments))?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut Cli::command()))
 }
 

@@ -19,8 +19,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one cause may hold the purge up. A failover or a restart takes less.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
-/// This many words at the start of a blocker name its cause.
-const CAUSE_WORDS: usize = 4;
 
 #[derive(Args, Clone, Debug)]
 pub struct PurgeArgs {
@@ -107,12 +105,24 @@ impl Causes {
 
     /// Returns `None` for a new cause.
     fn age(&mut self, blocker: &str, now: Duration) -> Option<Duration> {
-        // The rest quotes an error, whose timings and keys change with each attempt.
-        let cause = Vec::from_iter(blocker.split(' ').take(CAUSE_WORDS)).join(" ");
+        let cause = cause_of(blocker);
         let since = self.since.get(&cause).copied();
         self.since.entry(cause).or_insert(now);
         since.map(|since| now.saturating_sub(since))
     }
+}
+
+/// A blocker without what changes with each attempt: the keys of objects, and the error that it quotes after a colon
+/// or in parentheses.
+fn cause_of(blocker: &str) -> String {
+    let mut statement = blocker;
+    for separator in [": ", " ("] {
+        if let Some((before, _)) = statement.split_once(separator) {
+            statement = before;
+        }
+    }
+    let words: Vec<&str> = statement.split(' ').filter(|word| !word.contains('/')).collect();
+    words.join(" ")
 }
 
 /// The progress lines printed so far. Repeated attempts do not repeat them.
@@ -165,6 +175,18 @@ mod tests {
         assert_eq!(age("node 2 is unreachable (timed out after 3 s)", 10), None);
         assert_eq!(age("node 3 is unreachable (timed out after 3 s)", 20), None);
         assert_eq!(age("the store is failing: Error performing GET data/7 in 803µs", 31), Some(30));
+    }
+
+    #[test]
+    fn a_cause_is_the_whole_statement_without_keys_and_quoted_errors() {
+        for (blocker, cause) in [
+            ("node 2 is unreachable (connect: refused); start it", "node 2 is unreachable"),
+            ("the store failed to read wal/1/7: timed out (3 s)", "the store failed to read"),
+            ("cannot rewrite data/7 at the moment", "cannot rewrite at the moment"),
+            ("the WAL of session 2.1 is not recovered yet", "the WAL of session 2.1 is not recovered yet"),
+        ] {
+            assert_eq!(cause_of(blocker), cause);
+        }
     }
 
     #[test]

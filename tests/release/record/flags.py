@@ -9,13 +9,18 @@ from node import Json, Workspace
 
 
 def describe(workspace: Workspace, command: list[str]) -> Iterator[Json]:
-    text = workspace.run([*command, "-h"], {"COLUMNS": "10000"}).stdout
+    # `serve -h` shows only the common flags.
+    flag = "--help" if command == ["serve"] else "-h"
+    text = workspace.run([*command, flag], {"COLUMNS": "10000"}).stdout
     arguments = {}
     for entry in re.split(r"\n {2,6}(?=[-<\[])", text)[1:]:
         syntax = re.split(r" {2}|\n", entry)[0]
         arguments[syntax] = dict(
             re.findall(r"\[(env|default|possible values): (.*?)=?\]", " ".join(entry.split()))
         )
+        # `--help` lists values that have descriptions one to a line.
+        if values := re.findall(r"^ +- ([a-z-]+):", entry.partition("Possible values:")[2], re.MULTILINE):
+            arguments[syntax]["possible values"] = ", ".join(values)
     yield {"command": command, "arguments": arguments}
     # The commands are under one or more headings, and no argument starts with a letter.
     sections = text.partition("\nUsage: ")[2].partition("\nOptions:\n")[0]

@@ -210,7 +210,6 @@ fn the_requests_to_an_idle_learner_do_not_grow_with_the_cluster() {
             chats(cluster, 3, numbers, 500).await?;
             requests.push(served().await? - before);
         }
-        println!("{requests:?}");
         ensure!(requests[0] > 0.0 && requests[1] <= 1.25 * requests[0], "{requests:?}");
         Ok(())
     });

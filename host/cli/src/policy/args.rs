@@ -39,7 +39,7 @@ pub enum OfflineCommand {
         /// Size of the target cluster. The component is tested with ten times as many nodes.
         #[arg(long, default_value_t = 3)]
         nodes: usize,
-        /// Allow a component with work that fuel does not meter, such as a JavaScript policy. `push --help` has
+        /// Allow a component whose running time a node cannot limit, such as a JavaScript policy. `push --help` has
         /// the risks.
         #[arg(long)]
         trusted: bool,
@@ -68,11 +68,12 @@ pub enum ClusterCommand {
         /// Policy name.
         #[arg(long)]
         name: String,
-        /// Allow a component with work that fuel does not meter, such as a JavaScript policy.
+        /// Allow a component whose running time a node cannot limit, such as a JavaScript policy.
         ///
-        /// A malicious one could stall placement on every node for hours. No stream could be created or moved
-        /// meanwhile, and a rollback would wait too. It still could not read or lose stream data, or reach files or
-        /// the network. Use this only for components that you built or whose source you trust.
+        /// A node limits each call by counting its WebAssembly instructions, as "fuel". Such a component can also do
+        /// work that is not counted, so a malicious one could stall placement on every node for hours. No stream could
+        /// be created or moved meanwhile, and a rollback would wait too. It still could not read or lose stream data,
+        /// or reach files or the network. Use this only for components that you built or whose source you trust.
         #[arg(long)]
         trusted: bool,
     },

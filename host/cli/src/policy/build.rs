@@ -25,7 +25,8 @@ pub struct BuildArgs {
     /// Output file. Defaults to NAME.wasm in the directory or next to the script, or to MODULE.policy.wasm.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Fuel budget as a multiple of the standard fuel, from 1 to 64. It is stored in the component.
+    /// Fuel budget: how many instructions a call may run, as a multiple of the standard, from 1 to 64. It is stored
+    /// in the component.
     ///
     /// Defaults to `headwater.fuel` in package.json, else to 16 for JavaScript and 1 otherwise. More than 1 needs
     /// cluster version 16.

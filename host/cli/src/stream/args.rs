@@ -119,7 +119,7 @@ pub enum StreamCommand {
         #[command(flatten)]
         node: UrlArgs,
     },
-    /// Show a stream's content type, next offset, closure and expiry.
+    /// Show a stream's content type, next offset and expiry, and whether it is closed.
     Head {
         /// Stream name, or its full URL.
         name: String,

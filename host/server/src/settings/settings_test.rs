@@ -97,6 +97,11 @@ fn invalid_settings_are_rejected_with_a_reason() {
 }
 
 #[test]
+fn a_zero_timeout_names_only_its_flag() {
+    assert_eq!(parse(&["--client-timeout", "0s"]).unwrap_err(), "--client-timeout must be greater than 0");
+}
+
+#[test]
 fn config_serializes_to_json() {
     let config = parse(&["--label", "zone=a,rack=2", "--idle-close", "90s"]).unwrap();
     let json = serde_json::to_value(&config).unwrap();

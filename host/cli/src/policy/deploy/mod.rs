@@ -35,7 +35,7 @@ pub struct DeployArgs {
     /// Run no scenarios.
     #[arg(long, conflicts_with = "scenario")]
     no_scenarios: bool,
-    /// Allow a component file with work that fuel does not meter. `push --help` has the risks. What this command
+    /// Allow a component file whose running time a node cannot limit. `push --help` has the risks. What this command
     /// builds from source is always trusted.
     #[arg(long)]
     trusted: bool,
