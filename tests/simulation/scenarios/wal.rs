@@ -77,6 +77,36 @@ fn writers_that_wait_for_responses_do_not_also_wait_for_the_interval() {
 }
 
 #[test]
+fn on_a_slow_disk_an_append_takes_one_flush_however_many_writers_wait() {
+    const FLUSH: Duration = Duration::from_millis(8);
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.bootstrap(1).await;
+        cluster.open_stream("/a").await?;
+        cluster.world.shared_disk().set_slow(FLUSH);
+        let client = &cluster.client();
+        // The WAL still remembers the quick flushes.
+        for _ in 0..100 {
+            client.append_once(url(1, "/a"), "x").await?;
+        }
+        for writers in [1, 16] {
+            let write = async |writer: u64| {
+                sleep_ms(writer).await;
+                let start = Instant::now();
+                for _ in 0..50 {
+                    sleep_ms(1).await;
+                    client.append_once(url(1, "/a"), "x").await?;
+                }
+                anyhow::Ok(start.elapsed() / 50)
+            };
+            for cycle in try_join_all((0..writers).map(write)).await? {
+                ensure!(cycle < FLUSH * 3 / 2, "{cycle:?} for each append of {writers} writers");
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn finalizing_switches_the_format_of_a_running_wal() {
     scenario_on(Wal::Objects, async |cluster| {
         cluster.fail_point(1, "raft.bootstrap.v14", "error");

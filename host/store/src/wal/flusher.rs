@@ -94,6 +94,7 @@ enum Step {
 
 /// Runs until the session is over, or the log is shut down or abandoned.
 pub(super) async fn run(shared: Arc<Shared>) {
+    let interval = shared.settings.interval;
     let mut flusher = Flusher {
         shared: shared.clone(),
         max_in_flight: match shared.log.overlaps() {
@@ -104,7 +105,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         next: WalSeq(shared.durable.load(Ordering::Acquire)),
         pending: VecDeque::new(),
         newest: None,
-        pacer: Pacer::new(shared.settings.interval),
+        pacer: if shared.log.overlaps() { Pacer::new(interval) } else { Pacer::serial(interval) },
         hedges: shared.log.hedges(),
         single_groups: 0,
         newest_len: 0,

@@ -2,7 +2,8 @@
 //!
 //! The interval bounds the average rate of writes. Writers that wait for their responses would split into cohorts
 //! that take turns, each missing the other's write. So a group briefly waits for the writers that have just been
-//! acknowledged, and, if the rate has delayed it anyway, for those that are about to be.
+//! acknowledged, and, if the rate has delayed it anyway, for those that are about to be. On a disk there is no interval,
+//! but cohorts form as well, because only one write is in progress at a time.
 
 use std::time::Duration;
 
@@ -12,6 +13,10 @@ const BURST: u32 = 2;
 const INSTALMENTS: u32 = 4;
 /// The weight of the average latency against a new sample.
 const SMOOTHING: u32 = 8;
+/// On a faster disk no group waits. Timers tick in milliseconds, so a wait could last longer than a flush.
+const SLOW_FLUSH: Duration = Duration::from_millis(1);
+/// The most groups that do not wait after a wait that was in vain.
+const MAX_BACKOFF: u32 = 64;
 
 /// Limits the average rate of writes.
 #[derive(Default)]
@@ -28,6 +33,45 @@ pub struct Pacer {
     allowed_since: Option<Duration>,
     /// Whether the rate has delayed the next group.
     was_delayed: bool,
+    /// Set if writes cannot overlap.
+    disk: Option<Disk>,
+}
+
+/// Learns whether waiting for writers pays on a disk. It does not for writers that keep a pace of their own, or for
+/// more than the node can serve during a flush.
+#[derive(Default)]
+struct Disk {
+    /// The latency of the quickest recent group. The average would include the wait for a busy CPU.
+    quickest: Option<Duration>,
+    /// The number of groups that do not wait after the next wait in vain.
+    backoff: u32,
+    /// This many further groups do not wait.
+    skips: u32,
+    /// Set once the next group has waited: whether most of the writers have returned so far.
+    has_paid: Option<bool>,
+}
+
+impl Disk {
+    fn is_worth_waiting(&self) -> bool {
+        self.skips == 0 && self.quickest.is_some_and(|quickest| quickest >= SLOW_FLUSH)
+    }
+
+    fn started(&mut self) {
+        match self.has_paid.take() {
+            Some(true) => self.backoff = self.backoff * 3 / 4,
+            Some(false) => {
+                self.skips = self.backoff;
+                self.backoff = (self.backoff * 2 + 1).min(MAX_BACKOFF);
+            }
+            None => self.skips = self.skips.saturating_sub(1),
+        }
+    }
+
+    fn acknowledged(&mut self, latency: Duration) {
+        let aged =
+            self.quickest.map_or(latency, |quickest| quickest + quickest / 16 + Duration::from_micros(1));
+        self.quickest = Some(latency.min(aged));
+    }
 }
 
 /// The writers that were acknowledged since the last group began.
@@ -35,7 +79,16 @@ pub struct Pacer {
 struct Returning {
     /// The number of submitted records once each has sent another.
     submitted: u64,
+    /// How many writers the last group had.
+    writers: u64,
     acknowledged: Duration,
+}
+
+impl Returning {
+    /// With fewer than two thirds, a wait delays the queued records by more than it saves the returning ones.
+    fn have_most_returned(&self, submitted: u64) -> bool {
+        self.submitted.saturating_sub(submitted) * 3 <= self.writers
+    }
 }
 
 /// The next group starts at this time, or once this many records have been submitted.
@@ -51,6 +104,11 @@ impl Pacer {
         Pacer { interval, ..Pacer::default() }
     }
 
+    /// Like [`Pacer::new`], for a log that writes one group at a time.
+    pub(super) fn serial(interval: Duration) -> Pacer {
+        Pacer { interval, disk: Some(Disk::default()), ..Pacer::default() }
+    }
+
     /// When the rate allows the next write.
     pub fn allowed_at(&self) -> Duration {
         self.paid_until.saturating_sub(self.interval * (BURST - 1))
@@ -58,6 +116,9 @@ impl Pacer {
 
     /// The longest wait for other writers. A longer one would cost more than a write of their own.
     fn patience(&self) -> Duration {
+        if self.disk.as_ref().is_some_and(Disk::is_worth_waiting) {
+            return self.latency / 2;
+        }
         self.interval.min(self.latency) / 2
     }
 
@@ -74,6 +135,21 @@ impl Pacer {
             self.was_delayed = true;
             return Some(Hold { until: allowed, submitted: None });
         }
+        let hold = self.wait_for_writers(now, submitted, oldest_upload);
+        if let (Some(disk), Some(returning)) = (&mut self.disk, self.returning)
+            && (hold.is_some() || disk.has_paid.is_some())
+        {
+            disk.has_paid = Some(returning.have_most_returned(submitted));
+        }
+        hold
+    }
+
+    fn wait_for_writers(
+        &mut self,
+        now: Duration,
+        submitted: u64,
+        oldest_upload: Option<Duration>,
+    ) -> Option<Hold> {
         let patience = self.patience();
         let limit = *self.allowed_since.get_or_insert(now) + patience;
         let is_ending = oldest_upload.is_some_and(|started| started + self.latency <= limit);
@@ -96,6 +172,9 @@ impl Pacer {
         self.debt -= instalment;
         self.paid_until = paid_until + instalment;
         (self.returning, self.allowed_since, self.was_delayed) = (None, None, false);
+        if let Some(disk) = &mut self.disk {
+            disk.started();
+        }
     }
 
     /// Records that a group of `records` was acknowledged, before their writers learn of it.
@@ -105,9 +184,12 @@ impl Pacer {
             // One straggler says little about the next group.
             average => (average * (SMOOTHING - 1) + latency.min(average * 2)) / SMOOTHING,
         };
+        if let Some(disk) = &mut self.disk {
+            disk.acknowledged(latency);
+        }
         let earlier = self.returning.filter(|it| now < it.acknowledged + self.patience() * 2);
         let submitted = submitted.max(earlier.map_or(0, |it| it.submitted)) + records as u64;
-        self.returning = Some(Returning { submitted, acknowledged: now });
+        self.returning = Some(Returning { submitted, writers: records as u64, acknowledged: now });
     }
 }
 
@@ -138,5 +220,36 @@ mod tests {
         assert_eq!(pacer.hold(ms(61), 4, None), Some(Hold { until: ms(86), submitted: Some(6) }));
         assert_eq!(pacer.hold(ms(62), 6, None), None);
         assert_eq!(pacer.hold(ms(86), 5, None), None);
+    }
+
+    /// Writes groups of ten on a disk. After each, `returning` records arrive at once. Returns how many groups waited.
+    fn waits_on_disk(flush: Duration, returning: u64) -> usize {
+        let mut pacer = Pacer::serial(Duration::ZERO);
+        let mut now = ms(0);
+        let mut submitted = 0;
+        let mut waits = 0;
+        for _ in 0..1_000 {
+            pacer.started(now, 0);
+            now += flush;
+            submitted += 1;
+            pacer.acknowledged(now, flush, 10, submitted);
+            let hold = pacer.hold(now, submitted, None);
+            submitted += returning;
+            if let Some(hold) = hold {
+                assert_eq!(hold.until, now + flush / 2);
+                waits += 1;
+                now = hold.until;
+                assert_eq!(pacer.hold(now, submitted, None), None);
+            }
+        }
+        waits
+    }
+
+    #[test]
+    fn only_a_slow_disk_waits_and_only_while_its_writers_return() {
+        assert_eq!(waits_on_disk(ms(8), 10), 1_000);
+        assert_eq!(waits_on_disk(Duration::from_micros(500), 10), 0);
+        let in_vain = waits_on_disk(ms(8), 5);
+        assert!((1..30).contains(&in_vain), "{in_vain}");
     }
 }
