@@ -10,6 +10,7 @@ use crate::handlers::{live, reserved, subscriptions};
 use crate::memory::Pressure;
 use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats, Traffic};
 use crate::overload::{Admission, ClientConnection, Overload};
+use crate::present::Present;
 use crate::probe::{Probe, ProbeCheck};
 use crate::request::{Sender, check_target, is_event_source, loggable_target, parse_head};
 use crate::response;
@@ -185,7 +186,11 @@ impl Frontend {
     pub(crate) async fn respond(self, sender: Sender, request: Request<Source>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let is_batched = matches!(body, Source::Received(_));
-        let id = response::request_id(&head.headers, || self.shared.next_id());
+        let present = Present::of(&head.headers);
+        let id = match present.request_id {
+            true => response::request_id(&head.headers, || self.shared.next_id()),
+            false => response::new_request_id(self.shared.next_id()),
+        };
         if sender == Sender::Client {
             if let Some(probe) = Probe::of(&head) {
                 let mut response = probe.respond(self.shared.probe_check.get(), &head.method);
@@ -197,7 +202,7 @@ impl Frontend {
         }
         let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
         let deadline = observation.started + self.timeout(sender, &head.headers);
-        let mut upload = Upload::new(&head, body, self.shared.clone(), deadline);
+        let mut upload = Upload::new(&head, present, body, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
             "request",
             id = id.to_str().unwrap_or_default(),
@@ -237,7 +242,7 @@ impl Frontend {
             reader => drop(reader),
         }
         let credential = upload.credential.take_if(|_| head.method == Method::GET);
-        if credential.is_some() || response::may_be_restricted(&head.headers) {
+        if credential.is_some() || present.credentials {
             response::make_private(response.headers_mut());
         }
         if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
@@ -330,8 +335,10 @@ impl Frontend {
             Gate { auth, sender, head }.stream(path, &mut upload.credential).await?;
         }
         let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
-        let request = parse_head(head)?;
-        name::check(name)?;
+        let request = parse_head(head, upload.present)?;
+        if name != head.uri.path() {
+            name::check(name)?;
+        }
         let mut ended = None;
         if let (Some(auth), Some(Credential { grant, .. })) = (&self.shared.auth, &upload.credential) {
             // A public source is no exception, because a fork keeps its source's data and name in use.
@@ -344,7 +351,7 @@ impl Frontend {
         if let Some(header) = request.closing_header() {
             boxed(|| self.shared.require_version(V20, header, upload.deadline())).await?;
         }
-        let (shared, resends) = (&self.shared, Resends::new(request.is_repeatable(head)));
+        let (shared, resends) = (&self.shared, Resends::new(request.is_repeatable(head, upload.present)));
         let mut router =
             Router { shared, input, head, id, upload, observation, request, placed_by: None, resends };
         let mut result = match ended {

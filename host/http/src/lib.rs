@@ -29,6 +29,7 @@ mod memory;
 mod observation;
 mod overload;
 mod peer_handler;
+mod present;
 mod probe;
 mod quorum;
 mod quota;

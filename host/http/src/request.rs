@@ -1,6 +1,7 @@
 //! Parses the parts of a request that do not depend on the stream. Pure.
 
 use crate::error::Problem;
+use crate::present::Present;
 use headwater_metadata::{CloseAfter, CloseOptions};
 use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::{self, History};
@@ -40,9 +41,9 @@ impl StreamRequest {
     }
 
     /// Whether the client could not tell if the request took effect twice.
-    pub fn is_repeatable(&self, head: &request::Parts) -> bool {
+    pub fn is_repeatable(&self, head: &request::Parts, present: Present) -> bool {
         match self.operation {
-            Operation::Append => head.headers.contains_key(names::PRODUCER_ID),
+            Operation::Append => present.producer && head.headers.contains_key(names::PRODUCER_ID),
             // A later `now` would skip appends.
             Operation::Tail => self.query.offset != Offset::Now,
             Operation::Read | Operation::Inspect => true,
@@ -67,19 +68,22 @@ pub fn loggable_target(uri: &Uri) -> String {
 }
 
 /// Parses and validates a stream request.
-pub fn parse_head(head: &request::Parts) -> Result<StreamRequest, Problem> {
-    if fields::list(&head.headers, header::EXPECT).any(|expect| !expect.eq_ignore_ascii_case(b"100-continue"))
+pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamRequest, Problem> {
+    if present.expect
+        && fields::list(&head.headers, header::EXPECT)
+            .any(|expect| !expect.eq_ignore_ascii_case(b"100-continue"))
     {
         return Err(Problem::expectation());
     }
     name::check(head.uri.path())?;
     let query = match head.method {
         Method::GET => query::parse(head.uri.query())?,
-        _ => query::parse(None)?,
+        _ => Query { offset: Offset::Start, live: Live::No, cursor: None },
     };
     let operation = operation(&head.method, query.live);
     let operation = operation.ok_or_else(|| Problem::method(&head.method))?;
-    if matches!(operation, Operation::Create | Operation::Append) && headers::is_encoded(&head.headers) {
+    let has_body = matches!(operation, Operation::Create | Operation::Append);
+    if has_body && present.content_encoding && headers::is_encoded(&head.headers) {
         return Err(Problem::encoded());
     }
     let fork = match operation {
@@ -89,7 +93,7 @@ pub fn parse_head(head: &request::Parts) -> Result<StreamRequest, Problem> {
     let history = if head.method == Method::GET { parse_history(head, query)? } else { None };
     let closing = match operation {
         Operation::Create => closing::of_create(&head.headers),
-        Operation::Append => closing::of_append(&head.headers),
+        Operation::Append if present.closing => closing::of_append(&head.headers),
         _ => Ok(CloseOptions::default()),
     };
     let closing = closing.map_err(|error| Problem::bad("header", error))?;

@@ -66,11 +66,14 @@ pub fn preflight(requested: &HeaderMap) -> Response<Body> {
 /// The client's request id if it is safe to log and forward, otherwise a new one.
 pub fn request_id(requested: &HeaderMap, new: impl FnOnce() -> u64) -> HeaderValue {
     let usable = |id: &&HeaderValue| id.len() <= 128 && !id.is_empty() && id.to_str().is_ok();
-    requested.get(names::REQUEST_ID).filter(usable).cloned().unwrap_or_else(|| {
-        // Unlike a copy, this needs no second allocation when it is cloned.
-        let id = Bytes::from_owner(hex::digits::<16>(new()));
-        HeaderValue::from_maybe_shared(id).expect("hex digits are a header value")
-    })
+    requested.get(names::REQUEST_ID).filter(usable).cloned().unwrap_or_else(|| new_request_id(new()))
+}
+
+/// Formats a generated request id.
+pub fn new_request_id(number: u64) -> HeaderValue {
+    // Unlike a copy, this needs no second allocation when it is cloned.
+    let id = Bytes::from_owner(hex::digits::<16>(number));
+    HeaderValue::from_maybe_shared(id).expect("hex digits are a header value")
 }
 
 /// Adds the headers that every response carries.
@@ -78,11 +81,6 @@ pub fn finish(response: &mut Response<Body>, request_id: HeaderValue) {
     let headers = response.headers_mut();
     add_browser_headers(headers);
     headers.insert(names::REQUEST_ID, request_id);
-}
-
-/// Whether a request has credentials, by which a proxy may restrict access even if this node does not.
-pub fn may_be_restricted(request: &HeaderMap) -> bool {
-    request.contains_key(header::AUTHORIZATION) || request.contains_key(header::COOKIE)
 }
 
 /// Keeps a cacheable response out of shared caches.

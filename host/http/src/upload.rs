@@ -10,6 +10,7 @@ use crate::body::{Body, BoxError};
 use crate::error::Problem;
 use crate::memory::Pressure;
 use crate::overload::Limit;
+use crate::present::Present;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -71,6 +72,8 @@ pub struct Upload {
     /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
     deadline: Duration,
     shared: Arc<Shared>,
+    /// The request's optional headers.
+    pub present: Present,
     /// Set once the request is authorized, unless it needs no credential.
     pub credential: Option<Credential>,
     /// Set once a live read is admitted.
@@ -101,17 +104,19 @@ enum State {
 impl Upload {
     pub(super) fn new(
         head: &request::Parts,
+        present: Present,
         source: Source,
         shared: Arc<Shared>,
         deadline: Duration,
     ) -> Upload {
-        let held_back = head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
+        let held_back =
+            present.expect && head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
         let place = match source {
             Source::Wire(incoming) => State::Wire(incoming),
             Source::Received(bytes) => State::Received(bytes),
         };
-        Upload { place, held_back, http2, deadline, shared, credential: None, reader: None }
+        Upload { place, held_back, http2, deadline, shared, present, credential: None, reader: None }
     }
 
     /// The request's monotonic deadline.

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 #[doc(hidden)]
 pub fn canonical_name(name: &str) -> Cow<'_, str> {
     let name = normalize_escapes(name);
-    if !name.starts_with('/') || !name.split('/').any(is_dot_segment) {
+    if !name.starts_with('/') || !name.as_bytes().contains(&b'.') || !name.split('/').any(is_dot_segment) {
         return name;
     }
     let mut segments = Vec::new();

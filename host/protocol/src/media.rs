@@ -2,7 +2,8 @@
 
 /// The media type without its parameters.
 pub fn essence(content_type: &str) -> &str {
-    content_type.split(';').next().unwrap_or_default().trim()
+    let end = content_type.bytes().position(|byte| byte == b';').unwrap_or(content_type.len());
+    content_type[..end].trim()
 }
 
 /// Whether two content types name the same media type.

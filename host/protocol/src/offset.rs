@@ -219,6 +219,11 @@ pub fn encode(lineage: &Lineage, position: Position) -> String {
     lineage.token(position).to_string()
 }
 
+/// Appends the token of a position to `out`.
+pub(crate) fn push(lineage: &Lineage, position: Position, out: &mut String) {
+    out.push_str(str::from_utf8(&lineage.token(position).to_ascii()).expect("hex digits are text"));
+}
+
 /// The token as a header value.
 pub fn header(lineage: &Lineage, position: Position) -> HeaderValue {
     lineage.token(position).into()

@@ -176,7 +176,7 @@ impl Encoder {
     /// Ends an event, with the offset after it as its id.
     fn end(&self, out: &mut String) {
         out.push_str("id:");
-        out.push_str(&offset::encode(&self.lineage, self.sent));
+        offset::push(&self.lineage, self.sent, out);
         out.push_str("\n\n");
     }
 }
@@ -218,9 +218,10 @@ impl Encoder {
         if self.begun > 0 {
             return;
         }
-        let offset = offset::encode(&self.lineage, self.sent);
+        out.push_str("event: control\ndata:{\"streamNextOffset\":\"");
+        offset::push(&self.lineage, self.sent, out);
+        out.push('"');
         // Writing to a string cannot fail.
-        let _ = write!(out, "event: control\ndata:{{\"streamNextOffset\":\"{offset}\"");
         if state.closed {
             out.push_str(",\"streamClosed\":true,\"upToDate\":true");
             if let Some(reason) = self.close_reason {
@@ -232,7 +233,8 @@ impl Encoder {
                 out.push_str(",\"upToDate\":true");
             }
         }
-        out.extend(["}\nid:", &offset, "\n\n"]);
+        out.push_str("}\n");
+        self.end(out);
     }
 }
 

@@ -154,6 +154,9 @@ impl Framing {
             if self.at == At::Lost {
                 return invalidated;
             }
+            if self.at == At::Line {
+                next += self.pass_name(&bytes[next..]);
+            }
             if self.at == At::Ignored {
                 let Some(length) = memchr::memchr(b'\n', &bytes[next..]) else { break };
                 next += length;
@@ -165,6 +168,18 @@ impl Framing {
             next += 1;
         }
         invalidated
+    }
+
+    /// A shortcut for the lines that begin like `Content-Length`, as most do. Returns how many bytes it has passed.
+    fn pass_name(&mut self, line: &[u8]) -> usize {
+        let Some(start @ [b'c' | b'C', ..]) = line.get(..CONTENT_LENGTH.len()) else { return 0 };
+        let colon = CONTENT_LENGTH.len() - 1;
+        if start[colon] == b':' && start.eq_ignore_ascii_case(CONTENT_LENGTH) {
+            self.at = At::LengthName(colon);
+            return colon;
+        }
+        self.at = At::Ignored;
+        0
     }
 
     fn skip(&mut self, bytes: u64) {

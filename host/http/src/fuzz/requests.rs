@@ -7,6 +7,7 @@ use crate::etag;
 use crate::handlers::subscriptions::body;
 use crate::handlers::subscriptions::path::{self, Action, Resource};
 use crate::handlers::{data, listing, signed_url};
+use crate::present::Present;
 use crate::request::{check_target, parse_head};
 use crate::response;
 use headwater_node_protocol::{fields, headers};
@@ -63,7 +64,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
     }
     let read = || -> Result<Response<Body>, Problem> {
         check_target(&head)?;
-        parse_head(&head)?;
+        parse_head(&head, Present::of(&head.headers))?;
         let requested = &head.headers;
         let kind = headers::content_type(requested)?.unwrap_or(headers::DEFAULT_CONTENT_TYPE);
         headers::expiry(requested)?;

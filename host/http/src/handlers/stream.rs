@@ -16,7 +16,7 @@ use crate::upload::Upload;
 use futures_util::future::Either;
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
-use headwater_node_protocol::headers::{self, Fork, names};
+use headwater_node_protocol::headers::{self, BadHeader, Fork, names};
 use headwater_node_protocol::history::History;
 use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::media::is_json;
@@ -27,7 +27,7 @@ use headwater_node_stream::{
     Append, Appended, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom, StreamError,
     Streams,
 };
-use http::{HeaderValue, Response, StatusCode, header, request};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +75,14 @@ fn tail_to_match(appended: &Result<Appended, WriteError>) -> Option<Position> {
         Err(WriteError::Stream(StreamError::NotExpected { tail })) => Some(*tail),
         Ok(Appended { tail, duplicate: true, producer: None, .. }) => Some(*tail),
         _ => None,
+    }
+}
+
+/// The content type of an append. That of its stream needs no validation.
+fn appended_type<'a>(requested: &'a HeaderMap, target: &Target) -> Result<Option<&'a str>, BadHeader> {
+    match headers::single(requested, &header::CONTENT_TYPE)? {
+        Some(given) if given == &*target.content_type => Ok(Some(given)),
+        _ => headers::content_type(requested),
     }
 }
 
@@ -306,22 +314,23 @@ impl Handler<'_> {
         reason: Option<CloseReason>,
     ) -> HandlerResult {
         let requested = &self.head.headers;
-        let producer = headers::producer(requested)?;
-        let seq = headers::seq(requested)?.map(str::to_owned);
-        let expected = headers::expected_offset(requested)?;
-        let eof = headers::closes(requested);
+        let present = upload.present;
+        let producer = if present.producer { headers::producer(requested)? } else { None };
+        let seq = if present.condition { headers::seq(requested)?.map(str::to_owned) } else { None };
+        let expected = if present.condition { headers::expected_offset(requested)? } else { None };
+        let eof = present.closing && headers::closes(requested);
         let body = upload.read().await?;
         // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
         // offset is an ordinary mismatch: duplicates and closed streams are reported first.
         let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
-        let has_if_match = requested.contains_key(header::IF_MATCH);
+        let has_if_match = present.condition && requested.contains_key(header::IF_MATCH);
         let required = has_if_match.then(|| etag::required_tail(requested, &self.lineage(target))).flatten();
         let expected = match (expected, required) {
             (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
             _ => expected.or(required),
         };
         // A close without a body ignores the content type.
-        let content_type = if body.is_empty() { None } else { headers::content_type(requested)? };
+        let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
         let body = match content_type {
             Some(kind) if is_json(&target.content_type) && is_json(kind) => {
                 json::split(&body, EmptyArray::Rejected)

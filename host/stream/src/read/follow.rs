@@ -9,7 +9,7 @@ use crate::lifecycle::expiry::is_renewed_by_reads;
 use crate::open::{Ended, OpenStream, Phase};
 use crate::read::{AttemptError, MAX_RETRIES, retries_exhausted};
 use crate::usage::LiveReader;
-use headwater_env::count;
+use headwater_env::{boxed, count};
 use headwater_metadata::{Ownership, Position, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,8 +60,13 @@ impl Inner {
             return Box::pin(self.read(id, ReadFrom::At(from), limit)).await;
         }
         loop {
+            self.check_session()?;
             // Box everything but the wait to keep this future small. Thousands of readers park here.
-            let in_use = match Box::pin(self.open(id)).await {
+            let opened = match self.try_open(id) {
+                Some(in_use) => Ok(in_use),
+                None => boxed(|| self.open(id)).await,
+            };
+            let in_use = match opened {
                 Err(StreamError::Damaged { .. }) => {
                     match Box::pin(self.follow_damaged(id, from, limit, end)).await? {
                         Some(read) => return Ok(read),

@@ -136,7 +136,7 @@ impl Inner {
     }
 
     /// Returns the stream if it is already serving and unexpired.
-    fn try_open(&self, id: StreamId) -> Option<InUse> {
+    pub(crate) fn try_open(&self, id: StreamId) -> Option<InUse> {
         let in_use = InUse::new(self.registry.get(id)?, self.env.clock.clone());
         let stream = in_use.stream();
         let ready = stream.published().phase == Phase::Serving
