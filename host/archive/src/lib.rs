@@ -30,7 +30,7 @@ pub use audit::LostObject;
 pub use error::ArchiveError;
 pub use generations::latest_generation;
 pub use objects::Archive;
-pub use recent::{Extended, log_recent};
+pub use recent::{Extended, WalPlace, log_recent};
 pub use replay::{Loaded, load};
 
 use headwater_raft::ClusterId;

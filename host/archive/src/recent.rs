@@ -1,4 +1,4 @@
-//! Recent segments: log entries that a session keeps in its separate WAL store until the archive has them.
+//! Recent segments: log entries that a session keeps in its WAL until the archive has them.
 //!
 //! They are records of the session's WAL, so its seal fences them and its trim deletes them.
 
@@ -6,35 +6,84 @@ use crate::replay::Replay;
 use crate::segment::Segment;
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
-use headwater_env::BoxFuture;
+use headwater_env::{BoxFuture, fail_point};
 use headwater_metadata::State;
-use headwater_raft::Metadata;
+use headwater_metadata::version::V20;
+use headwater_raft::{Metadata, RecentSource};
+use headwater_store::internal::is_wal_idle;
 use headwater_store::wal::{Wal, WalError};
+use std::time::Duration;
 
 /// Not an object. The checksum covers it, which ties a segment to its generation.
 pub(crate) const KEY: &str = "recent";
 /// A larger segment would delay the appends behind it.
 const MAX_BYTES: usize = 1 << 20;
+/// A WAL counts as busy for this long after a segment. The writers that shared its write are about to return.
+const BUSY_TIME: Duration = Duration::from_millis(100);
+
+/// Where a session's WAL is, which decides what a recent segment costs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WalPlace {
+    /// In a separate store, whose location is archived.
+    Separate,
+    /// In the main store, which is a directory or a database.
+    Main,
+    /// In the main store, whose writes are slow and paced, as on a bucket.
+    MainPaced,
+}
 
 /// Returns the task that logs recent segments for the session of `wal`, until that ends.
-pub fn log_recent(archive: &Archive, metadata: Metadata, wal: Wal) -> BoxFuture<'static, ()> {
-    let (key, source) = (archive.path(KEY), metadata.attach_wal(wal.session()));
+pub fn log_recent(
+    archive: &Archive,
+    metadata: Metadata,
+    wal: Wal,
+    place: WalPlace,
+) -> BoxFuture<'static, ()> {
+    let archive = archive.clone();
+    if place == WalPlace::Separate {
+        let source = metadata.attach_wal(wal.session(), false);
+        return Box::pin(async move { log_segments(&archive, &source, &metadata, &wal, place).await });
+    }
     Box::pin(async move {
-        while let Some((after, read)) = source.next().await {
-            let index = read.last.index;
-            let bytes = Segment::new(after, read, source.log()).encode(&key);
-            let logged = match bytes.len() {
-                size if size > MAX_BYTES => Err(WalError::TooLarge { size, limit: MAX_BYTES }),
-                _ => wal.log_metadata(bytes).await,
-            };
-            match logged {
-                Ok(_) => source.record_progress(index),
-                // The callers report a timeout themselves.
-                Err(WalError::TooLarge { .. }) => drop(metadata.archive(index).await),
-                Err(_) => return,
-            }
-        }
+        metadata.wait_for(|view| view.version() >= V20).await;
+        // A restore reads the WALs of the sessions that the archive knows, and an earlier release must refuse it.
+        let index = metadata.view().index();
+        while metadata.archive(index).await.is_err() {}
+        let source = metadata.attach_wal(wal.session(), place == WalPlace::MainPaced);
+        log_segments(&archive, &source, &metadata, &wal, place).await;
     })
+}
+
+async fn log_segments(
+    archive: &Archive,
+    source: &RecentSource,
+    metadata: &Metadata,
+    wal: &Wal,
+    place: WalPlace,
+) {
+    let key = archive.path(KEY);
+    let clock = &archive.store.env().clock;
+    let mut busy_until = Duration::ZERO;
+    while let Some((after, read)) = source.next().await {
+        let index = read.last.index;
+        let bytes = Segment::new(after, read, source.log()).encode(&key);
+        // Without appends to share a write with, a segment saves no request, and uses up the WAL's interval.
+        let is_wasteful = place == WalPlace::MainPaced && is_wal_idle(wal) && clock.monotonic() >= busy_until;
+        if is_wasteful || bytes.len() > MAX_BYTES {
+            // The callers report a timeout themselves.
+            let _ = metadata.archive(index).await;
+            continue;
+        }
+        fail_point!("archive.recent.before_log");
+        match wal.log_metadata(bytes, place == WalPlace::Separate).await {
+            Ok(_) => {
+                busy_until = clock.monotonic() + BUSY_TIME;
+                source.record_progress(index);
+            }
+            Err(WalError::TooLarge { .. }) => drop(metadata.archive(index).await),
+            Err(_) => return,
+        }
+    }
 }
 
 /// A state after the recent segments.

@@ -503,6 +503,14 @@ pub enum Command {
         /// For those of the streams that are closed with a reason.
         reasons: CloseReasons,
     },
+    /// `CreatePlaced`, and then `Open` if the stream is new. The outcome is that of the create.
+    #[doc(hidden)]
+    CreateOpened {
+        /// The stream.
+        create: CreateStream,
+        /// Its timer.
+        closing: CloseOptions,
+    },
 }
 
 impl Command {
@@ -511,6 +519,7 @@ impl Command {
     pub fn calls_policy(&self) -> bool {
         self.as_place().is_some()
             || matches!(self, Command::CreatePlaced(_) | Command::CreateWithClosing { is_placed: true, .. })
+            || matches!(self, Command::CreateOpened { .. })
     }
 
     /// The stream and the cause, if this command leaves a placement to the policy.

@@ -119,6 +119,7 @@ impl Command {
             DropRuns { .. } | CommitLayered { .. } | Erasure(_) => V18,
             CreatePlaced(_) => V19,
             CreateWithClosing { .. } | CloseWithRenewal { .. } | RecoverWithReasons { .. } => V20,
+            CreateOpened { .. } => V20,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Connects callers that wait for the metadata archive with the archiver, which lives in another crate.
 //!
 //! An entry is *archived* once it is in the shared store. It is *restorable* once it is archived, or logged in this
-//! node's separate WAL store. See `docs/design/archive.md`.
+//! node's WAL. See `docs/design/archive.md`.
 
 mod recent;
 
@@ -54,6 +54,8 @@ pub(crate) struct ArchiveProgress {
     deferred: watch::Sender<VecDeque<(u64, Duration)>>,
     /// The number of [`RecentSource`]s.
     wals: AtomicUsize,
+    /// They are asked only while the cluster has a single session.
+    is_wal_slow: AtomicBool,
     /// The highest index that was requested from a [`RecentSource`].
     wanted: watch::Sender<u64>,
     restorable: watch::Sender<u64>,
@@ -113,8 +115,13 @@ fn overdue(core: &Core) -> Option<u64> {
     backlog(core).filter(|(_, age)| *age >= MAX_LAG).map(|(index, _)| index)
 }
 
+/// Whether entries become restorable through this node's WAL. Several nodes share one write of the archive, but each
+/// needs its own in a WAL. On a bucket, a new stream would wait for two of those in a row.
 fn has_wal(core: &Core) -> bool {
-    core.archive.wals.load(Ordering::Relaxed) > 0
+    if core.archive.wals.load(Ordering::Relaxed) == 0 {
+        return false;
+    }
+    !core.archive.is_wal_slow.load(Ordering::Relaxed) || core.published.view().sessions().nth(1).is_none()
 }
 
 fn record_restorable(core: &Core, index: u64) {
@@ -142,14 +149,14 @@ impl Metadata {
         wait(&self.core, index).await.map(drop)
     }
 
-    /// Like [`Metadata::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
+    /// Like [`Metadata::archive`], but the session's WAL suffices. Must not justify a deletion.
     pub async fn make_restorable(&self, index: u64) -> Result<(), NotArchived> {
         let (core, progress) = (&*self.core, &self.core.archive);
         if *progress.restorable.borrow() >= index || !self.waits_for_archive() {
             return Ok(());
         }
         if has_wal(core) && overdue(core).is_none() {
-            // If the WAL store fails, the shared store releases the caller.
+            // If the WAL fails, the archive releases the caller.
             defer(core, index);
             raise(&progress.wanted, index);
         } else {
@@ -178,6 +185,12 @@ impl Metadata {
             self.archive(index).await?;
         }
         self.make_restorable(needed).await
+    }
+
+    /// Waits until the archive has the entries that are only in this node's WAL.
+    pub async fn archive_recent(&self) -> Result<(), NotArchived> {
+        let index = *self.core.archive.restorable.borrow();
+        self.archive(index).await
     }
 
     /// Has a committed index archived within about a second.

@@ -3,11 +3,11 @@
 use crate::store_check::position;
 use crate::store_probe::retry;
 use crate::{Components, NodeError, standby};
-use headwater_env::Env;
+use headwater_env::{BoxFuture, Env};
 use headwater_metadata::LogPoint;
-use headwater_node_archive::{Archive, ArchiveError, Archiver};
+use headwater_node_archive::{Archive, ArchiveError, Archiver, WalPlace, log_recent};
 use headwater_raft::{ClusterId, StartError};
-use headwater_store::Store;
+use headwater_store::{Store, Wal};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,11 +35,28 @@ pub async fn committed(
 
 /// Writes the archive, from the time when the store is known to be the cluster's.
 pub async fn run(parts: Arc<Components>, archiver: Archiver) {
-    let interval = parts.settings.storage.wal_interval.unwrap_or(parts.stores.wal().default_wal_interval());
     parts.registered().await;
     let record =
         position::record(parts.env.clone(), parts.settings.node.data.clone(), parts.metadata.clone());
-    tokio::join!(biased; archiver.run(interval), record);
+    tokio::join!(biased; archiver.run(wal_interval(&parts)), record);
+}
+
+/// `--wal-interval`, or the default of the WAL's store.
+pub fn wal_interval(parts: &Components) -> Duration {
+    parts.settings.storage.wal_interval.unwrap_or(parts.stores.wal().default_wal_interval())
+}
+
+/// The task that logs recent segments in a session's WAL.
+pub fn recent_segments(parts: &Components, wal: &Wal) -> BoxFuture<'static, ()> {
+    let place = if parts.stores.separate().is_some() {
+        WalPlace::Separate
+    } else if wal_interval(parts).is_zero() && parts.stores.main.default_wal_interval().is_zero() {
+        WalPlace::Main
+    } else {
+        WalPlace::MainPaced
+    };
+    let archive = Archive::new(&parts.stores.main, parts.metadata.status().cluster);
+    log_recent(&archive, parts.metadata.clone(), wal.clone(), place)
 }
 
 /// Waits until the archive has this node's session. An automatic restore waits for no session that it lacks.
@@ -50,12 +67,15 @@ pub async fn announce_session(parts: &Components) {
     }
 }
 
-/// Archives the local view before the node exits, so that its WAL store holds nothing that a restore needs, and
-/// an automatic restore finds no session to wait for.
+/// Archives before the node exits, so that its WAL holds nothing that a restore needs. With the end of the session, a
+/// restore also needs no access to a separate WAL store, and an automatic one finds no session to wait for.
 pub async fn flush(parts: &Components) {
-    if (parts.stores.separate().is_some() || parts.settings.cluster.auto_restore)
-        && let Err(error) = parts.metadata.archive(parts.metadata.view().index()).await
-    {
+    let archived = if parts.stores.separate().is_some() || parts.settings.cluster.auto_restore {
+        parts.metadata.archive(parts.metadata.view().index()).await
+    } else {
+        parts.metadata.archive_recent().await
+    };
+    if let Err(error) = archived {
         tracing::warn!(%error, "exiting before the latest changes are archived; a restore needs the WAL");
     }
 }

@@ -14,7 +14,7 @@ use headwater_env::Listener;
 use headwater_env::task::critical;
 use headwater_metadata::{Command, Epoch, RetiredBy, Session};
 use headwater_node_api::Exit;
-use headwater_node_archive::{Archive, Archiver, log_recent};
+use headwater_node_archive::Archiver;
 use headwater_node_control as control;
 use headwater_node_recovery::standby::{Declaration, highest_epoch};
 use headwater_node_stream::Streams;
@@ -234,7 +234,7 @@ async fn start_serving(
     settings.max_open = parts.settings.storage.max_open;
     settings.traffic_stats = !parts.settings.telemetry.no_traffic_stats;
     let wal_store = parts.stores.wal();
-    settings.wal.interval = parts.settings.storage.wal_interval.unwrap_or(wal_store.default_wal_interval());
+    settings.wal.interval = archive::wal_interval(parts);
     if wal_store.is_database() || parts.stores.separate().is_some() {
         settings.commit_objects = FAST_WAL_COMMIT_OBJECTS;
     }
@@ -261,11 +261,9 @@ async fn start_serving(
     let mut tasks = JoinSet::new();
     tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
+    tasks.spawn(critical("recent-segments", archive::recent_segments(parts, streams.wal())));
     if parts.stores.separate().is_some() {
         let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
-        let archive = Archive::new(&parts.stores.main, cluster);
-        let recent = log_recent(&archive, parts.metadata.clone(), streams.wal().clone());
-        tasks.spawn(critical("recent-segments", recent));
         let position =
             store_check::position::record_wal(parts.env.clone(), data, cluster, streams.wal().clone());
         tasks.spawn(critical("wal-position", position));

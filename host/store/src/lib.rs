@@ -88,5 +88,5 @@ pub mod internal {
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
     pub use crate::wal::pacer::Pacer;
-    pub use crate::wal::writer::{look_for_seal, wal_started};
+    pub use crate::wal::writer::{is_wal_idle, look_for_seal, wal_started};
 }

@@ -16,6 +16,19 @@ impl Cluster {
         self.faults.one_in(1, Op::Put, "meta/", Fault::Unavailable);
     }
 
+    /// Keeps the running nodes from making any change restorable, in the archive or in a WAL.
+    pub(super) fn block_archive_and_segments(&self) {
+        self.block_archive();
+        self.block_segments();
+    }
+
+    /// Keeps the running nodes from logging recent segments.
+    pub(super) fn block_segments(&self) {
+        for node in self.running() {
+            self.fail_point(node, "archive.recent.before_log", "pause");
+        }
+    }
+
     /// Restores the cluster from what was archived before [`Cluster::block_archive`].
     pub(super) async fn rebuild_from_blocked_archive(&mut self) -> Result<()> {
         self.destroy();
@@ -49,7 +62,7 @@ fn a_create_is_not_observable_before_it_is_archived() {
                 client.put(url(node, "/fork")).header("stream-forked-from", "/source"),
             ]
         };
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         expect_withheld(creates(2), None).await?;
         ensure!(cluster.parts(1).metadata.view().stream_by_name("/empty").is_some(), "not committed");
 
@@ -78,7 +91,7 @@ fn a_delete_is_not_observable_before_it_is_archived() {
         let (client, streams) = (cluster.client(), ["/open", "/unplaced"]);
         cluster.open_stream("/open").await?;
         client.create(url(1, "/unplaced")).await?;
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         tokio::try_join!(
             expect_withheld([client.get(url(1, "/open?offset=now&live=long-poll"))], Some(204)),
             async {
@@ -143,7 +156,7 @@ fn trims_labels_and_subscriptions_are_not_observable_before_they_are_archived() 
                     .body(r#"{"type":"pull-wake","pattern":"jobs/*","wake_stream":"a"}"#),
             ]
         };
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         expect_withheld(changes(2), None).await?;
         expect_withheld(changes(3), None).await.context("retries")?;
         expect_withheld([client.get(url(1, "/__ds/subscriptions/s"))], Some(404)).await?;
@@ -163,7 +176,7 @@ fn a_webhook_waits_until_its_wake_is_archived() {
         let calls = cluster.receive_webhooks().await;
         cluster.open_stream("/jobs/1").await?;
         cluster.subscribe_worker().await?;
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         cluster.client().append_once(url(1, "/jobs/1"), "work").await?;
         sleep_ms(12_000).await;
         ensure!(calls.borrow().is_empty(), "ahead of the archive: {:?}", *calls.borrow());
@@ -221,7 +234,7 @@ fn open_streams_need_neither_the_archive_nor_a_quorum() {
         cluster.open_stream_on(1, "/a").await?;
         let (client, mut expected) = (cluster.client(), "first,".to_owned());
         let mut events = cluster.tail_events(1, "/a?offset=-1&live=sse").await?;
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         // An unrelated change is waiting for the archive.
         expect_withheld([client.put(url(1, "/other"))], None).await?;
         for second in 0..45 {
@@ -287,7 +300,8 @@ fn concurrent_creates_share_archive_writes() {
 
 #[test]
 fn the_archive_is_pruned() {
-    scenario(async |cluster| {
+    // On a directory, the creates of a second would share a segment.
+    scenario_on(Wal::Objects, async |cluster| {
         // The leader prunes after about 500 small segments.
         const CREATES: usize = 600;
         cluster.restart(1).await?;

@@ -20,11 +20,12 @@ impl Cluster {
         Ok(start.elapsed())
     }
 
-    /// Creates a stream for each node, which the native rule spreads evenly.
+    /// Creates a stream for each node, which the native rule spreads evenly, and waits until they are archived.
     async fn create_three(&self) -> Result<[String; 3]> {
         for node in NODES {
             self.client().create(url(node, &format!("/{node}"))).await?;
         }
+        sleep_ms(1_500).await;
         Ok(NODES.map(|node| format!("/{node}")))
     }
 }
@@ -48,10 +49,11 @@ fn create_and_first_append_take_one_store_round_trip_each() {
 
 #[test]
 fn a_first_append_does_not_wait_for_later_creates() {
-    scenario(async |cluster| {
+    // With recent segments, first opens wait once the archive lags by three seconds.
+    scenario_on(Wal::Objects, async |cluster| {
         cluster.start_three(5).await?;
         let streams = cluster.create_three().await?;
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         cluster.client().put(url(1, "/later")).follow().await?.expect(503)?;
         for stream in streams {
             let elapsed = cluster.first_token(2, 3, &stream).await?;
@@ -67,7 +69,7 @@ fn a_first_append_waits_until_the_create_is_archived() {
         cluster.start_three(5).await?;
         let client = cluster.client();
         cluster.create_three().await?;
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         client.put(url(1, "/a")).content_type(BINARY).follow().await?.expect(503)?;
         for node in NODES {
             client.post(url(node, "/a")).content_type(BINARY).body("x").follow().await?.expect(503)?;
@@ -146,6 +148,39 @@ fn the_only_candidate_places_and_opens_in_one_entry() {
         ensure!(view.index() == before + 1, "{} entries", view.index() - before);
         ensure!(view.stream_by_name("/a").is_some_and(|stream| stream.epoch == StreamEpoch(1)));
         ensure!(cluster.api(1).metric("headwater_stream_places_total").await? == 1.0);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_only_candidate_creates_places_and_opens_in_one_entry() {
+    scenario(async |cluster| {
+        cluster.restart(1).await?;
+        cluster.open_on_create("/").await;
+        let metadata = &cluster.parts(1).metadata;
+        let before = metadata.view().index();
+        let created = cluster.client().create(url(1, "/a")).await?;
+        ensure!(created.header("headwater-owner") == Some("1"), "{}", created.describe());
+        cluster.first_token(1, 1, "/a").await?;
+        ensure!(metadata.view().index() == before + 1, "{} entries", metadata.view().index() - before);
+        ensure!(cluster.api(1).metric("headwater_stream_places_total").await? == 1.0);
+        cluster.rebuild().await?;
+        cluster.expect_content("/a", "token").await
+    });
+}
+
+#[test]
+fn a_create_that_loses_the_race_for_a_name_opens_nothing() {
+    scenario(async |cluster| {
+        cluster.restart(1).await?;
+        cluster.open_on_create("/").await;
+        let client = cluster.client();
+        let closed = client.put(url(1, "/a")).content_type(BINARY).header("stream-closed", "true").send();
+        let open = client.put(url(1, "/a")).content_type(BINARY).send();
+        let (closed, open) = tokio::try_join!(closed, open)?;
+        let opened = cluster.parts(1).metadata.view().totals().opened;
+        let outcome = (closed.status.as_u16(), open.status.as_u16(), opened);
+        ensure!(outcome == (201, 409, 0) || outcome == (409, 201, 1), "{outcome:?}");
         Ok(())
     });
 }

@@ -54,6 +54,7 @@ mod pruning;
 mod quotas;
 mod readiness;
 mod reads;
+mod recent_in_main_store;
 mod recent_segments;
 mod redeployment;
 mod rehearsal;

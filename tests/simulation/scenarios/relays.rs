@@ -243,7 +243,7 @@ fn a_relay_does_not_reveal_a_delete_before_it_is_archived() {
         let (client, offset) = (cluster.client(), tail(cluster, "/a").await?);
         let polls = || try_join_all([2, 3, 3].map(|node| poll(cluster, node, "/a", &offset)));
         let before = owner_reads(cluster);
-        cluster.block_archive();
+        cluster.block_archive_and_segments();
         let delete = async {
             sleep_ms(100).await;
             client.delete(url(1, "/a")).send().await?.expect(503)

@@ -56,14 +56,18 @@ impl State {
     /// Invalidates the offsets and worker tokens that the source issued after this state. Earlier offsets stay
     /// valid. `random` separates clusters that are restored from backups of the same source.
     pub fn branch(&mut self, random: u64) -> io::Result<()> {
+        self.skip_ids(random);
+        self.start_lineages(|stream| !stream.eof && !stream.deleted)
+    }
+
+    /// Passes over the ids and wake generations that entries after this state may have used.
+    pub fn skip_ids(&mut self, random: u64) {
         let gap = MIN_ID_GAP + random % MIN_ID_GAP;
         self.next_stream.0 += gap;
         self.next_subscription.0 += gap;
-        self.start_lineages(|stream| !stream.eof && !stream.deleted)?;
         for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
             self.change_subscription(id, &[], |subscription| subscription.generation += gap);
         }
-        Ok(())
     }
 
     /// Starts a new offset lineage in each selected stream. Only [spilling](State::spill) can fail.

@@ -225,6 +225,7 @@ impl Apply<'_> {
             CreatePlaced(create) => self.create_placed(create, CloseOptions::default()),
             CreateWithClosing { create, is_placed: false, closing } => self.create_stream(create, *closing),
             CreateWithClosing { create, is_placed: true, closing } => self.create_placed(create, *closing),
+            CreateOpened { create, closing } => self.create_opened(create, *closing),
             DeleteStream { stream, epoch } => self.delete_stream(*stream, *epoch),
             Place { stream } => self.place(*stream, Cause::Unknown, None),
             PlaceFirst { stream, cause } => self.place(*stream, *cause, None),

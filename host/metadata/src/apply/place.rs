@@ -1,4 +1,4 @@
-//! `Place`, `PlaceFirst`, `PlaceDecided` and `CreatePlaced`.
+//! `Place`, `PlaceFirst`, `PlaceDecided`, `CreatePlaced` and `CreateOpened`.
 //!
 //! Fencing state must never depend on a policy's result. Every result therefore leaves the stream `Placed` or
 //! `Refused`, which fencing does not distinguish.
@@ -17,6 +17,15 @@ impl Apply<'_> {
         if let Done::Applied(Answer::Stream(id)) = created {
             // If it gets no owner, its first use tries again and reports the cause.
             let _ = self.place(id, Cause::Write, None);
+        }
+        Ok(created)
+    }
+
+    pub(super) fn create_opened(&mut self, create: &CreateStream, closing: CloseOptions) -> CommandResult {
+        let created = self.create_placed(create, closing)?;
+        if let Done::Applied(Answer::Stream(id)) = created {
+            // Like any `Open`, this ignores the placement. It fails if a policy has become enforced meanwhile.
+            let _ = self.open(id, StreamEpoch(0), None);
         }
         Ok(created)
     }

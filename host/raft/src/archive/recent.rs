@@ -1,4 +1,4 @@
-//! Hands recent log entries to a session that can log them in a separate WAL store.
+//! Hands recent log entries to a session that can log them in its WAL.
 
 use super::{ArchiveSource, CommittedEntries, defer, raise, record_restorable};
 use crate::metadata::Metadata;
@@ -13,8 +13,10 @@ pub struct RecentSource {
 
 #[doc(hidden)]
 impl Metadata {
-    /// Declares that `session` logs recent entries in its WAL, whose location must be archived.
-    pub fn attach_wal(&self, session: Session) -> RecentSource {
+    /// Declares that `session` logs recent entries in its WAL. Its registration and the WAL's location must be
+    /// archived. `is_slow` says that a write takes about as long as one to a bucket.
+    pub fn attach_wal(&self, session: Session, is_slow: bool) -> RecentSource {
+        self.core.archive.is_wal_slow.store(is_slow, Ordering::Relaxed);
         self.core.archive.wals.fetch_add(1, Ordering::Relaxed);
         RecentSource { source: ArchiveSource(self.core.clone()), session }
     }

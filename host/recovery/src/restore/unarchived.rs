@@ -16,6 +16,8 @@ pub(super) struct Unarchived {
     opens: BTreeSet<(Session, StreamId, StreamEpoch)>,
     /// Records of unknown streams are lost.
     has_unknown_loss: bool,
+    /// The sessions whose WAL in the main store may have lost a recent segment.
+    incomplete: BTreeSet<Session>,
 }
 
 impl Unarchived {
@@ -48,10 +50,24 @@ impl Unarchived {
         }
     }
 
-    /// Whether a record follows an `Open` that had to be archived first, and that the state lacks all the same.
+    /// Whether a record follows an entry that had to be restorable first, and that the state lacks all the same.
     pub fn shows_lost_entries(&self, state: &State) -> bool {
-        let is_adoptable = |id, epoch| epoch == StreamEpoch(1) && state.stream(id).is_some();
-        self.opens.iter().any(|&(_, id, epoch)| lacks_open(state, id, epoch) && !is_adoptable(id, epoch))
+        self.opens.iter().any(|&(session, id, epoch)| {
+            // Otherwise a first open is adopted, or the creation of its stream was in a lost segment.
+            let is_unexplained = epoch != StreamEpoch(1)
+                || (state.stream(id).is_none() && !self.incomplete.contains(&session));
+            is_unexplained && lacks_open(state, id, epoch)
+        })
+    }
+
+    /// Notes that a WAL in the main store may have lost a recent segment.
+    pub fn note_incomplete(&mut self, session: Session) {
+        self.incomplete.insert(session);
+    }
+
+    /// Whether [`Unarchived::note_incomplete`] was called.
+    pub fn is_incomplete(&self) -> bool {
+        !self.incomplete.is_empty()
     }
 
     /// Notes that a WAL has lost records of unknown streams.

@@ -7,6 +7,7 @@ use crate::scan::damage::Damage;
 use crate::scan::wal::{self, PendingWal};
 use crate::scan::wal_stores::WalStores;
 use anyhow::{Context, Result, ensure};
+use headwater_metadata::version::V20;
 use headwater_metadata::{Session, State, WalSeq};
 use headwater_node_archive::{Archive, Extended};
 use headwater_store::Store;
@@ -117,11 +118,16 @@ impl Wals {
         let (wals, mut unarchived) = (Vec::from_iter(wal::unrecovered(&state)), Unarchived::default());
         for (done, wal) in wals.iter().enumerate() {
             progress(&format!("sealing write-ahead log {} of {}", done + 1, wals.len()));
-            if !self.lost.contains_key(&wal.session)
-                && let Some(cause) = self.seal_one(wal, &state, by, &mut unarchived).await?
-                && wal.location.is_some()
-            {
+            if self.lost.contains_key(&wal.session) {
+                continue;
+            }
+            let Some(cause) = self.seal_one(wal, &state, by, &mut unarchived).await? else { continue };
+            if wal.location.is_some() {
                 self.lost.insert(wal.session, cause);
+            } else if wal.is_live && state.version() >= V20 {
+                // Nothing can bring it back, so the restore continues. Recovery marks the damaged streams.
+                progress(&format!("continuing although {cause}"));
+                unarchived.note_incomplete(wal.session);
             }
         }
         // Planted bug: see tests/simulation/workloads/planted.rs.
@@ -129,11 +135,12 @@ impl Wals {
             unarchived.segments.clear();
         });
         let extended = archive.extend(state, std::mem::take(&mut unarchived.segments)).await;
-        let Extended { mut state, has_gap } = extended
-            .context("cannot read the metadata in the WAL store; pass --older-copy to restore without it")?;
+        let Extended { mut state, has_gap } =
+            extended.context("cannot read the metadata in a WAL; pass --older-copy to restore without it")?;
         ensure!(
-            !has_gap || !self.lost.is_empty(),
-            "the WAL store is ahead of the store, which ends at log entry {}; rerun with --older-copy",
+            !has_gap || !self.lost.is_empty() || self.is_older_copy || unarchived.is_incomplete(),
+            "a WAL is ahead of the archive, which ends at log entry {}, so the archive has lost its last segments, or \
+             the store is a copy. Run `headwater restore --older-copy` to continue without the later changes",
             state.index()
         );
         ensure!(
@@ -142,6 +149,9 @@ impl Wals {
              store is a copy. Run `headwater restore --older-copy` to continue without the changes after log entry {}",
             state.index()
         );
+        if unarchived.is_incomplete() {
+            state.skip_ids(self.stores.main().env().entropy.u64());
+        }
         unarchived.adopt(&mut state)?;
         Ok(state)
     }

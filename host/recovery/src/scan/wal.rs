@@ -22,7 +22,7 @@ pub struct PendingWal {
     pub session: Session,
     /// Whether the state lacks the end of the session.
     pub is_live: bool,
-    /// Whether the session has open streams, or may have logged recent segments that the state lacks.
+    /// Whether the session has open streams, or is live and has a separate WAL store.
     pub is_needed: bool,
     /// Its separate WAL store.
     pub location: Option<WalStore>,

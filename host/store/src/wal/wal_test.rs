@@ -629,7 +629,7 @@ async fn shutdown_flushes_submitted_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_does_not_wait_for_the_interval() {
+async fn only_urgent_metadata_does_not_wait_for_the_interval() {
     let (store, _) = bucket();
     let settings = crate::wal::WalSettings { interval: Duration::from_millis(250), ..Default::default() };
     let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
@@ -637,9 +637,10 @@ async fn metadata_does_not_wait_for_the_interval() {
     for start in 0..2 {
         submit(&wal, record(1, start, "x")).await.await.expect("durable");
     }
-    assert_eq!((wal.log_metadata("entries".into()).await, now()), (Ok(WalSeq(2)), 0));
+    assert_eq!((wal.log_metadata("entries".into(), true).await, now()), (Ok(WalSeq(2)), 0));
     submit(&wal, record(1, 2, "x")).await.await.expect("durable");
     assert_eq!(now(), 250, "later records wait again");
+    assert_eq!((wal.log_metadata("entries".into(), false).await, now()), (Ok(WalSeq(4)), 500));
 }
 
 #[tokio::test(start_paused = true)]

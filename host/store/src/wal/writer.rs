@@ -224,19 +224,20 @@ impl Wal {
         Ticket { receiver: receive }
     }
 
-    /// Logs a record of [`METADATA_STREAM`] without waiting for the interval, and resolves once it is durable. The
-    /// caller sets the timeout.
+    /// Logs a record of [`METADATA_STREAM`], and resolves once it is durable. An urgent one does not wait for the
+    /// interval. The caller sets the timeout.
     #[doc(hidden)]
-    pub async fn log_metadata(&self, bytes: Bytes) -> Result<WalSeq, WalError> {
+    pub async fn log_metadata(&self, bytes: Bytes, is_urgent: bool) -> Result<WalSeq, WalError> {
         let (stream, epoch, start) = (METADATA_STREAM, StreamEpoch(0), Position(0));
         let record = Record { stream, epoch, start, bytes, eof: false, meta: Bytes::new() };
         let permit = self.reserve(record.size()).await?;
         let ticket = self.submit(permit, record);
-        {
+        if is_urgent {
             let mut queue = self.shared.queue.lock();
             queue.is_urgent = !queue.records.is_empty();
+            drop(queue);
+            self.shared.wake.notify_one();
         }
-        self.shared.wake.notify_one();
         ticket.await
     }
 
@@ -343,6 +344,12 @@ impl Wal {
 /// The first number whose write has not begun. It is above [`Wal::durable`] while writes are in flight.
 pub fn wal_started(wal: &Wal) -> WalSeq {
     WalSeq(wal.shared.started.load(Ordering::Relaxed))
+}
+
+/// Whether the WAL has no record to write, and no write in progress.
+pub fn is_wal_idle(wal: &Wal) -> bool {
+    let is_empty = wal.shared.queue.lock().records.is_empty();
+    is_empty && wal_started(wal) == wal.durable()
 }
 
 /// Ends the WAL if its store shows that a successor has sealed it, or is trying to. Unlike [`Wal::prove`], this

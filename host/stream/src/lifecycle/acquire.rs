@@ -183,6 +183,11 @@ impl Inner {
                     self.barrier().await?;
                     fresh = true;
                 }
+                // A create may have opened it, whose outcome no other member has confirmed yet.
+                Step::Load(StreamEpoch(1)) if slot.is_none() && !fresh => {
+                    self.barrier().await?;
+                    fresh = true;
+                }
                 Step::Absent => return Err(StreamError::NotFound),
                 Step::Deleted => return Err(StreamError::Deleted),
                 Step::Moved(node) => return Err(StreamError::Moved(node)),
@@ -301,8 +306,12 @@ impl Inner {
 
     /// Waits until a restore would replay this session's records of a stream that it has opened by `index`.
     async fn archive_open(&self, stream: &Stream, index: u64, is_first: bool) -> Result<(), NotArchived> {
-        if !is_first {
+        if !is_first && self.stores.separate().is_some() {
             return self.log.make_restorable(index).await;
+        }
+        if !is_first {
+            // A restore continues after a loss in the main store. It must know this stream to mark it as damaged.
+            return self.log.archive(index).await;
         }
         // Only an archived open lets a restore report the stream as damaged if the WAL is lost.
         self.log.archive_later(index);

@@ -92,7 +92,7 @@ impl Inner {
 
     /// Proposes the stream. A fork's content type and expiry must already be resolved.
     pub(crate) async fn register(
-        &self,
+        self: &Arc<Self>,
         create: &Create,
         mut closing: CloseOptions,
         fork: Option<ForkOf>,
@@ -127,7 +127,10 @@ impl Inner {
         if closing.after == CloseAfter::Never && self.log.view().version() < V20 {
             closing.after = CloseAfter::Default;
         }
-        let command = if closing != CloseOptions::default() {
+        let slot = if is_placed { self.slot_for_create() } else { None };
+        let command = if slot.is_some() {
+            Command::CreateOpened { create: new, closing }
+        } else if closing != CloseOptions::default() {
             Command::CreateWithClosing { create: new, is_placed, closing }
         } else if is_placed {
             Command::CreatePlaced(new)
@@ -136,6 +139,9 @@ impl Inner {
         };
         match self.propose(command).await? {
             Outcome::Applied(Answer::Stream(id)) => {
+                if let Some(slot) = slot {
+                    self.load_created(id, slot);
+                }
                 if is_placed {
                     self.finish_placement(id).await;
                 }

@@ -1,8 +1,11 @@
 //! Opens a new stream as soon as it is placed on this node, while its first request is still on its way.
 
 use crate::Inner;
+use crate::lifecycle::step::is_only_candidate;
+use crate::registry::OpenSlot;
 use headwater_metadata::decision::Trigger;
-use headwater_metadata::{Effective, Node, StreamId, View};
+use headwater_metadata::version::V20;
+use headwater_metadata::{Effective, Node, Ownership, StreamId, View};
 use std::sync::Arc;
 
 /// No client still waits for an older placement, which a node sees when it catches up.
@@ -38,6 +41,25 @@ impl Inner {
         recent.map(|(id, _)| id).filter(|id| {
             view.stream(*id).is_some_and(|it| !it.eof && view.effective(it) == Effective::Placed(self.me()))
         })
+    }
+
+    /// Reserves a slot if the command that creates and places a stream may also open it here.
+    pub(super) fn slot_for_create(&self) -> Option<OpenSlot> {
+        let view = self.log.view();
+        let may_open = self.settings.opens_ahead
+            && view.version() >= V20
+            && is_only_candidate(&view, self.me())
+            && !view.proposer_decides()
+            && !*self.stopping.borrow();
+        if may_open { self.registry.try_reserve(self.settings.max_open) } else { None }
+    }
+
+    /// Loads a stream if its create has opened it.
+    pub(super) fn load_created(self: &Arc<Self>, id: StreamId, slot: OpenSlot) {
+        let ownership = self.log.view().stream(id).map(|stream| stream.ownership);
+        if ownership == Some(Ownership::Opened(self.session)) {
+            self.start_opener(id, Some(slot));
+        }
     }
 
     /// Does nothing at `--max-open`: only a request may evict another stream.

@@ -84,14 +84,18 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
 
 /// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.
 pub fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
-    let candidates = view.registered_nodes().filter(|node| node.takes_streams()).map(|node| node.id);
     view.version() >= V16
         && stream.ownership == Ownership::Unplaced
         && stream.transfer.is_none()
         && !stream.deleted
         && !stream.damaged
-        && !view.is_enforced()
-        && candidates.eq([here])
+        && is_only_candidate(view, here)
+}
+
+/// Whether a policy can neither choose another node than `here` nor refuse a stream.
+pub fn is_only_candidate(view: &View, here: NodeId) -> bool {
+    let candidates = view.registered_nodes().filter(|node| node.takes_streams()).map(|node| node.id);
+    !view.is_enforced() && candidates.eq([here])
 }
 
 #[cfg(test)]

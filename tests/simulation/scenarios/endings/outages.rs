@@ -192,6 +192,8 @@ fn a_create_that_waits_for_the_store_does_not_use_up_the_limit() {
             cluster.bootstrap(nodes).await;
             sleep_ms(2_000).await;
             set_store_cut(cluster, true);
+            // The file WAL is not behind that link.
+            cluster.block_segments();
             let streams = ["/a", "/b", "/c"];
             let client = cluster.client();
             let creates = try_join_all(

@@ -24,7 +24,7 @@ kinds! {
     CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
     Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
     Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
-    CreateWithClosing CloseWithRenewal RecoverWithReasons
+    CreateWithClosing CreateOpened CloseWithRenewal RecoverWithReasons
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;

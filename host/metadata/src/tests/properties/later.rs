@@ -115,6 +115,9 @@ pub(super) fn with_closing(command: Command, x: u8, y: u8) -> Command {
             let after =
                 [CloseAfter::Default, CloseAfter::Never, CloseAfter::Seconds(x.into())][usize::from(y % 3)];
             let closing = CloseOptions { after, reason: Some(reason) };
+            if y % 5 == 1 {
+                return Command::CreateOpened { create, closing };
+            }
             Command::CreateWithClosing { create, is_placed: y % 5 == 0, closing }
         }
         Command::Close { stream, epoch, end, touched_ms } => {
