@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
 from pathlib import Path
+from time import monotonic
 
 import load
 from bucket import Bucket
@@ -25,15 +26,6 @@ async def start(bucket: Bucket, binary: Path, has_database: bool) -> list[Server
     # A node gets streams once it has reported its load.
     await asyncio.sleep(1)
     return nodes
-
-
-async def set_open_on_create(node: Server, is_set: bool) -> None:
-    async with load.session() as http:
-        await http.post(
-            f"{node.admin}/admin/defaults",
-            json={"prefix": "/", "open_on_create": is_set},
-            headers={"content-type": "application/json"},
-        )
 
 
 async def total(nodes: list[Server], metric: str) -> float:
@@ -64,7 +56,7 @@ async def first_token(has_database: bool, settings: Settings) -> AsyncIterator[R
         runs: dict[str, list[Row]] = {"baseline": [], "default": [], "on_create": []}
         for _ in range(settings.repetitions(5)):
             for name, rows in runs.items():
-                await set_open_on_create(new[0], name == "on_create")
+                await new[0].set_open_on_create(name == "on_create")
                 rows.append(await lone_chats(old if name == "baseline" else new, seconds, tokens))
         row = medians(runs)
         ratios = {
@@ -80,7 +72,7 @@ async def rate(settings: Settings) -> AsyncIterator[Row]:
     with Bucket() as bucket:
         nodes = await start(bucket, settings.binary, has_database=True)
         for is_set in False, True:
-            await set_open_on_create(nodes[0], is_set)
+            await nodes[0].set_open_on_create(is_set)
             before = sum(node.cpu_seconds() for node in nodes)
             row = await write(nodes, "closed", streams)
             cpu = sum(node.cpu_seconds() for node in nodes) - before
@@ -138,3 +130,47 @@ async def puts(settings: Settings) -> AsyncIterator[Row]:
         requests = await bucket.requests()
         row = {key: count / seconds for key, count in requests.items() if key.startswith("PUT")}
         yield {"puts_per_second": sum(row.values())} | row
+
+
+async def streaming_chats(url: str, seconds: int) -> None:
+    """Starts 25 chats a second. Each appends for two seconds, with one request in flight."""
+
+    async def chat(number: int) -> None:
+        stream = f"{url}/chats/{seconds}-{number}"
+        await http.put(stream)
+        end = monotonic() + 2
+        while monotonic() < end:
+            await http.post(stream, data=b"token")
+        await http.post(stream, headers={"stream-closed": "true"})
+
+    async with load.session() as http:
+        await load.paced(25, seconds, chat)
+
+
+async def one_node_on_bucket(settings: Settings) -> AsyncIterator[Row]:
+    """A lone chat's times, and the PUTs per second of chats that stream their tokens."""
+    builds = {"baseline": settings.baseline or settings.binary, "headwater": settings.binary}
+    runs: dict[str, list[Row]] = {name: [] for name in builds}
+    seconds = settings.seconds or 8
+    for _ in range(settings.repetitions(3)):
+        for name, binary in builds.items():
+            with Bucket() as bucket:
+                await bucket.start()
+                nodes = await bucket.cluster(binary, 1)
+                lone = await responses(nodes, 3, tokens=2)
+                chats = asyncio.create_task(streaming_chats(nodes[0].url, seconds + 2))
+                await asyncio.sleep(2)
+                await bucket.requests()
+                await asyncio.sleep(seconds)
+                requests = await bucket.requests()
+                await chats
+            count = sum(count for key, count in requests.items() if key.startswith("PUT"))
+            runs[name].append(
+                {
+                    "puts_per_second": count / seconds,
+                    "first_ms": lone["first_p50_ms"],
+                    "append_ms": lone["append_p50_ms"],
+                }
+            )
+    row = medians(runs)
+    yield {"ratio": row["headwater_puts_per_second"] / row["baseline_puts_per_second"]} | row

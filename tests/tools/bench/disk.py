@@ -10,21 +10,39 @@ from settings import Row, Settings, medians, show
 
 
 async def compare(
-    settings: Settings, key: str, workload: Callable[[Server], Awaitable[Row]]
+    settings: Settings,
+    key: str,
+    workload: Callable[[Server], Awaitable[Row]],
+    flush_ms: int = 0,
+    opens_on_create: bool = False,
 ) -> Row:
-    """Alternates between fresh servers. Returns medians, and their ratio for `key`."""
-    runs: dict[str, list[Row]] = {"headwater": [], "electric": []}
+    """Takes turns between fresh servers. Returns medians, and their ratios for `key`.
+
+    With `--baseline`, that build runs too, and this one twice to show the noise.
+    """
+    builds = {"headwater": settings.binary}
+    if settings.baseline:
+        builds |= {"baseline": settings.baseline, "again": settings.binary}
+    runs: dict[str, list[Row]] = {name: [] for name in [*builds, "electric"]}
     for number in range(settings.repetitions(5)):
         for name in sorted(runs, reverse=number % 2 == 1):
             with Testbed() as testbed:
+                if flush_ms:
+                    testbed.delay_flushes(flush_ms)
                 if name == "electric":
                     server = await testbed.electric()
                 else:
-                    [server] = await testbed.cluster(settings.binary, 1)
+                    [server] = await testbed.cluster(builds[name], 1)
+                    if opens_on_create:
+                        await server.set_open_on_create(True)
                 runs[name].append(await workload(server))
                 show(f"  {name}", runs[name][-1])
     row = medians(runs)
-    return {"ratio": row[f"headwater_{key}"] / row[f"electric_{key}"]} | row
+    ratios = {"ratio": row[f"headwater_{key}"] / row[f"electric_{key}"]}
+    if settings.baseline:
+        for name in "baseline", "again":
+            ratios[f"{name}_ratio"] = row[f"headwater_{key}"] / row[f"{name}_{key}"]
+    return ratios | row
 
 
 APPEND_LOADS = (1, 64), (16, 64), (64, 64), (256, 64), (256, 10_000)
@@ -50,6 +68,15 @@ async def appends(settings: Settings) -> AsyncIterator[Row]:
         workload = partial(append_load, settings, connections, streams, 1)
         row = await compare(settings, "rate", workload)
         yield {"connections": connections, "streams": streams, **row}
+
+
+async def slow_flushes(settings: Settings) -> AsyncIterator[Row]:
+    """Appends on a disk that flushes like a cloud volume."""
+    for flush_ms in 2, 8:
+        for connections in filter(settings.selects, (1, 16, 64)):
+            workload = partial(append_load, settings, connections, 64, 1)
+            row = await compare(settings, "rate", workload, flush_ms)
+            yield {"flush_ms": flush_ms, "connections": connections, **row}
 
 
 async def large_appends(settings: Settings) -> AsyncIterator[Row]:

@@ -34,6 +34,7 @@ from settings import RESULTS, TARGET, LabelledRow, Settings, show
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "appends": disk.appends,
     "baseline": baseline.speed,
+    "slow-flushes": disk.slow_flushes,
     "large-appends": disk.large_appends,
     "paced-streams": disk.paced_streams,
     "catch-up": disk.catch_up,
@@ -79,6 +80,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "first-token-s3": wal_store.first_token_s3,
     "ursula": replicated.beside_ursula,
     "first-token-disk": wal_store.first_token_disk,
+    "first-token-flushes": wal_store.first_token_flushes,
     "chat-latency": partial(chats.first_token, True),
     "chat-latency-s3": partial(chats.first_token, False),
     "chat-rate": chats.rate,
@@ -86,6 +88,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "chat-memory": chats.memory,
     "chat-peers": chats.peer_requests,
     "chat-puts": chats.puts,
+    "chat-bucket": chats.one_node_on_bucket,
     "abandoned": partial(abandoned.replies, False),
     "abandoned-released": partial(abandoned.replies, True),
     "replies": replies.times,

@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import aiohttp
-from settings import RESULTS, TARGET
+from settings import HERE, RESULTS, TARGET
 
 # Below the ephemeral range, so a restarted node finds its ports free.
 PORTS = itertools.count(21000)
@@ -76,6 +76,11 @@ class Server:
             text = await (await http.get(f"{self.admin}/metrics")).text()
         return float(text.partition(f"\n{name} ")[2].split()[0])
 
+    async def set_open_on_create(self, is_set: bool) -> None:
+        async with aiohttp.ClientSession(raise_for_status=True) as http:
+            defaults = {"prefix": "/", "open_on_create": is_set}
+            await http.post(f"{self.admin}/admin/defaults", json=defaults)
+
     def cpu_seconds(self) -> float:
         # The id that clock_getcpuclockid(3) returns. /proc only counts in steps of 10 ms.
         return time.clock_gettime(~self.process.pid << 3 | 2)
@@ -107,6 +112,14 @@ class Testbed(ExitStack):
         server = Server(command, self.env, log, host, port, admin or port)
         self.callback(server.kill)
         return server
+
+    def delay_flushes(self, milliseconds: int) -> None:
+        """Slows the disk of the servers that are started from now on."""
+        library = self.path / "flush_delay.so"
+        delay = f"-DFLUSH_DELAY_NS={milliseconds * 1_000_000}"
+        source = HERE / "flush_delay.c"
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", delay, "-o", library, source], check=True)
+        self.env["LD_PRELOAD"] = str(library)
 
     async def electric(self) -> Server:
         port = free_port()

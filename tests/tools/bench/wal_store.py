@@ -13,6 +13,7 @@ from servers import Server, Testbed
 from settings import HERE, Row, Settings, show
 
 CONNECTIONS = STREAMS = 64
+COUNTED_FLUSH_MS = 50
 
 
 async def responses(
@@ -89,7 +90,25 @@ async def first_token_disk(settings: Settings) -> AsyncIterator[Row]:
         return await responses([server], settings.seconds or 2)
 
     rounds = replace(settings, rounds=settings.rounds or 3)
-    yield await disk.compare(rounds, "first_p50_ms", workload)
+    for is_set in False, True:
+        row = await disk.compare(rounds, "first_p50_ms", workload, opens_on_create=is_set)
+        yield {"on_create": is_set} | row
+
+
+async def first_token_flushes(settings: Settings) -> AsyncIterator[Row]:
+    """Counts the flushes in a row before the first token, by making them dominate its time."""
+    for binary in filter(None, (settings.baseline, settings.binary)):
+        for is_set in False, True:
+            with Testbed() as testbed:
+                testbed.delay_flushes(COUNTED_FLUSH_MS)
+                nodes = await testbed.cluster(binary, 1)
+                await nodes[0].set_open_on_create(is_set)
+                row = await responses(nodes, settings.seconds or 4, tokens=2)
+            yield {
+                "baseline": binary == settings.baseline,
+                "on_create": is_set,
+                "flushes": row["first_p50_ms"] / COUNTED_FLUSH_MS,
+            }
 
 
 async def everything(settings: Settings) -> AsyncIterator[Row]:
