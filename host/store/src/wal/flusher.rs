@@ -274,7 +274,9 @@ impl Flusher {
             let bytes = upload.records.iter().map(|record| record.bytes.len() as u64).sum();
             let now = self.shared.clock.monotonic();
             let submitted = self.shared.queue.lock().records.submitted;
-            self.pacer.acknowledged(now, now.saturating_sub(upload.started), upload.records.len(), submitted);
+            let latency = now.saturating_sub(upload.started);
+            self.pacer.flushed(latency, bytes);
+            self.pacer.acknowledged(now, latency, upload.records.len(), submitted);
             self.pause_after(&upload, bytes, now);
             let counters = &self.shared.counters;
             add(&counters.objects, 1);

@@ -15,6 +15,8 @@ const INSTALMENTS: u32 = 4;
 const SMOOTHING: u32 = 8;
 /// On a faster disk no group waits. Timers tick in milliseconds, so a wait could last longer than a flush.
 const SLOW_FLUSH: Duration = Duration::from_millis(1);
+/// The time of a larger group depends on its size, and merging groups saves only the fixed cost of a flush.
+const SMALL_GROUP: u64 = 32 << 10;
 /// The most groups that do not wait after a wait that was in vain.
 const MAX_BACKOFF: u32 = 64;
 
@@ -41,7 +43,7 @@ pub struct Pacer {
 /// more than the node can serve during a flush.
 #[derive(Default)]
 struct Disk {
-    /// The latency of the quickest recent group. The average would include the wait for a busy CPU.
+    /// The latency of the quickest recent small group. The average would include the wait for a busy CPU.
     quickest: Option<Duration>,
     /// The number of groups that do not wait after the next wait in vain.
     backoff: u32,
@@ -52,8 +54,12 @@ struct Disk {
 }
 
 impl Disk {
-    fn is_worth_waiting(&self) -> bool {
-        self.skips == 0 && self.quickest.is_some_and(|quickest| quickest >= SLOW_FLUSH)
+    /// The most that a wait can save, if it is worth trying.
+    fn saving(&self) -> Option<Duration> {
+        if self.skips > 0 {
+            return None;
+        }
+        self.quickest.filter(|quickest| *quickest >= SLOW_FLUSH)
     }
 
     fn started(&mut self) {
@@ -67,7 +73,7 @@ impl Disk {
         }
     }
 
-    fn acknowledged(&mut self, latency: Duration) {
+    fn flushed(&mut self, latency: Duration) {
         let aged =
             self.quickest.map_or(latency, |quickest| quickest + quickest / 16 + Duration::from_micros(1));
         self.quickest = Some(latency.min(aged));
@@ -116,10 +122,8 @@ impl Pacer {
 
     /// The longest wait for other writers. A longer one would cost more than a write of their own.
     fn patience(&self) -> Duration {
-        if self.disk.as_ref().is_some_and(Disk::is_worth_waiting) {
-            return self.latency / 2;
-        }
-        self.interval.min(self.latency) / 2
+        let saving = self.disk.as_ref().and_then(Disk::saving).unwrap_or_default();
+        saving.max(self.interval / 2).min(self.latency / 2)
     }
 
     /// Returns `None` if the queued records may be written now. `oldest_upload` is the start of the oldest group in
@@ -177,6 +181,15 @@ impl Pacer {
         }
     }
 
+    /// Records how long a group of this size took.
+    pub(super) fn flushed(&mut self, latency: Duration, bytes: u64) {
+        if let Some(disk) = &mut self.disk
+            && bytes <= SMALL_GROUP
+        {
+            disk.flushed(latency);
+        }
+    }
+
     /// Records that a group of `records` was acknowledged, before their writers learn of it.
     pub(super) fn acknowledged(&mut self, now: Duration, latency: Duration, records: usize, submitted: u64) {
         self.latency = match self.latency {
@@ -184,9 +197,6 @@ impl Pacer {
             // One straggler says little about the next group.
             average => (average * (SMOOTHING - 1) + latency.min(average * 2)) / SMOOTHING,
         };
-        if let Some(disk) = &mut self.disk {
-            disk.acknowledged(latency);
-        }
         let earlier = self.returning.filter(|it| now < it.acknowledged + self.patience() * 2);
         let submitted = submitted.max(earlier.map_or(0, |it| it.submitted)) + records as u64;
         self.returning = Some(Returning { submitted, writers: records as u64, acknowledged: now });
@@ -223,7 +233,7 @@ mod tests {
     }
 
     /// Writes groups of ten on a disk. After each, `returning` records arrive at once. Returns how many groups waited.
-    fn waits_on_disk(flush: Duration, returning: u64) -> usize {
+    fn waits_on_disk(flush: Duration, bytes: u64, returning: u64) -> usize {
         let mut pacer = Pacer::serial(Duration::ZERO);
         let mut now = ms(0);
         let mut submitted = 0;
@@ -232,6 +242,7 @@ mod tests {
             pacer.started(now, 0);
             now += flush;
             submitted += 1;
+            pacer.flushed(flush, bytes);
             pacer.acknowledged(now, flush, 10, submitted);
             let hold = pacer.hold(now, submitted, None);
             submitted += returning;
@@ -247,9 +258,10 @@ mod tests {
 
     #[test]
     fn only_a_slow_disk_waits_and_only_while_its_writers_return() {
-        assert_eq!(waits_on_disk(ms(8), 10), 1_000);
-        assert_eq!(waits_on_disk(Duration::from_micros(500), 10), 0);
-        let in_vain = waits_on_disk(ms(8), 5);
+        assert_eq!(waits_on_disk(ms(8), 100, 10), 1_000);
+        assert_eq!(waits_on_disk(ms(8), 1 << 20, 10), 0, "slow because of its size");
+        assert_eq!(waits_on_disk(Duration::from_micros(500), 100, 10), 0);
+        let in_vain = waits_on_disk(ms(8), 100, 5);
         assert!((1..30).contains(&in_vain), "{in_vain}");
     }
 }
