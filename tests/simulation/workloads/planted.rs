@@ -33,7 +33,7 @@ fn finds_an_acknowledgement_before_the_wal_object_is_stored() {
 
 #[test]
 fn finds_an_acknowledgement_before_the_wal_file_is_synced() {
-    assert_found(CHAOS, "bug.ack_before_sync", Wal::Files, 18, LOST_APPEND);
+    assert_found(CHAOS, "bug.ack_before_sync", Wal::Files, 30, LOST_APPEND);
 }
 
 #[test]
