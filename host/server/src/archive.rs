@@ -50,6 +50,9 @@ pub fn wal_interval(parts: &Components) -> Duration {
 pub fn recent_segments(parts: &Components, wal: &Wal) -> BoxFuture<'static, ()> {
     let place = if parts.stores.separate().is_some() {
         WalPlace::Separate
+    } else if parts.stores.main.is_database() {
+        // It can go back in time, which only the archive's writer notices before a change is acknowledged.
+        return Box::pin(async {});
     } else if wal_interval(parts).is_zero() && parts.stores.main.default_wal_interval().is_zero() {
         WalPlace::Main
     } else {

@@ -160,11 +160,15 @@ async fn without_wal_directory() -> Result<Cluster> {
         .send()
         .await?
         .expect(204)?;
-    // A create also archives the first open before it.
-    cluster.client().create(cluster.url(1, "/later")).await?;
+    archive_changes(cluster.node(1)).await?;
     cluster.kill_all().await?;
     fs::remove_dir_all(cluster.store_dir().join("files"))?;
     Ok(cluster)
+}
+
+/// Creates and first opens reach the archive within a second. An admin change waits for it.
+pub(super) async fn archive_changes(node: &Node) -> Result<()> {
+    node.admin().set_node(node.id(), &serde_json::json!({ "labels": { "archived": "yes" } })).await.map(drop)
 }
 
 async fn expect_gap_until_accepted(cluster: &Cluster) -> Result<()> {
@@ -213,6 +217,7 @@ fn verify_and_restore_agree_about_a_wal_that_no_stream_needs() {
         let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
         let (node, verify) = (cluster.node(1), ["verify", "--store", cluster.store_url()]);
         cluster.client().put(node.url("/s")).content_type("text/plain").body("kept").create().await?;
+        archive_changes(node).await?;
         node.kill().await?;
         node.wipe()?;
         let wals = cluster.store_dir().join("files");

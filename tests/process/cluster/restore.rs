@@ -66,8 +66,8 @@ fn restore_is_suggested_and_needs_confirmation() {
         let cluster = headwater_harness::cluster!().nodes(2).start().await?;
         let node = cluster.node(1);
         placed_stream(&cluster, node, "/a").await?;
-        // A create also archives the first open before it.
         cluster.client().create(node.url("/later")).await?;
+        super::damage::archive_changes(node).await?;
         let refusal = expect_exit(cluster.twin(1).await?.restore(&["--yes"], "").await?, 1)?;
         ensure!(refusal.contains("quorum"), "{refusal}");
         cluster.kill_all().await?;
