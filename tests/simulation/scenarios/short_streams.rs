@@ -225,7 +225,8 @@ fn the_writes_of_the_archive_follow_the_wal_interval() {
         let before = cluster.faults.asked(Op::Put);
         chats(cluster, 1, 0..120, 1_000 / 12).await?;
         let puts = cluster.faults.asked(Op::Put) - before;
-        ensure!((60..=95).contains(&puts), "{puts} PUTs for ten seconds of chats");
+        // Four writes of the WAL a second, which the creates share, and one of the archive.
+        ensure!((40..=65).contains(&puts), "{puts} PUTs for ten seconds of chats");
         Ok(())
     });
 }
