@@ -93,7 +93,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     }
     if !args.older_copy && !restore.is_from_backup() && loss.causes.is_empty() {
         say(
-            "If the cluster went on after this store was copied, add --older-copy so that no offset is reused.",
+            "If this store is a copy, and the cluster went on afterwards, add --older-copy so that no offset is reused.",
         );
     }
     describe_loss(&loss, &Loss::default(), &say);

@@ -115,8 +115,8 @@ impl Restore {
         accepted_loss(&self.wals, &self.state, self.allows_missing_wals, "Nothing was changed")
     }
 
-    /// The WAL directories that streams need and the store lacks. The restored cluster marks those streams as
-    /// damaged.
+    /// The WAL directories that may hold acknowledged changes, and that the store lacks. The restored cluster marks
+    /// the streams that were open in them as damaged.
     pub fn missing_wals(&self) -> &[Damage] {
         &self.wals.missing
     }
@@ -125,7 +125,7 @@ impl Restore {
     pub fn check_missing_wals(&self) -> Result<()> {
         ensure!(
             self.wals.missing.is_empty() || self.allows_missing_wals,
-            "the store lacks the WAL directories with the latest appends to some streams. Nothing was changed: put the \
+            "the store lacks WAL directories that may hold the latest appends and creates. Nothing was changed: put the \
              directories back, restore a backup, or pass --allow-missing-wals to continue without them"
         );
         Ok(())

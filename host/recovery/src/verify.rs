@@ -66,11 +66,14 @@ async fn check(
     let store = &stores.main;
     progress("reading the metadata");
     let (state, backup_started_ms) = load(store).await?;
-    // A restore seals these too, so they may be missing but not unreadable.
-    for wal in wal::unrecovered(&state).filter(|wal| !wal.is_needed).collect::<Vec<_>>() {
-        wal.locate(store).await?;
-    }
     let (wals, mut suspect_wals) = (wal::pending(&state), Vec::new());
+    // A restore seals these too, although the archive shows no open stream in them.
+    let others = Vec::from_iter(wal::unrecovered(&state).filter(|wal| !wal.is_needed));
+    for wal in &others {
+        if wal.locate(store).await?.is_none() && wal.must_exist(store) {
+            suspect_wals.push((wal, wal.missing(&state)));
+        }
+    }
     let wal_stores = WalStores::open(stores, &state).await;
     for (done, wal) in wals.iter().enumerate() {
         progress(&format!("checking write-ahead log {} of {}", done + 1, wals.len()));
@@ -96,7 +99,7 @@ async fn check(
 
     if !suspect_wals.is_empty() || !suspect_objects.is_empty() {
         let (latest, _) = load(store).await?;
-        suspect_wals.retain(|(wal, _)| wal::pending(&latest).contains(wal));
+        suspect_wals.retain(|(wal, _)| wal::unrecovered(&latest).any(|current| current == **wal));
         suspect_objects.retain(|(key, _)| latest.refers_to(*key));
     }
     let mut damaged_objects = Vec::from_iter(suspect_objects.into_iter().map(|(_, damage)| damage));

@@ -212,7 +212,7 @@ fn verify_and_restore_fail_if_a_stream_needs_the_missing_wal_directory() {
 }
 
 #[test]
-fn verify_and_restore_agree_about_a_wal_that_no_stream_needs() {
+fn verify_and_restore_need_the_wal_of_a_live_session_without_open_streams() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
         let (node, verify) = (cluster.node(1), ["verify", "--store", cluster.store_url()]);
@@ -228,9 +228,12 @@ fn verify_and_restore_agree_about_a_wal_that_no_stream_needs() {
             ensure!(text.contains("unsupported format version"), "{text}");
         }
 
+        // It could hold creates that the archive lacks.
         fs::remove_dir_all(wals)?;
-        headwater(0, &verify).await?;
-        printed(node.restore(&["--yes"], "").await?, 0)?;
+        for text in [headwater(1, &verify).await?, printed(node.restore(&["--yes"], "").await?, 1)?] {
+            ensure!(text.contains("files/1/") && text.contains("directory not found"), "{text}");
+        }
+        printed(node.restore(&["--yes", "--allow-missing-wals"], "").await?, 0)?;
         node.start().await?;
         expect_recovery(node).await?;
         reads_everywhere(&cluster, "/s", b"kept").await

@@ -7,6 +7,7 @@ use crate::scan::damage::Damage;
 use crate::scan::wal::{self, PendingWal};
 use crate::scan::wal_stores::WalStores;
 use anyhow::{Context, Result, ensure};
+use headwater_env::Env;
 use headwater_metadata::version::V20;
 use headwater_metadata::{Session, State, WalSeq};
 use headwater_node_archive::{Archive, Extended};
@@ -27,8 +28,9 @@ pub struct Loss {
 
 /// The WALs of the old cluster.
 pub(super) struct Wals {
+    env: Env,
     stores: WalStores,
-    /// The WAL directories that streams need and the shared store lacks.
+    /// The WAL directories that the shared store must have, but lacks.
     pub missing: Vec<Damage>,
     /// The sessions whose WAL in a separate store is given up, and the cause.
     lost: BTreeMap<Session, String>,
@@ -38,8 +40,9 @@ pub(super) struct Wals {
 impl Wals {
     /// The WALs of `state`, unchecked.
     pub async fn open(stores: &Stores, state: &State) -> Wals {
+        let env = stores.main.env().clone();
         let stores = WalStores::open(stores, state).await;
-        Wals { stores, missing: Vec::new(), lost: BTreeMap::new(), is_older_copy: false }
+        Wals { env, stores, missing: Vec::new(), lost: BTreeMap::new(), is_older_copy: false }
     }
 
     /// Fails if a WAL could not be sealed, while the old cluster is still intact. Notes those that are missing.
@@ -52,7 +55,7 @@ impl Wals {
                     continue;
                 }
             };
-            if wal.locate(store).await?.is_some() || !wal.is_needed {
+            if wal.locate(store).await?.is_some() || !wal.must_exist(store) {
                 continue;
             }
             if wal.location.is_none() {
@@ -125,8 +128,11 @@ impl Wals {
             if wal.location.is_some() {
                 self.lost.insert(wal.session, cause);
             } else if wal.is_live && state.version() >= V20 {
-                // Nothing can bring it back, so the restore continues. Recovery marks the damaged streams.
-                progress(&format!("continuing although {cause}"));
+                // A missing directory was accepted earlier, and nothing can bring back a lost group.
+                progress(&format!(
+                    "{cause}. Continuing, perhaps without the creates and deletes of the last 3 s. Once a node \
+                     serves, `headwater doctor` names any damaged streams"
+                ));
                 unarchived.note_incomplete(wal.session);
             }
         }
@@ -137,20 +143,17 @@ impl Wals {
         let extended = archive.extend(state, std::mem::take(&mut unarchived.segments)).await;
         let Extended { mut state, has_gap } =
             extended.context("cannot read the metadata in a WAL; pass --older-copy to restore without it")?;
+        let has_unexplained_gap = has_gap && !unarchived.is_incomplete();
+        let is_ahead = has_unexplained_gap || unarchived.shows_lost_entries(&state);
         ensure!(
-            !has_gap || !self.lost.is_empty() || self.is_older_copy || unarchived.is_incomplete(),
-            "a WAL is ahead of the archive, which ends at log entry {}, so the archive has lost its last segments, or \
-             the store is a copy. Run `headwater restore --older-copy` to continue without the later changes",
-            state.index()
-        );
-        ensure!(
-            !unarchived.shows_lost_entries(&state) || !self.lost.is_empty() || self.is_older_copy,
-            "a WAL has appends that the archive knows nothing of, so the archive has lost its last segments, or the \
-             store is a copy. Run `headwater restore --older-copy` to continue without the changes after log entry {}",
+            !is_ahead || !self.lost.is_empty() || self.is_older_copy,
+            "a WAL depends on changes to the metadata that the archive lacks, so the archive has lost its last \
+             segments, or the store is a copy. Run `headwater restore --older-copy` to continue without the changes \
+             after log entry {}",
             state.index()
         );
         if unarchived.is_incomplete() {
-            state.skip_ids(self.stores.main().env().entropy.u64());
+            state.skip_ids(self.env.entropy.u64());
         }
         unarchived.adopt(&mut state)?;
         Ok(state)

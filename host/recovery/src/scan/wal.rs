@@ -79,6 +79,12 @@ impl PendingWal {
             .collect()
     }
 
+    /// Whether it is damage if `store` lacks it. The directory of a live session can hold creates and first appends
+    /// that the archive does not show yet.
+    pub fn must_exist(&self, store: &Store) -> bool {
+        self.is_needed || (self.is_live && store.kind() == Kind::File)
+    }
+
     /// The damage if it is missing.
     pub fn missing(&self, state: &State) -> Damage {
         let reason = match &self.location {

@@ -40,11 +40,6 @@ impl WalStores {
         }
     }
 
-    /// The store that is not a separate one.
-    pub fn main(&self) -> &Store {
-        &self.own.main
-    }
-
     /// The store of a WAL, or why it cannot be used.
     pub fn find(&self, wal: &PendingWal) -> Result<&Store, &str> {
         let Some(location) = &wal.location else { return Ok(&self.own.main) };
