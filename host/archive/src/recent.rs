@@ -26,7 +26,7 @@ const BUSY_TIME: Duration = Duration::from_millis(100);
 pub enum WalPlace {
     /// In a separate store, whose location is archived.
     Separate,
-    /// In the main store, which is a directory or a database.
+    /// In the main store, which is a directory.
     Main,
     /// In the main store, whose writes are slow and paced, as on a bucket.
     MainPaced,
@@ -66,14 +66,14 @@ async fn log_segments(
     let mut busy_until = Duration::ZERO;
     while let Some((after, read)) = source.next().await {
         let index = read.last.index;
-        let bytes = Segment::new(after, read, source.log()).encode(&key);
         // Without appends to share a write with, a segment saves no request, and uses up the WAL's interval.
         let is_wasteful = place == WalPlace::MainPaced && is_wal_idle(wal) && clock.monotonic() >= busy_until;
-        if is_wasteful || bytes.len() > MAX_BYTES {
+        let bytes = (!is_wasteful).then(|| Segment::new(after, read, source.log()).encode(&key));
+        let Some(bytes) = bytes.filter(|bytes| bytes.len() <= MAX_BYTES) else {
             // The callers report a timeout themselves.
             let _ = metadata.archive(index).await;
             continue;
-        }
+        };
         fail_point!("archive.recent.before_log");
         match wal.log_metadata(bytes, place == WalPlace::Separate).await {
             Ok(_) => {
