@@ -17,7 +17,7 @@ const SMOOTHING: u32 = 8;
 const SLOW_FLUSH: Duration = Duration::from_millis(1);
 /// The time of a larger group depends on its size, and merging groups saves only the fixed cost of a flush.
 const SMALL_GROUP: u64 = 32 << 10;
-/// The most groups that do not wait after a wait that was in vain.
+/// The most groups that do not wait after an unsuccessful wait.
 const MAX_BACKOFF: u32 = 64;
 
 /// Limits the average rate of writes.
@@ -39,18 +39,18 @@ pub struct Pacer {
     disk: Option<Disk>,
 }
 
-/// Learns whether waiting for writers pays on a disk. It does not for writers that keep a pace of their own, or for
+/// Learns whether waiting for writers saves time on a disk. It does not for writers that keep a pace of their own, or for
 /// more than the node can serve during a flush.
 #[derive(Default)]
 struct Disk {
     /// The latency of the quickest recent small group. The average would include the wait for a busy CPU.
     quickest: Option<Duration>,
-    /// The number of groups that do not wait after the next wait in vain.
+    /// The number of groups that do not wait after the next unsuccessful wait.
     backoff: u32,
     /// This many further groups do not wait.
     skips: u32,
     /// Set once the next group has waited: whether most of the writers have returned so far.
-    has_paid: Option<bool>,
+    wait_succeeded: Option<bool>,
 }
 
 impl Disk {
@@ -63,7 +63,7 @@ impl Disk {
     }
 
     fn started(&mut self) {
-        match self.has_paid.take() {
+        match self.wait_succeeded.take() {
             Some(true) => self.backoff = self.backoff * 3 / 4,
             Some(false) => {
                 self.skips = self.backoff;
@@ -141,9 +141,9 @@ impl Pacer {
         }
         let hold = self.wait_for_writers(now, submitted, oldest_upload);
         if let (Some(disk), Some(returning)) = (&mut self.disk, self.returning)
-            && (hold.is_some() || disk.has_paid.is_some())
+            && (hold.is_some() || disk.wait_succeeded.is_some())
         {
-            disk.has_paid = Some(returning.have_most_returned(submitted));
+            disk.wait_succeeded = Some(returning.have_most_returned(submitted));
         }
         hold
     }
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(waits_on_disk(ms(8), 100, 10), 1_000);
         assert_eq!(waits_on_disk(ms(8), 1 << 20, 10), 0, "slow because of its size");
         assert_eq!(waits_on_disk(Duration::from_micros(500), 100, 10), 0);
-        let in_vain = waits_on_disk(ms(8), 100, 5);
-        assert!((1..30).contains(&in_vain), "{in_vain}");
+        let unsuccessful = waits_on_disk(ms(8), 100, 5);
+        assert!((1..30).contains(&unsuccessful), "{unsuccessful}");
     }
 }
