@@ -119,8 +119,9 @@ async def test_wrong_and_expired_tokens(cluster: Cluster, url: str, name: str) -
 
     for token, code in (None, "token-missing"), ("wrong", "token-invalid"), (wrong, "token-invalid"):
         async with AsyncHeadwater(url, token=token) as streams:
-            with fails_with(code):
+            with fails_with(code) as raised:
                 await streams.write(name, source())
+        assert ("`token`" in str(raised.value)) == (token is None)
     assert len(calls) == 2
     with fails_with("invalid-argument") as raised:
         AsyncHeadwater(url, token="secret\nvalue")

@@ -89,7 +89,8 @@ export async function checkFailures(options) {
     }
     const shared = new Headwater({ ...options, fetch: revoking, token: () => sleep(10, current) })
     await Promise.all(range(5).map(() => shared.history(name)))
-    await assert.rejects(new Headwater({ url: options.url }).create(name), { code: "token-missing", status: 401 })
+    const missing = { code: "token-missing", status: 401, message: /`token` option/ }
+    await assert.rejects(new Headwater({ url: options.url }).create(name), missing)
     await assert.rejects(new Headwater({ ...options, token: () => "wrong" }).create(name), { code: "token-invalid" })
     await assert.rejects(new Headwater({ ...options, token: "two\nsecrets" }).create(name), (error) => {
       return error.code === "invalid-argument" && !error.message.includes("secrets")

@@ -50,6 +50,8 @@ def refusal(action: str, response: httpx.Response) -> HeadwaterError:
     if not isinstance(code, str):
         code = _implied_code(response)
     detail = str(body.get("detail") or f"the server responded with {status} {response.reason_phrase}")
+    if code == "token-missing":
+        detail += ". The client sends that header if you pass `token`"
     if response.is_redirect:
         detail += "; use the URL that it redirects to"
     printable = "".join(character if character.isprintable() else " " for character in detail[:_MAX_DETAIL])

@@ -24,7 +24,8 @@ export class Refusal extends HeadwaterError {
     const problem = parseJson(body) as { code?: unknown; detail?: unknown } | null | undefined
     const code = typeof problem?.code === "string" ? problem.code : undefined
     const detail = typeof problem?.detail === "string" ? problem.detail : `HTTP status ${String(response.status)}`
-    super(code ?? codeOfStatus(response, body), `cannot ${action}: ${detail}`, { status: response.status })
+    const remedy = code === "token-missing" ? ". The client sends that header if you set its `token` option" : ""
+    super(code ?? codeOfStatus(response, body), `cannot ${action}: ${detail}${remedy}`, { status: response.status })
     this.#headers = response.headers
   }
 
