@@ -69,6 +69,25 @@ fn a_container_is_replaced_under_load() {
 }
 
 #[test]
+fn the_log_counts_a_stream_that_only_the_wal_had() {
+    run(async {
+        let cluster =
+            headwater_harness::cluster!().nodes(1).env("HEADWATER_AUTO_RESTORE", "true").start().await?;
+        let node = cluster.node(1);
+        cluster.client().create(node.url("/recent")).await?;
+        node.kill().await?;
+        node.wipe()?;
+        node.start().await?;
+        eventually("the restore to be logged", || async {
+            let log = node.log_since_start();
+            ensure!(log.contains("auto-restore: done streams=1"), "{log}");
+            Ok(())
+        })
+        .await
+    });
+}
+
+#[test]
 fn variables_alone_give_a_node_with_tokens() {
     run(async {
         let variables = BTreeMap::from([

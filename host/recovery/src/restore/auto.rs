@@ -53,6 +53,8 @@ pub struct Restored {
     pub highest: Epoch,
     /// Whether the predecessor had not shut down.
     pub had_live_session: bool,
+    /// The number of streams, including those that only a WAL had.
+    pub streams: u64,
 }
 
 impl Successor {
@@ -222,6 +224,7 @@ impl Successor {
         let processes = Vec::from_iter(restore.state.sessions().map(|live| live.nonce));
         let had_live_session = !processes.is_empty();
         let highest = highest_epoch(&restore.state, self.options.node);
+        let streams = restore.state.totals().total();
         let state = restore.state.into_restored(self.options.node);
         let dir = write_generation(self.store(), next, state, dir, progress).await?;
         // Before the claim, because the new generation does not show that there was a session.
@@ -230,7 +233,7 @@ impl Successor {
             self.env.timeout_at(leases_end, self.wait_for_standby(&processes)).await;
         }
         self.store().claim_generation(next).await?;
-        Ok((dir, Restored { generation: next, highest, had_live_session }))
+        Ok((dir, Restored { generation: next, highest, had_live_session, streams }))
     }
 
     /// Resolves if the only one of `processes` says that it has stopped serving.

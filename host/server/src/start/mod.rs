@@ -294,7 +294,6 @@ impl Preparation<'_> {
         if latest.is_none() {
             reporter.step("bootstrapping a new cluster, because the store is empty");
         }
-        let streams = restore.state().totals().total();
         // The previous process may still serve until it is fenced.
         policy_sync::compile_active(self.env, self.policies, restore.state()).await;
         let next = restore.next_generation();
@@ -310,9 +309,9 @@ impl Preparation<'_> {
         }
         let successor = self.successor(latest);
         match successor.restore(next, restore, dir, &|step| reporter.step(step)).await {
-            Ok(restored) => {
-                tracing::info!(streams, "auto-restore: done");
-                Ok(restored)
+            Ok((dir, restored)) => {
+                tracing::info!(streams = restored.streams, "auto-restore: done");
+                Ok((dir, restored))
             }
             Err(error) => Err(self.explain(error, latest).await),
         }
