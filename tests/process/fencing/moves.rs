@@ -43,6 +43,8 @@ fn transfer_waits_for_open_and_unopened_streams() {
         reads_everywhere(&cluster, open, b"first of /moves/open\nsecond\n").await?;
         // A stream that was never opened has nothing to flush.
         cluster.client().create(cluster.url(1, fresh)).await?;
+        let refusal = refused(&cluster, 1, &["transfer", fresh, "--to", "9"]).await?;
+        ensure!(refusal.contains("node 9") && refusal.contains("`headwater nodes`"), "{refusal}");
         command(&cluster, 1, &["transfer", fresh, "--to", "3", "--wait"]).await?;
         cluster.client().append(cluster.url(1, fresh), "x").await?;
         ensure!(cluster.agreed_owner(fresh).await? == 3, "it is not on node 3");

@@ -45,10 +45,17 @@ pub async fn start(
         }
         view = state.metadata.view();
     };
+    if let Ok(Outcome::Rejected(rejection @ (Rejection::NoNode(_) | Rejection::NoSlots(_)))) = &result {
+        return Err(unusable_target(rejection));
+    }
     if let Outcome::Applied(_) = check_outcome(result)? {
         state.controller.movement.count_started();
     }
     Ok((StatusCode::ACCEPTED, streams::current(&state, &name)?))
+}
+
+fn unusable_target(rejection: &Rejection) -> Problem {
+    Problem::conflict(format!("{rejection}; `headwater nodes` shows the state of each node"))
 }
 
 /// Fails if the policy forbids the target, unless `force` is set.
@@ -64,7 +71,7 @@ async fn checked_command(
         return Ok(command(Trigger::Manual, ""));
     }
     if view.node(target).is_none() {
-        return Err(Problem::conflict(Rejection::NoNode(target).to_string()));
+        return Err(unusable_target(&Rejection::NoNode(target)));
     }
     let subject = stream.clone();
     match state

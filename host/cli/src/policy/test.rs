@@ -77,7 +77,7 @@ pub fn to_json(policy: &str, passed: bool, files: &[(String, Vec<Outcome>)]) -> 
 pub fn render(file: &str, outcomes: &[Outcome]) -> String {
     let mut text = String::new();
     let passed = outcomes.iter().filter(|outcome| outcome.passed()).count();
-    let _ = writeln!(text, "{file}: {passed} of {}", plural(outcomes.len() as u64, "case"));
+    let _ = writeln!(text, "{file}: {passed} of {} passed", plural(outcomes.len() as u64, "case"));
     for outcome in outcomes.iter().filter(|outcome| !outcome.passed()) {
         let _ = writeln!(text, "\n  {}", outcome.name);
         let _ = writeln!(text, "    input     {}", outcome.asked);
@@ -108,7 +108,7 @@ mod tests {
             outcome("wrong", vec![Line::Same { same: "node 1: 3".into() }, line("node 2: 4", "node 2: 5")]);
         assert_eq!(
             render("basic.toml", &[right, wrong]),
-            "basic.toml: 1 of 2 cases\n\n  wrong\n    input     nodes 1, 2 for /a\n              node 1: 3\n  \
+            "basic.toml: 1 of 2 cases passed\n\n  wrong\n    input     nodes 1, 2 for /a\n              node 1: 3\n  \
              - expected  node 2: 4\n  + found     node 2: 5\n"
         );
     }
