@@ -7,6 +7,7 @@ use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{live, reserved, subscriptions};
+use crate::json_splitter::JsonSplitter;
 use crate::memory::Pressure;
 use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats, Traffic};
 use crate::overload::{Admission, ClientConnection, Overload};
@@ -79,6 +80,7 @@ impl Dependencies {
         let Dependencies { node, log, peers, policies, watermarks, subscriptions, env, auth, tracer } = self;
         let uploads = Budget::new(settings.memory.uploads);
         let compression = Compression::new(env.clone(), settings.memory.compression);
+        let json = JsonSplitter::new(env.clone());
         let last_id = Padded(env.entropy.u64().into());
         let shared = Shared {
             node,
@@ -96,6 +98,7 @@ impl Dependencies {
             pressure: (Pressure::Normal as u8).into(),
             admission: Admission::default(),
             compression,
+            json,
             counters: Arc::default(),
             stats: RequestStats::default(),
             tracer,

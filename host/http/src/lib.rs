@@ -25,6 +25,7 @@ mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
+mod json_splitter;
 mod memory;
 mod observation;
 mod overload;

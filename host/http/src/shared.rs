@@ -5,6 +5,7 @@ use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::fanout::Audiences;
+use crate::json_splitter::JsonSplitter;
 use crate::observation::RequestStats;
 use crate::overload::Admission;
 use crate::probe::ProbeCheck;
@@ -52,6 +53,7 @@ pub struct Shared {
     pub pressure: AtomicU8,
     pub admission: Admission,
     pub compression: Compression,
+    pub json: JsonSplitter,
     pub counters: Arc<Counters>,
     pub stats: RequestStats,
     /// `None` without `--otlp-endpoint`.

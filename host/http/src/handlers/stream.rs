@@ -18,7 +18,7 @@ use headwater_metadata::decision::Cause;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::headers::{self, BadHeader, Fork, names};
 use headwater_node_protocol::history::History;
-use headwater_node_protocol::json::{self, EmptyArray};
+use headwater_node_protocol::json::EmptyArray;
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
@@ -243,7 +243,7 @@ impl Handler<'_> {
         let eof = headers::closes(requested);
         let mut body = upload.read().await?;
         if is_json(&content_type) && !body.is_empty() {
-            let split = json::split(&body, EmptyArray::Allowed);
+            let split = self.shared.json.split(body, EmptyArray::Allowed).await;
             body = split.map_err(|e| Problem::stream(&e.into(), &Lineage::default(), &self.head.method))?;
         }
         let name: Arc<str> = self.head.uri.path().into();
@@ -320,6 +320,14 @@ impl Handler<'_> {
         let expected = if present.condition { headers::expected_offset(requested)? } else { None };
         let eof = present.closing && headers::closes(requested);
         let body = upload.read().await?;
+        // A close without a body ignores the content type.
+        let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
+        let body = match content_type {
+            Some(kind) if is_json(&target.content_type) && is_json(kind) => {
+                self.shared.json.split(body, EmptyArray::Rejected).await
+            }
+            _ => Ok(body),
+        };
         // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
         // offset is an ordinary mismatch: duplicates and closed streams are reported first.
         let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
@@ -328,14 +336,6 @@ impl Handler<'_> {
         let expected = match (expected, required) {
             (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
             _ => expected.or(required),
-        };
-        // A close without a body ignores the content type.
-        let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
-        let body = match content_type {
-            Some(kind) if is_json(&target.content_type) && is_json(kind) => {
-                json::split(&body, EmptyArray::Rejected)
-            }
-            _ => Ok(body),
         };
         // Producers get 200 for new data and 204 for a close without data.
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
