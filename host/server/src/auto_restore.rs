@@ -51,8 +51,8 @@ pub async fn detect_peer_address(env: &Env, settings: &mut Settings) -> Result<(
     };
     if ip.is_loopback() && settings.cluster.single {
         tracing::info!(
-            "this host's name has no outside address, so a container on another host restores instead of taking \
-             over; to change that, set --advertise-peer"
+            "this host's name has only a loopback address, so a container on another host restores instead of \
+             taking over; to change that, set --advertise-peer"
         );
     } else if ip.is_loopback() {
         tracing::warn!(%ip, "this host's name has only a loopback address; set --advertise-peer to allow takeovers");
