@@ -131,6 +131,27 @@ fn a_held_start_goes_ahead_once_nobody_serves() {
 }
 
 #[test]
+fn a_start_that_replaces_nobody_does_not_restart_the_wait_of_a_standby() {
+    with_single(async |cluster, first| {
+        let mut second = Supervisor::adopt(cluster.deploy(2).await?);
+        sleep_ms(20_000).await;
+        second.set_fault(cluster, Some(ContainerFault::RefusedStore));
+        let start = Instant::now();
+        cluster.world.cut(&machine(2), &machine(3));
+        sleep_ms(16_000).await;
+        let mut failing = Supervisor::new(3);
+        failing.set_fault(cluster, Some(ContainerFault::CrashAfter("start.declared")));
+        failing.step(cluster);
+        while !first.responds(cluster, "/ready").await {
+            ensure!(start.elapsed() < Duration::from_secs(40), "nobody serves");
+            sleep_ms(500).await;
+        }
+        ensure!(cluster.read(1, "/a").await == "1");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_corrected_deployment_is_not_held_and_outlasts_the_held_one() {
     with_single(async |cluster, first| {
         let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;

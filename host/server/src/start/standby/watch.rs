@@ -63,6 +63,7 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
         held_until,
         answer: None,
         silent_rounds: 0,
+        unserved_rounds: 0,
         extra_rounds: HELD_EXTRA_ROUNDS,
     };
     let mut is_failing = false;
@@ -91,6 +92,8 @@ struct Watch<'a> {
     answer: Option<Answer>,
     /// The rounds since `answer` has changed.
     silent_rounds: u32,
+    /// The silent rounds since the last answer of a process that serves.
+    unserved_rounds: u32,
     /// The rounds that a held start waits longer than a standby.
     extra_rounds: u32,
 }
@@ -99,6 +102,24 @@ impl Watch<'_> {
     fn count_again(&mut self) {
         self.answer = None;
         self.silent_rounds = 0;
+        self.unserved_rounds = 0;
+    }
+
+    fn count(&mut self, answer: Option<Answer>) {
+        if answer == self.answer {
+            self.silent_rounds += 1;
+            self.unserved_rounds += 1;
+            return;
+        }
+        self.silent_rounds = 0;
+        if matches!(answer.and_then(|answer| answer.status), Some(Status::Serving) | None) {
+            self.unserved_rounds = 0;
+        }
+        if self.answer.zip(answer).is_some_and(|(last, next)| last.declaration != next.declaration) {
+            // Another process has had its turn, so this one goes before that one's restart.
+            self.extra_rounds = HELD_EXTRA_ROUNDS - 1;
+        }
+        self.answer = answer;
     }
 
     /// Returns whether to start.
@@ -107,13 +128,7 @@ impl Watch<'_> {
         if probe.round.is_multiple_of(2) {
             probe.write(store).await?;
         }
-        let answer = Answer::read(store).await?;
-        self.silent_rounds = if answer == self.answer { self.silent_rounds + 1 } else { 0 };
-        if self.answer.zip(answer).is_some_and(|(last, next)| last.declaration != next.declaration) {
-            // Another process has had its turn, so this one goes before that one's restart.
-            self.extra_rounds = HELD_EXTRA_ROUNDS - 1;
-        }
-        self.answer = answer;
+        self.count(Answer::read(store).await?);
         if (MAX_SILENT_ROUNDS_OF_START..=MAX_SILENT_ROUNDS).contains(&self.silent_rounds) {
             self.probe_wal_store().await?;
         }
@@ -151,7 +166,10 @@ impl Watch<'_> {
     }
 
     fn has_waited(&self, rounds: u32) -> bool {
-        self.silent_rounds == rounds + if self.held_until.is_some() { self.extra_rounds } else { 0 }
+        // After a long silence before the last answer, a standby has had its chance to go first.
+        let earlier_silence = self.unserved_rounds - self.silent_rounds;
+        let gives_way = self.held_until.is_some() && earlier_silence < MAX_SILENT_ROUNDS;
+        self.silent_rounds == rounds + if gives_way { self.extra_rounds } else { 0 }
     }
 
     /// Whether this round shows early that the author of the answer is gone.
@@ -179,7 +197,9 @@ impl Watch<'_> {
     async fn take_vacancy(&mut self, starts: &Starts) -> Result<bool> {
         let store = &self.stores.main;
         let settings = self.settings;
-        let are_all_silent = self.silent_rounds >= MAX_SILENT_ROUNDS;
+        // A start in between may have overwritten an answer, so an interrupted silence must be longer.
+        let are_all_silent =
+            self.silent_rounds >= MAX_SILENT_ROUNDS || self.unserved_rounds > MAX_SILENT_ROUNDS;
         let mut silent = starts.declarations();
         match self.answer {
             // Release 0.1.4 declares itself only in its answers.
