@@ -8,7 +8,7 @@ use crate::roots::Roots;
 use crate::session::{RetryObserver, Session};
 use crate::token::{Token, bearer};
 use crate::transport::Transport;
-use crate::{Error, ListOptions, Page, Result, Stream, UsagePage, list, usage};
+use crate::{Batch, Error, ListOptions, Page, Result, Stream, UsagePage, list, usage};
 use headwater_env::Env;
 use std::fmt;
 use std::sync::Arc;
@@ -69,6 +69,11 @@ impl Client {
     #[doc(hidden)]
     pub fn stream_at(&self, path: String) -> Stream {
         Stream::new(self.session.clone(), path)
+    }
+
+    /// Starts an empty batch, which appends to many streams with one request.
+    pub fn batch(&self) -> Batch {
+        Batch::new(self.session.clone())
     }
 
     /// Lists up to 1,000 streams whose names start with `prefix`. Pass [`Page::next`] as `after` to continue.

@@ -41,6 +41,7 @@
 //! connected fails once it has tried each node, because its URLs are then probably wrong.
 
 mod address;
+mod appends;
 mod attempt;
 mod batch;
 mod client;
@@ -76,6 +77,7 @@ mod transport;
 mod usage;
 mod verifier;
 
+pub use appends::Batch;
 pub use client::{Builder, Client};
 pub use closure::{CloseReason, Closure};
 pub use error::{Error, ErrorKind, Result};

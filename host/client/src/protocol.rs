@@ -4,6 +4,10 @@ use http::HeaderName;
 
 /// Largest request body, in bytes.
 pub const MAX_BODY: usize = 32 << 20;
+/// Largest body of a batch of appends, in bytes.
+pub const MAX_BATCH_BODY: usize = 1 << 20;
+/// Maximum number of entries in a batch of appends.
+pub const MAX_BATCH_ENTRIES: usize = 1000;
 /// Deepest nesting of a JSON body.
 pub const MAX_DEPTH: usize = 128;
 

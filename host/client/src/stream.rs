@@ -5,6 +5,7 @@ use crate::protocol::{
     RETAIN_BYTES, SEQ, TTL,
 };
 use crate::request::Request;
+use crate::response::Response;
 use crate::session::Session;
 use crate::{CloseReason, Error, ErrorKind, History, Producer, Reader, Result};
 use bytes::Bytes;
@@ -221,8 +222,13 @@ impl Stream {
     /// Like [`Stream::append`], with options. A condition that fails is a
     /// [`Conflict`](crate::ErrorKind::Conflict).
     pub async fn append_with(&self, data: impl Into<Bytes>, options: AppendOptions) -> Result<String> {
+        let request = self.append_request(data.into(), options).await?;
+        offset_after(&request, &self.session.send(&request).await?)
+    }
+
+    pub(crate) async fn append_request(&self, data: Bytes, options: AppendOptions) -> Result<Request<'_>> {
         let mut request = Request::new(Method::POST, &self.path);
-        request.body = data.into();
+        request.body = data;
         check_size(&request.body)?;
         if !request.body.is_empty() {
             request.header(header::CONTENT_TYPE, &self.content_type().await?)?;
@@ -241,16 +247,7 @@ impl Stream {
         if let Some(reason) = &options.close_reason {
             request.header(CLOSE_REASON, reason.as_str())?;
         }
-        let response = self.session.send(&request).await?;
-        // Without data, the request may have found the stream closed already.
-        if options.close_reason.is_some() && !request.body.is_empty() && response.close_reason().is_none() {
-            let message = format!(
-                "{} stored the data and closed the stream, but ignored the close reason; upgrade the node",
-                response.url
-            );
-            return Err(Error::new(ErrorKind::Unsupported, message));
-        }
-        response.next_offset()
+        Ok(request)
     }
 
     /// Closes the stream to appends permanently, which ends its tails. Returns the final offset.
@@ -322,6 +319,22 @@ impl Stream {
         *self.content_type.lock() = Some(content_type.clone());
         Ok(content_type)
     }
+}
+
+/// The next offset in the successful response to an append.
+pub fn offset_after(request: &Request<'_>, response: &Response) -> Result<String> {
+    // Without data, the request may have found the stream closed already.
+    if request.headers.contains_key(CLOSE_REASON)
+        && !request.body.is_empty()
+        && response.close_reason().is_none()
+    {
+        let message = format!(
+            "{} stored the data and closed the stream, but ignored the close reason; upgrade the node",
+            response.url
+        );
+        return Err(Error::new(ErrorKind::Unsupported, message));
+    }
+    response.next_offset()
 }
 
 impl fmt::Debug for Stream {
