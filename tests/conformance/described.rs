@@ -249,6 +249,18 @@ async fn cover_forwarding(coverage: &mut Coverage, node: &Node) -> Result<()> {
     Ok(())
 }
 
+const BATCH: &str = "/described/__ds/appends";
+
+async fn cover_batches(coverage: &mut Coverage, node: &Node) -> Result<()> {
+    for entry in [r#"{"stream":"text","text":"a"}"#, r#"{"stream":"unknown","renew":true}"#] {
+        coverage.request(node, 200, "POST", BATCH, &[], entry).await?;
+    }
+    coverage.request(node, 400, "POST", BATCH, &[], "{}").await?;
+    coverage.request(node, 415, "POST", BATCH, &[("content-encoding", "gzip")], "x").await?;
+    coverage.request(node, 414, "POST", &format!("/{}{BATCH}", "x".repeat(5_000)), &[], "").await?;
+    Ok(())
+}
+
 const RESERVED: &str = "/described/__ds/subscriptions";
 const BEARER: (&str, &str) = ("authorization", "Bearer nonsense");
 
@@ -313,7 +325,8 @@ async fn cover_subscriptions(coverage: &mut Coverage, node: &Node) -> Result<()>
 async fn cover_bodies(coverage: &mut Coverage, node: &Node, stream: &str) -> Result<()> {
     let on = |rest: &str| format!("{RESERVED}/pull{rest}");
     let reserved = [on("/streams"), on("/claim"), on("/ack"), on("/callback"), on("/release")];
-    let reserved = reserved.into_iter().map(|target| ("POST", target)).chain([("PUT", on(""))]);
+    let reserved = reserved.into_iter().map(|target| ("POST", target));
+    let reserved = reserved.chain([("PUT", on("")), ("POST", BATCH.to_owned())]);
     let large = "x".repeat((1 << 20) + 1);
     let mut unfinished = Vec::new();
     for (method, target) in reserved {
@@ -425,6 +438,7 @@ fn client_responses_are_documented_and_allow_cors() {
         let mut coverage = Coverage::default();
         cover_owner(&mut coverage, owner).await?;
         cover_close_reasons(&mut coverage, owner).await?;
+        cover_batches(&mut coverage, owner).await?;
         cover_probes(&mut coverage, owner).await?;
         owner.command(&["defaults", "set", "/kept/", "--retain-age", "1d", "--retain-bytes", "1MiB"]).await?;
         coverage.request(owner, 201, "PUT", "/kept/a", &[BYTES], "").await?;
@@ -475,6 +489,11 @@ fn client_responses_are_documented_and_allow_cors() {
             "__ds/streams",
             "__ds/usage",
             "__ds/signed-urls",
+            "__ds/appends 401",
+            "__ds/appends 429",
+            // When the upload budget is spent, and when entries finish at different times.
+            "__ds/appends 503",
+            "__ds/appends 200 x-accel-buffering",
             // When the metadata log has stopped.
             "__ds/health 503",
             // For an append whose owner crashed after storing it.

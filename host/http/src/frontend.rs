@@ -5,8 +5,8 @@ use crate::batch::Channels;
 use crate::body::Body;
 use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
-use crate::error::Problem;
-use crate::handlers::{live, reserved, subscriptions};
+use crate::error::{Problem, RETRY_AFTER};
+use crate::handlers::{appends, live, reserved, subscriptions};
 use crate::json_splitter::JsonSplitter;
 use crate::memory::Pressure;
 use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats, Traffic};
@@ -209,7 +209,7 @@ impl Frontend {
 
     pub(crate) async fn respond(self, sender: Sender, request: Request<Source>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let is_batched = matches!(body, Source::Received(_));
+        let is_batched = !matches!(body, Source::Wire(_));
         let present = Present::of(&head.headers);
         let id = match present.request_id {
             true => response::request_id(&head.headers, || self.shared.next_id()),
@@ -231,7 +231,10 @@ impl Frontend {
             count(&self.shared.counters.requests);
         }
         let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
-        let deadline = observation.started + self.timeout(sender, &head.headers);
+        let deadline = match body {
+            Source::Entry { deadline, .. } => deadline,
+            _ => observation.started + self.timeout(sender, &head.headers),
+        };
         let mut upload = Upload::new(&head, present, body, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
             "request",
@@ -243,7 +246,7 @@ impl Frontend {
         let result = {
             // Pinned first, because each wrapper would copy it.
             let handler = pin!(self.dispatch(sender, &head, &id, &mut upload, &mut observation));
-            let handler = limit_disk_reads(handler, || !self.shared.log.view().is_open_name(head.uri.path()));
+            let handler = limit_disk_reads(handler, || self.may_read_disk(head.uri.path()));
             // Proposals carry the request id to the leader's log.
             headwater_raft::as_request(id.clone(), handler.instrument(span)).await
         };
@@ -278,7 +281,7 @@ impl Frontend {
         if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
             access::protect(auth, &self.shared.env.clock, credential, &mut response);
         }
-        // The forwarding node adds the same headers.
+        // The forwarding node adds the same headers, and so does the response to a batch.
         if !is_batched {
             response::finish(&mut response, id);
         }
@@ -288,6 +291,11 @@ impl Frontend {
         upload.finish().await;
         observation.finish(&self.shared.env, &self.shared.stats, response.status());
         response
+    }
+
+    /// A batch looks up no stream itself, and each of its entries is limited separately.
+    fn may_read_disk(&self, path: &str) -> bool {
+        !self.shared.log.view().is_open_name(path) && !appends::is_batch_path(path)
     }
 
     /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
@@ -345,6 +353,10 @@ impl Frontend {
             return Ok(response::preflight(&head.headers));
         }
         check_target(head)?;
+        // It has waited for earlier entries of its stream.
+        if upload.is_entry && observation.started >= upload.deadline() {
+            return Err(Problem::unavailable("the batch timed out before this entry began", RETRY_AFTER));
+        }
         // A stream created at version 14 may have another spelling, which must not evade a rule.
         let path = &*canonical_name(head.uri.path());
         let name = match path == head.uri.path() {
@@ -358,6 +370,9 @@ impl Frontend {
             let sent = subscriptions::path::split(head.uri.path());
             let parts = sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
             observation.set_kind(RequestKind::Reserved);
+            if let (root, appends::PATH) = parts {
+                return boxed(|| appends::handle(self, sender, head, root, id, upload)).await;
+            }
             return boxed(|| reserved::handle(&self.shared, input, parts, id, upload)).await;
         }
         // First, because whether a path is ambiguous depends on the streams that exist.

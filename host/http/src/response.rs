@@ -8,6 +8,7 @@ use headwater_node_protocol::headers::names;
 use headwater_node_protocol::hex;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
+use http_body_util::BodyExt;
 
 /// Methods that streams support, also across origins.
 pub const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, OPTIONS");
@@ -46,6 +47,13 @@ pub fn empty(status: StatusCode) -> Response<Body> {
     // The common headers alone outgrow the default capacity.
     response.headers_mut().reserve(8);
     response
+}
+
+/// Buffers the response to an append, which has a problem or no body.
+pub async fn collect(response: Response<Body>) -> Response<Bytes> {
+    let (head, body) = response.into_parts();
+    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    Response::from_parts(head, body)
 }
 
 /// The CORS preflight response. Any node sends it, for any path.

@@ -72,6 +72,8 @@ pub struct Upload {
     /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
     deadline: Duration,
     shared: Arc<Shared>,
+    /// Whether the request is an entry of a client's batch.
+    pub is_entry: bool,
     /// The request's optional headers.
     pub present: Present,
     /// Set once the request is authorized, unless it needs no credential.
@@ -86,15 +88,17 @@ pub enum Source {
     Wire(Incoming),
     /// A batch of forwarded appends.
     Received(Bytes),
+    /// A client's batch, which has reserved the memory and sets the deadline.
+    Entry { body: Bytes, deadline: Duration },
 }
 
 enum State {
     /// Not read.
     Wire(Incoming),
-    /// Complete, but not admitted to the memory budget.
+    /// Complete, but not counted yet.
     Received(Bytes),
-    /// Buffered, with its share of the memory budget.
-    Memory(Bytes, #[expect(dead_code, reason = "released on drop")] OwnedSemaphorePermit),
+    /// Buffered, with its share of the memory budget unless its batch holds that.
+    Memory(Bytes, #[expect(dead_code, reason = "released on drop")] Option<OwnedSemaphorePermit>),
     /// Passed on without a copy.
     Streamed,
     /// Drained or absent.
@@ -112,11 +116,22 @@ impl Upload {
         let held_back =
             present.expect && head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
+        let is_entry = matches!(source, Source::Entry { .. });
         let place = match source {
             Source::Wire(incoming) => State::Wire(incoming),
-            Source::Received(bytes) => State::Received(bytes),
+            Source::Received(body) | Source::Entry { body, .. } => State::Received(body),
         };
-        Upload { place, held_back, http2, deadline, shared, present, credential: None, reader: None }
+        Upload {
+            place,
+            held_back,
+            http2,
+            deadline,
+            shared,
+            is_entry,
+            present,
+            credential: None,
+            reader: None,
+        }
     }
 
     /// The request's monotonic deadline.
@@ -159,7 +174,7 @@ impl Upload {
     fn check_length(&self, limit: usize) -> Result<(), UploadError> {
         match &self.place {
             State::Wire(incoming) if incoming.size_hint().lower() > limit as u64 => {
-                Err(UploadError::TooLarge { limit: self.shared.settings.memory.max_body() })
+                Err(UploadError::TooLarge { limit: limit.min(self.shared.settings.memory.max_body()) })
             }
             _ => Ok(()),
         }
@@ -198,18 +213,30 @@ impl Upload {
     }
 
     /// Like [`Upload::read`], for a body that its owner will count.
-    pub async fn buffer(&mut self) -> Result<Bytes, UploadError> {
-        self.check_length(self.shared.settings.memory.max_body())?;
+    pub fn buffer(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
+        self.buffer_at_most(MAX_BODY)
+    }
+
+    /// Like [`Upload::buffer`], with a lower limit.
+    pub async fn buffer_at_most(&mut self, limit: usize) -> Result<Bytes, UploadError> {
+        let limit = limit.min(self.shared.settings.memory.max_body());
+        self.check_length(limit)?;
         let (bytes, permit, waited) = match &mut self.place {
             State::Wire(incoming) => {
                 self.held_back = false;
-                let read = read_whole(incoming, &self.shared, self.credential.as_ref(), self.deadline).await;
+                let read =
+                    read_whole(incoming, limit, &self.shared, self.credential.as_ref(), self.deadline).await;
                 self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
-                read?
+                let (bytes, permit, waited) = read?;
+                (bytes, Some(permit), waited)
+            }
+            State::Received(bytes) if self.is_entry => {
+                charge(&self.shared, self.credential.as_ref(), bytes.len());
+                (std::mem::take(bytes), None, Duration::ZERO)
             }
             State::Received(bytes) => {
                 let permit = reserve(&self.shared, bytes.len(), bytes.len(), self.deadline).await?;
-                (std::mem::take(bytes), permit, Duration::ZERO)
+                (std::mem::take(bytes), Some(permit), Duration::ZERO)
             }
             State::Memory(bytes, _) => return Ok(bytes.clone()),
             State::Streamed => return Err(already_streamed()),
@@ -219,6 +246,20 @@ impl Upload {
         self.place = State::Memory(bytes.clone(), permit);
         self.check_credential(waited)?;
         Ok(bytes)
+    }
+
+    /// Drops a buffered body, and reserves `bytes` for what was parsed from it, but no more than for the largest body.
+    pub async fn exchange(&mut self, bytes: usize) -> Result<OwnedSemaphorePermit, UploadError> {
+        let length = self.announced_length() as usize;
+        let bytes = bytes.min(self.shared.settings.memory.max_body());
+        // A small body may take from the reserve, but must not wait there for more than the reserve has.
+        let permit = self.shared.uploads.try_acquire(u32::try_from(bytes).unwrap_or(u32::MAX), length);
+        let permit = match permit {
+            Some(permit) => permit,
+            None => reserve(&self.shared, bytes, bytes, self.deadline).await?,
+        };
+        self.place = State::Gone;
+        Ok(permit)
     }
 
     /// A slow upload must not outlive its credential.
@@ -282,6 +323,9 @@ fn already_streamed() -> UploadError {
 
 impl Drop for Upload {
     fn drop(&mut self) {
+        if let State::Received(bytes) = &self.place {
+            charge(&self.shared, self.credential.as_ref(), bytes.len());
+        }
         let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) else { return };
         if !incoming.is_end_stream() && !self.held_back {
             let (shared, credential) = (self.shared.clone(), self.credential.take());
@@ -323,11 +367,11 @@ async fn drain(mut incoming: Incoming, shared: &Shared, credential: Option<&Cred
 /// Returns the body, its memory permit and the time spent waiting for the client.
 async fn read_whole(
     incoming: &mut Incoming,
+    limit: usize,
     shared: &Shared,
     credential: Option<&Credential>,
     deadline: Duration,
 ) -> Result<(Bytes, OwnedSemaphorePermit, Duration), UploadError> {
-    let limit = shared.settings.memory.max_body();
     let hint = incoming.size_hint();
     let declared = usize::try_from(hint.lower()).unwrap_or(usize::MAX);
     let most =

@@ -1,5 +1,6 @@
 //! Syntax and limits of the Durable Streams protocol. Pure: no I/O, clock or randomness.
 
+pub mod appends;
 pub mod closing;
 mod compat;
 pub mod fields;

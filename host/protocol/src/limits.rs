@@ -18,6 +18,10 @@ pub const MAX_CONTENT_TYPE: usize = 1 << 10;
 pub const MAX_TOKEN: usize = 1 << 10;
 /// Largest body, in bytes.
 pub const MAX_BODY: usize = 32 << 20;
+/// Largest body of a batch of appends, in bytes.
+pub const MAX_BATCH_BODY: usize = 1 << 20;
+/// Maximum number of entries in a batch of appends.
+pub const MAX_BATCH_ENTRIES: usize = 1000;
 /// Deepest nesting of a JSON body.
 pub const MAX_DEPTH: usize = 128;
 /// Maximum number of idempotent producers that a stream tracks.
@@ -76,6 +80,7 @@ pub fn table() -> Vec<(String, &'static str)> {
         (format!("request headers: {}, {MAX_HEADERS} headers over HTTP/1", size(MAX_HEAD)), "431"),
         (format!("Content-Type, Producer-Id, Stream-Seq: {}", size(MAX_TOKEN)), "400"),
         (format!("body: {}", size(MAX_BODY)), "413"),
+        (format!("batch of appends: {}, {MAX_BATCH_ENTRIES} entries", size(MAX_BATCH_BODY)), "413"),
         (format!("nesting of a JSON body: {MAX_DEPTH} levels"), "400"),
         (
             format!(

@@ -1,6 +1,7 @@
 //! A small HTTP client. Every request has a timeout, redirects are followed only on demand, and a response
 //! records the redirects that led to it.
 
+use crate::batches::{self, Batcher};
 use crate::wait::WAIT_TIMEOUT;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -33,6 +34,7 @@ pub type PendingResponse = Pin<Box<dyn Future<Output = Result<http::Response<Inc
 #[derive(Clone)]
 pub struct Client {
     exchange: Arc<Exchange>,
+    batcher: Option<Arc<Batcher>>,
 }
 
 impl Default for Client {
@@ -82,7 +84,12 @@ impl Client {
     pub fn over(
         exchange: impl Fn(http::Request<Full<Bytes>>) -> PendingResponse + Send + Sync + 'static,
     ) -> Client {
-        Client { exchange: Arc::new(exchange) }
+        Client { exchange: Arc::new(exchange), batcher: None }
+    }
+
+    /// The same client, sending every second `POST` as an entry of a batch. It suits only requests to streams.
+    pub fn with_batches(self) -> Client {
+        Client { batcher: Some(Arc::default()), ..self }
     }
 
     /// The same client, with a bearer token in every request that has no `Authorization` header.
@@ -282,6 +289,15 @@ impl Request<'_> {
     async fn send_to(&self, url: &str) -> Result<Response> {
         let request = self.build(url)?;
         let exchange = async {
+            if let Some(batcher) = &self.client.batcher
+                && self.method == "POST"
+                && batcher.takes_turn()
+            {
+                let entry = batches::entry(request.uri().path(), &self.headers, &self.body);
+                let authority = request.uri().authority().context("the URL has no host")?;
+                let response = batcher.send(self.client, authority.as_str(), entry).await?;
+                return Ok(Response { url: url.to_owned(), ..response });
+            }
             let response = (self.client.exchange)(request).await?;
             let (parts, body) = response.into_parts();
             let body = body.collect().await?.to_bytes();

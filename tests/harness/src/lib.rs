@@ -13,6 +13,7 @@
 
 pub mod admin;
 pub mod azurite;
+pub mod batches;
 pub mod chaos;
 pub mod checker;
 pub mod churn;

@@ -13,6 +13,7 @@ mod auto_restore;
 mod background_requests;
 mod backup;
 mod balance;
+mod batches;
 mod clocks;
 mod compression;
 mod conditional_changes;

@@ -89,7 +89,8 @@ impl Gate<'_> {
         Ok(Some(grant))
     }
 
-    async fn bearer(&self) -> Result<Arc<Grant>, Denial> {
+    /// Verifies the token, without counting a request against it.
+    pub async fn bearer(&self) -> Result<Arc<Grant>, Denial> {
         // Skips the validation of the header's text, which is slow for a JWT.
         let value = self.head.headers.get(header::AUTHORIZATION).ok_or(Denial::Missing)?;
         if let Some(grant) = value.as_bytes().strip_prefix(b"Bearer ").and_then(|it| self.auth.cached(it)) {

@@ -6,8 +6,10 @@
 //! - `frame`: the encoding of both
 //! - `sender`: the forwarding node
 //! - `receiver`: the owner
+//! - `member`: one append on the owner, and also one entry of a client's batch
 
 pub mod frame;
+mod member;
 mod receiver;
 mod sender;
 

@@ -6,6 +6,7 @@ use crate::body::BoxError;
 use crate::error::Problem;
 use crate::frontend::Frontend;
 use crate::request::Sender;
+use crate::response;
 use crate::upload::Source;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -77,20 +78,11 @@ async fn respond(
     count(&frontend.shared.counters.relayed_here);
     headwater_env::fail_point_blocking!("http.batch.received");
     let response = match request {
-        // It may have to wait for the disk, which would hold up the whole channel.
-        Ok(request) if !frontend.shared.log.view().is_open_name(request.uri().path()) => {
-            let task = tokio::spawn(frontend.clone().respond(Sender::Peer, request.map(Source::Received)));
-            let failed = || Problem::outcome_unknown("append was interrupted; it may still be stored");
-            task.await.unwrap_or_else(|_| failed().into_response(&Method::POST))
-        }
         Ok(request) => {
-            let (env, request) = (&frontend.shared.env, request.map(Source::Received));
-            env.with_shared_timer(frontend.clone().respond(Sender::Peer, request)).await
+            let is_open = frontend.shared.log.view().is_open_name(request.uri().path());
+            frontend.respond_in_batch(Sender::Peer, request.map(Source::Received), is_open).await
         }
-        Err(error) => Problem::bad("head", error).into_response(&Method::POST),
+        Err(error) => response::collect(Problem::bad("head", error).into_response(&Method::POST)).await,
     };
-    // The response to an append has a problem or no body.
-    let (head, body) = response.into_parts();
-    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    (id, Response::from_parts(head, body))
+    (id, response)
 }

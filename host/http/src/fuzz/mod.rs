@@ -5,11 +5,13 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "test code")]
 
+mod appends;
 mod batches;
 mod json;
 mod last_messages;
 mod requests;
 
+pub use appends::check as appends;
 pub use batches::check as batches;
 pub use headwater_store::internal::{fuzz_password_file as password_file, fuzz_postgres_url as postgres_url};
 pub use json::check as json;
@@ -50,6 +52,7 @@ mod tests {
 
     #[test]
     fn corpus_passes() {
+        corpus("appends").iter().for_each(|input| super::appends(input));
         corpus("batches").iter().for_each(|input| super::batches(input));
         corpus("json").iter().for_each(|input| super::json(input));
         corpus("last_messages").iter().for_each(|input| super::last_messages(input));
@@ -60,6 +63,11 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(1_000))]
+
+        #[test]
+        fn fuzz_appends(input in mutation("appends")) {
+            super::appends(&input);
+        }
 
         #[test]
         fn fuzz_batches(input in mutation("batches")) {

@@ -82,6 +82,7 @@ impl Router<'_> {
         let view = self.shared.log.view();
         let address = self.redirect_address(&view, &route.action, owner);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
+            || self.upload.is_entry
             || is_event_source(head)
             || clients::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
             || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")

@@ -1,6 +1,7 @@
 //! Clusters with `--auth required`.
 
 mod app_token;
+mod batches;
 mod endings;
 mod jwt;
 mod outages;
@@ -86,7 +87,9 @@ impl Cluster {
     async fn call(&self, node: u64, token: &str, method: &str, target: &str, body: &str) -> Result<Response> {
         let response = self.call_url(token, method, url(node, target), body).await?;
         let path = target.split('?').next().unwrap_or_default();
-        if let Some(rest @ ("streams" | "signed-urls")) = path.split_once("/__ds/").map(|(_, rest)| rest) {
+        if let Some(rest @ ("streams" | "signed-urls" | "appends")) =
+            path.split_once("/__ds/").map(|(_, rest)| rest)
+        {
             Description::clients().verify(&Seen::of(method, &format!("/root/__ds/{rest}"), &response))?;
         }
         Ok(response)

@@ -17,6 +17,8 @@ enum Need {
     Nothing,
     /// Any of these permissions.
     Permission(&'static [&'static str]),
+    /// Any valid token, because each entry is authorized by itself.
+    AnyToken,
     /// The token of a subscription's wake.
     WorkerToken,
 }
@@ -32,6 +34,7 @@ const CLIENT_ROUTES: &[(&str, Need, &str, u16)] = &[
     ("GET /{stream}", Need::Permission(&["read"]), "", 200),
     ("HEAD /{stream}", Need::Permission(&["read", "append"]), "", 200),
     ("POST /{stream}/__ds/renew", Need::Permission(&["append"]), "", 204),
+    ("POST /{root}/__ds/appends", Need::AnyToken, r#"{"stream":"/a/s","renew":true}"#, 200),
     // Without an offset.
     ("POST /{stream}/__ds/trim", Need::Permission(&["trim"]), "", 400),
     ("GET /{root}/__ds/streams", Need::Permission(&["list"]), "", 200),
@@ -202,7 +205,7 @@ fn every_client_route_checks_its_credential() {
             let mut sufficient = root.text.clone();
             match need {
                 Need::Nothing => (cases, sufficient) = (Vec::new(), String::new()),
-                Need::WorkerToken => {}
+                Need::AnyToken | Need::WorkerToken => {}
                 Need::Permission(any) => {
                     let others: Vec<_> = ALL.into_iter().filter(|it| !any.contains(it)).collect();
                     cases.push(("other prefix", other_prefix.text.clone(), 403));

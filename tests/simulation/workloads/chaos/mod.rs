@@ -141,7 +141,8 @@ impl Simulation {
         self.cluster.open_on_create(if self.seed % 4 < 2 { "/load/" } else { "/ballast/" }).await;
         let shape =
             Shape { streams: 3, writers: 1, producers: 1, readers: 1, pause: Duration::from_millis(100) };
-        let load = Load::start_at(&self.client, NODES.map(client_url).into(), shape).await?;
+        let writers = self.client.clone().with_batches();
+        let load = Load::start_at(&writers, NODES.map(client_url).into(), shape).await?;
         let admins = NODES.map(|node| Admin::new(self.client.clone(), admin_url(node))).into();
         let tenant =
             Tenant::start(&self.client, NODES.map(client_url).into(), admins, "/", Duration::ZERO).await?;

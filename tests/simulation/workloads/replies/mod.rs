@@ -83,8 +83,11 @@ pub fn simulate(seed: u64, options: Options) -> Report {
     report_of(seed, options, async |mut cluster| {
         let mut random = Random::new(seed);
         start(seed, &mut cluster, &mut random).await;
-        let writers =
-            Writers { client: cluster.client(), is_done: Cell::new(false), all: RefCell::default() };
+        let writers = Writers {
+            client: cluster.client().with_batches(),
+            is_done: Cell::new(false),
+            all: RefCell::default(),
+        };
         let lanes = try_join_all((0..LANES).map(|lane| writers.run_lane(seed, lane)));
         let faults = async {
             let outages = inject_faults(seed, &mut cluster, &mut random).await;

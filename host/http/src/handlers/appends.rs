@@ -1,0 +1,220 @@
+//! `POST {root}/__ds/appends` carries appends, closes and renewals for many streams. See `docs/design/requests.md`.
+//!
+//! Each entry passes through the frontend like the single request that it stands for, so no check exists twice.
+
+use crate::access::{Credential, Gate};
+use crate::body::Body;
+use crate::error::Problem;
+use crate::frontend::Frontend;
+use crate::request::Sender;
+use crate::response;
+use crate::upload::{Source, Upload};
+use bytes::Bytes;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use headwater_node_protocol::appends::{self, BadBatch, ENTRY_HEADERS, Entry};
+use headwater_node_protocol::headers::{self, names};
+use headwater_node_protocol::limits::{MAX_BATCH_BODY, MAX_NAME};
+use headwater_node_protocol::name::BadName;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// What follows the reserved segment.
+pub const PATH: &str = "appends";
+
+/// The approximate memory of a running entry, without its name, headers and body.
+const ENTRY_OVERHEAD: usize = 4 << 10;
+/// The same for a header, without its value.
+const HEADER_OVERHEAD: usize = 128;
+
+/// Whether a path is that of a batch, in its usual spelling.
+pub fn is_batch_path(path: &str) -> bool {
+    path.ends_with("/__ds/appends")
+}
+
+pub async fn handle(
+    frontend: &Frontend,
+    sender: Sender,
+    head: &request::Parts,
+    root: &str,
+    id: &HeaderValue,
+    upload: &mut Upload,
+) -> Result<Response<Body>, Problem> {
+    let auth = frontend.shared.auth.as_ref();
+    if let Some(auth) = auth {
+        // The entries count against the rates, so the batch does not.
+        upload.credential = Some(Credential::new(Gate { auth, sender, head }.bearer().await?, false));
+    }
+    let entries = match read_entries(head, root, upload).await {
+        Ok(entries) => entries,
+        Err(problem) => {
+            if let Some((auth, credential)) = auth.zip(upload.credential.as_ref()) {
+                auth.admit(&credential.grant)?;
+                auth.charge(&credential.grant, upload.announced_length() as usize);
+            }
+            return Err(problem);
+        }
+    };
+    let batch = Batch {
+        frontend: frontend.clone(),
+        sender,
+        uri: head.uri.clone(),
+        version: head.version,
+        headers: common_headers(&head.headers, id),
+        deadline: upload.deadline(),
+    };
+    let memory = upload.exchange(batch.memory_of(&entries)).await?;
+    // On a task of their own, entries finish even if the client does not read the response.
+    let (output, results) = mpsc::channel(entries.len());
+    tokio::spawn(batch.run(entries, output));
+    let mut response = respond(results).await?;
+    response.body_mut().hold(memory);
+    Ok(response)
+}
+
+async fn read_entries(head: &request::Parts, root: &str, upload: &mut Upload) -> Result<Vec<Entry>, Problem> {
+    if head.method != Method::POST {
+        return Err(Problem::only_method(&Method::POST));
+    }
+    if root.len() > MAX_NAME {
+        return Err(BadName::TooLong.into());
+    }
+    if headers::is_encoded(&head.headers) {
+        return Err(Problem::encoded());
+    }
+    for name in &ENTRY_HEADERS {
+        if name != header::CONTENT_TYPE && head.headers.contains_key(name) {
+            let detail = format!("`{name}` does not apply to a batch; put it in the `headers` of an entry");
+            return Err(Problem::bad("invalid-batch", detail));
+        }
+    }
+    let body = upload.buffer_at_most(MAX_BATCH_BODY).await?;
+    appends::parse(root, &body).map_err(|error| match error {
+        BadBatch::TooManyEntries => {
+            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", error.to_string())
+        }
+        BadBatch::Empty | BadBatch::Entry { .. } => Problem::bad("invalid-batch", error),
+    })
+}
+
+/// The headers of a batch, without those that describe its own body.
+fn common_headers(batch: &HeaderMap, id: &HeaderValue) -> HeaderMap {
+    let mut headers = batch.clone();
+    for name in [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::EXPECT] {
+        headers.remove(name);
+    }
+    headers.insert(names::REQUEST_ID, id.clone());
+    headers
+}
+
+/// The results of entries that have finished together.
+struct Results {
+    lines: Bytes,
+    are_last: bool,
+}
+
+/// Waits for the first results. Usually they are all, and the response is a single write.
+async fn respond(mut results: mpsc::Receiver<Results>) -> Result<Response<Body>, Problem> {
+    let interrupted =
+        || Problem::outcome_unknown("the batch was interrupted; its entries may still be stored");
+    let first = results.recv().await.ok_or_else(interrupted)?;
+    let mut response = response::empty(StatusCode::OK);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(appends::CONTENT_TYPE));
+    if first.are_last {
+        *response.body_mut() = Body::Full(first.lines);
+    } else {
+        let all = stream::iter([first]).chain(stream::poll_fn(move |context| results.poll_recv(context)));
+        let frames = all.map(|results| Ok(Frame::data(results.lines)));
+        *response.body_mut() = Body::Stream(StreamBody::new(frames).boxed_unsync());
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
+    Ok(response)
+}
+
+/// What the entries of one request have in common.
+struct Batch {
+    frontend: Frontend,
+    sender: Sender,
+    uri: Uri,
+    version: Version,
+    headers: HeaderMap,
+    deadline: Duration,
+}
+
+impl Batch {
+    fn memory_of(&self, entries: &[Entry]) -> usize {
+        let header_size = |value: &HeaderValue| HEADER_OVERHEAD + value.len();
+        let common = ENTRY_OVERHEAD + self.headers.values().map(header_size).sum::<usize>();
+        let mut total = 0;
+        for entry in entries {
+            total += common + entry.name.len() + entry.path.as_str().len() + entry.body.len();
+            total += entry.headers.iter().map(|(_, value)| header_size(value)).sum::<usize>();
+        }
+        total
+    }
+
+    /// Runs the entries of different streams concurrently, and those of one stream in order.
+    async fn run(self, entries: Vec<Entry>, output: mpsc::Sender<Results>) {
+        let start = |index: usize, entry: Entry| {
+            let is_open = self.frontend.shared.log.view().is_open_name(&entry.name);
+            let response = self.frontend.respond_in_batch(self.sender, self.request(entry), is_open);
+            response.map(move |response| (index, response))
+        };
+        let mut running = FuturesUnordered::new();
+        let mut successors = BTreeMap::new();
+        let predecessors = find_predecessors(&entries);
+        for (index, entry) in entries.into_iter().enumerate() {
+            match predecessors[index] {
+                None => running.push(start(index, entry)),
+                Some(predecessor) => drop(successors.insert(predecessor, (index, entry))),
+            }
+        }
+        let mut lines = Vec::new();
+        while !running.is_empty() {
+            // Results leave when no entry can make progress, so those that finish together travel together.
+            tokio::select! {
+                biased;
+                Some((index, response)) = running.next() => {
+                    appends::put_result(&mut lines, index, &response);
+                    if let Some((index, entry)) = successors.remove(&index) {
+                        running.push(start(index, entry));
+                    }
+                }
+                () = tokio::task::yield_now(), if !lines.is_empty() => {
+                    // The channel has room for every result, and the next branch notices a client that is gone.
+                    let _ = output.try_send(Results { lines: std::mem::take(&mut lines).into(), are_last: false });
+                }
+                () = output.closed() => return,
+            }
+        }
+        let _ = output.try_send(Results { lines: lines.into(), are_last: true });
+    }
+
+    fn request(&self, entry: Entry) -> Request<Source> {
+        let mut headers = HeaderMap::with_capacity(self.headers.len() + entry.headers.len() + 1);
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
+        }
+        headers.extend(entry.headers);
+        headers.insert(header::CONTENT_LENGTH, entry.body.len().into());
+        // HTTP/2 carries the host in the URI.
+        let mut uri = self.uri.clone().into_parts();
+        uri.path_and_query = Some(entry.path);
+        let mut request = Request::new(Source::Entry { body: entry.body, deadline: self.deadline });
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
+        *request.version_mut() = self.version;
+        *request.headers_mut() = headers;
+        request
+    }
+}
+
+/// For each entry, the index of the previous one for the same stream.
+fn find_predecessors(entries: &[Entry]) -> Vec<Option<usize>> {
+    let mut latest = BTreeMap::new();
+    entries.iter().enumerate().map(|(index, entry)| latest.insert(&entry.name, index)).collect()
+}

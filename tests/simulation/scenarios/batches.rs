@@ -1,0 +1,126 @@
+//! `POST {root}/__ds/appends`. `access/batches.rs` compares it with single requests.
+
+use super::helpers::{BINARY, url};
+use super::scenario;
+use crate::harness::Cluster;
+use anyhow::{Context, Result, ensure};
+use headwater_client::{AppendOptions, Client, ErrorKind};
+use headwater_harness::{Response, batches};
+use http_body_util::BodyExt;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::Instant;
+
+fn append(stream: &str, text: &str) -> Value {
+    json!({ "stream": stream, "headers": { "content-type": BINARY }, "text": text })
+}
+
+async fn send(cluster: &Cluster, node: u64, entries: &[Value]) -> Result<Response> {
+    cluster.client().post(url(node, "/t/__ds/appends")).body(batches::body(entries)).send().await
+}
+
+/// Starts three nodes, each with the stream `/t/NODE`. Returns what each stream holds.
+async fn start(cluster: &mut Cluster, evict_after: u64) -> Result<String> {
+    cluster.start_three(evict_after).await?;
+    for node in 1..=3 {
+        cluster.open_stream_on(node, &format!("/t/{node}")).await?;
+    }
+    cluster.read_text(1, "/t/1").await
+}
+
+#[test]
+fn entries_reach_each_owner_in_their_order() {
+    scenario(async |cluster| {
+        let first = start(cluster, 5).await?;
+        let mut entries = Vec::new();
+        // `%32` is another spelling of `2`. The large entry does not fit the channel that the others take.
+        let large = "b".repeat(20_000);
+        for (second, text) in [("2", "a"), ("%32", &large), ("/t/2", "c")] {
+            entries.extend([append("1", text), append(second, text)]);
+        }
+        entries.extend([append("missing", "x"), json!({ "stream": "3", "renew": true })]);
+        let results = batches::results(send(cluster, 1, &entries).await?)?;
+        let statuses = Vec::from_iter(results.iter().map(|result| result.status.as_u16()));
+        ensure!(statuses == [204, 204, 204, 204, 204, 204, 404, 204], "{statuses:?}");
+        for stream in ["/t/1", "/t/2"] {
+            cluster.expect_content(stream, &format!("{first}a{large}c")).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stream_whose_owner_hangs_holds_up_no_other() {
+    scenario(async |cluster| {
+        start(cluster, 60).await?;
+        cluster.pause(3);
+        let mut entries = vec![append("3", "x"); 20];
+        entries.extend([append("1", "x"), append("2", "x")]);
+        let began = Instant::now();
+        let client = cluster.client();
+        let mut response =
+            client.post(url(1, "/t/__ds/appends")).body(batches::body(&entries)).open().await?;
+        ensure!(response.headers()["x-accel-buffering"] == "no");
+        let mut text = String::new();
+        while text.matches('\n').count() < 2 {
+            text +=
+                str::from_utf8(&response.frame().await.context("no more results")??.into_data().unwrap())?;
+        }
+        ensure!(began.elapsed() < Duration::from_millis(300), "{:?}", began.elapsed());
+        for line in text.lines() {
+            let (index, result) = batches::parse_result(line)?;
+            ensure!(index >= 20 && result.status == 204, "{line}");
+        }
+        // The entries that wait for each other share one deadline.
+        let rest = response.into_body().collect().await?.to_bytes();
+        ensure!(str::from_utf8(&rest)?.lines().count() == 20 && began.elapsed() < Duration::from_secs(12));
+        cluster.resume(3);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_refused_batch_stores_nothing() {
+    scenario(async |cluster| {
+        let first = start(cluster, 5).await?;
+        let valid = append("1", "x");
+        for (rest, status, cause) in [
+            (vec![append("../other", "x")], 400, "below /t/"),
+            (vec![append("2/__ds/trim", "")], 400, "reserved"),
+            (vec![json!({ "stream": "2", "headers": { "x-forwarded-for": "10.0.0.1" } })], 400, "cannot set"),
+            (vec![json!("x")], 400, "index 1"),
+            (vec![valid.clone(); 1_000], 413, "1000 entries"),
+            (vec![append("2", &"x".repeat(1 << 20))], 413, "1048576 bytes"),
+        ] {
+            let response = send(cluster, 1, &[vec![valid.clone()], rest].concat()).await?.expect(status)?;
+            ensure!(response.text().contains(cause), "{}", response.describe());
+        }
+        let client = cluster.client();
+        let request = client.post(url(1, "/t/__ds/appends")).body(valid.to_string());
+        request.clone().header("if-match", "\"1\"").send().await?.expect(400)?;
+        request.header("content-encoding", "gzip").send().await?.expect(415)?;
+        client.get(url(1, "/t/__ds/appends")).send().await?.expect(405)?;
+        cluster.expect_content("/t/1", &first).await
+    });
+}
+
+#[test]
+fn the_rust_client_appends_to_several_owners_without_a_redirect() {
+    scenario(async |cluster| {
+        let first = start(cluster, 5).await?;
+        let client = Client::builder(url(1, "")).env(cluster.world.env("application")).build()?;
+        let streams = ["/t/1", "/t/2", "/t/3"].map(|name| client.stream(name).with_content_type(BINARY));
+        let mut batch = client.batch();
+        batch.append(&streams[0], &b"\xff\x00"[..]);
+        batch.append_with(&streams[1], "\"ü\"\n", AppendOptions::default().close(true));
+        batch.append(&streams[1], "late");
+        batch.append(&streams[2], "x");
+        let results = batch.send().await;
+        let errors = Vec::from_iter(results.iter().map(|result| result.as_ref().err().map(|it| it.kind())));
+        ensure!(errors == [None, None, Some(ErrorKind::Closed), None], "{results:?}");
+        ensure!(streams[2].url() == url(1, "/t/3"));
+        ensure!(results[3].clone()? == streams[2].head().await?.next_offset);
+        ensure!(cluster.client().read_all(&url(1, "/t/1")).await?.ends_with(b"\xff\x00"));
+        cluster.expect_content("/t/2", &format!("{first}\"ü\"\n")).await
+    });
+}
