@@ -34,6 +34,11 @@ fn keeps_the_contract() -> Result<()> {
 }
 
 #[test]
+fn gathers_batches_and_falls_back() -> Result<()> {
+    pytest("test_sender.py")
+}
+
+#[test]
 fn cancelled_writes() -> Result<()> {
     pytest("test_cancel.py")
 }

@@ -20,6 +20,7 @@ from ._errors import HeadwaterError, invalid_argument
 from ._protocol import stream_path
 from ._reader import AsyncReader, Batch, Position
 from ._relay import Relay, Source
+from ._sender import DEFAULT_DELAY
 from ._types import Ending, History, StreamInfo
 from ._writer import Reply, logger
 
@@ -43,6 +44,7 @@ class Headwater:
         retry_for: float | None = None,
         on_retry: Callable[[HeadwaterError], object] | None = None,
         http: httpx.AsyncClient | None = None,
+        batch_delay: float | None = DEFAULT_DELAY,
     ) -> None:
         self._new_client = partial(
             AsyncHeadwater,
@@ -53,6 +55,7 @@ class Headwater:
             retry_for=retry_for,
             on_retry=on_retry,
             http=http,
+            batch_delay=batch_delay,
         )
         # Reports invalid arguments now. The thread starts with the first call, so that a fork finds none.
         self._unused_client: AsyncHeadwater | None = self._new_client()

@@ -14,6 +14,7 @@ from . import _protocol as protocol
 from ._connection import Connection, Request, TokenFunction
 from ._errors import HeadwaterError, bad_response, invalid_argument
 from ._reader import AsyncReader
+from ._sender import DEFAULT_DELAY, Sender
 from ._types import Ending, History, Reason, StreamInfo
 from ._writer import Reply, Writer, create
 
@@ -28,7 +29,8 @@ class AsyncHeadwater:
         timeout: How long one attempt waits for the server.
         retry_for: How long a failing request is retried. By default 30 s, or 300 s once a write or read is under way.
         on_retry: Called with the error before each retry.
-        http: An httpx client for all requests, which the caller closes. It is slow with dozens of concurrent replies.
+        http: An httpx client for all requests, which the caller closes. It is slow with dozens of concurrent requests.
+        batch_delay: How long concurrent replies gather messages for one request. `None` turns such batches off.
     """
 
     def __init__(
@@ -41,9 +43,11 @@ class AsyncHeadwater:
         retry_for: float | None = None,
         on_retry: Callable[[HeadwaterError], object] | None = None,
         http: httpx.AsyncClient | None = None,
+        batch_delay: float | None = DEFAULT_DELAY,
     ) -> None:
         self._public_url = None if public_url is None else protocol.base_url(public_url)
         self._connection = Connection(url, token, timeout, retry_for, on_retry, http)
+        self._sender = Sender(self._connection, batch_delay)
         self._has_token = bool(token)
         # The event loop has only weak references to tasks.
         self._writes: set[asyncio.Task[Ending]] = set()
@@ -62,7 +66,7 @@ class AsyncHeadwater:
                 write.cancel()
         if self._writes:
             await asyncio.wait(self._writes)
-        await self._connection.aclose()
+        await self._sender.aclose()
 
     def write(
         self,
@@ -82,7 +86,7 @@ class AsyncHeadwater:
         if not isinstance(source, AsyncIterable):
             raise invalid_argument(f"cannot write {path}: the source must be an async iterable, such as `tokens()`")
         settings = protocol.create_headers(close_after, ttl, expires_at)
-        writer = Writer(self._connection, path, close_after)
+        writer = Writer(self._connection, self._sender, path, close_after)
         task = asyncio.get_running_loop().create_task(writer.run(settings, source), name=f"write {path}")
         self._writes.add(task)
         task.add_done_callback(self._writes.discard)
@@ -119,7 +123,7 @@ class AsyncHeadwater:
         # A forked process inherits the idle producers, and its appends must not count as duplicates.
         headers = protocol.producer_headers(f"{producer}-{os.getpid()}", epoch, 0)
         try:
-            response = await self._connection.send(Request(action, "POST", path, headers, body=body))
+            response = await self._sender.send(Request(action, "POST", path, headers, body=body))
         finally:
             self._idle_producers.append((producer, epoch + 1))
         protocol.check_appended(action, response)

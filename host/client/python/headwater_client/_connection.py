@@ -28,7 +28,7 @@ _REQUESTS_PER_TURN = 8
 _READS_PER_TURN = 8
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request:
     action: str
     """Completes the phrase "cannot …" in errors."""
@@ -41,6 +41,15 @@ class Request:
     """Selects the refusals that the caller handles, which are returned instead of raised."""
     is_live: bool = False
     """The body of a successful response is left for the caller, who must then call `Connection.finish`."""
+
+
+@dataclass(slots=True)
+class Attempt:
+    """A response, with the node and the token of its request."""
+
+    url: str
+    token: str
+    response: httpx.Response
 
 
 class Backoff:
@@ -115,13 +124,18 @@ class Connection:
         self._urls = [base_url(text) for text in url]
         self.url = self._urls[0]
         self._credential = Credential(token)
-        self._timeout = timeout
+        self.timeout = timeout
         self._retry_for = retry_for
         self._on_retry = on_retry
         self._pool = Pool(http)
         self._requests = Turnstile(_REQUESTS_PER_TURN)
         # Live reads queue apart, so that they never keep a writer waiting.
         self.reads = Turnstile(_READS_PER_TURN)
+
+    @property
+    def token(self) -> str | None:
+        """`None` if the token function must be called first."""
+        return self._credential.current
 
     async def aclose(self) -> None:
         with quiet():
@@ -142,21 +156,19 @@ class Connection:
         """The URL of the node that sent a response."""
         return str(response.request.extensions["headwater_node"])
 
-    async def send(self, request: Request, backoff: Backoff | None = None) -> httpx.Response:
+    async def send(
+        self, request: Request, backoff: Backoff | None = None, first: Attempt | None = None
+    ) -> httpx.Response:
+        """With `first`, continues a request whose first attempt was part of a batch."""
         with quiet():
-            return await self._send(request, backoff or self.backoff())
+            return await self._send(request, backoff or self.backoff(), first)
 
-    async def _send(self, request: Request, backoff: Backoff) -> httpx.Response:
+    async def _send(self, request: Request, backoff: Backoff, first: Attempt | None) -> httpx.Response:
         has_renewed = False
         while True:
-            token = await self._token(request, backoff)
-            await (self.reads if request.is_live else self._requests).enter()
-            url = self.url
-            try:
-                response = await self._attempt(url, token, request)
-            except httpx.RequestError as cause:
-                await backoff.wait(self.broken(request, url, cause))
-                continue
+            attempt = first or await self._reach(request, backoff)
+            first = None
+            response = attempt.response
             if response.is_success or request.accepts(response):
                 return response
             error = refusal(request.action, response)
@@ -164,7 +176,7 @@ class Connection:
             if error.code == "not-finalized" and request.headers.keys() & {CLOSE_AFTER, CLOSE_REASON}:
                 request = _without_extensions(request)
             elif status == 401 and self._credential.is_renewable:
-                self._credential.discard(token)
+                self._credential.discard(attempt.token)
                 if has_renewed and error.code != "token-expired":
                     raise error
                 if has_renewed:
@@ -172,8 +184,8 @@ class Connection:
                 has_renewed = True
             elif status == 429:
                 await backoff.wait(error, _retry_after(response))
-            elif status == 408 or (status >= 500 and status not in (501, 507)):
-                self.leave(url)
+            elif is_outage(status):
+                self.leave(attempt.url)
                 await backoff.wait(error, _retry_after(response))
             else:
                 raise error
@@ -195,7 +207,7 @@ class Connection:
         if self._credential.current is not None:
             return self._credential.current
         while True:
-            deadline = asyncio.timeout(self._timeout)
+            deadline = asyncio.timeout(self.timeout)
             try:
                 async with deadline:
                     return await self._credential.get()
@@ -203,17 +215,38 @@ class Connection:
                 # After a first success, the likely cause is an outage of the token's issuer.
                 if not self._credential.has_worked and not deadline.expired():
                     raise
-                problem = f"did not return within {self._timeout} s" if deadline.expired() else "failed"
+                problem = f"did not return within {self.timeout} s" if deadline.expired() else "failed"
                 error = HeadwaterError(f"cannot {request.action}: the token function {problem}", "unreachable")
                 error.__cause__ = cause
             await backoff.wait(error)
 
-    async def _attempt(self, url: str, token: str, request: Request) -> httpx.Response:
+    async def _reach(self, request: Request, backoff: Backoff) -> Attempt:
+        """Repeats a request until a node responds."""
+        while True:
+            token = await self._token(request, backoff)
+            await (self.reads if request.is_live else self._requests).enter()
+            url = self.url
+            try:
+                response = await self.open(url, token, request)
+                if not (request.is_live and response.is_success):
+                    await self._read(response)
+                return Attempt(url, token, response)
+            except httpx.RequestError as cause:
+                await backoff.wait(self.broken(request, url, cause))
+
+    async def _read(self, response: httpx.Response) -> None:
+        try:
+            await response.aread()
+        finally:
+            await self.finish(response)
+
+    async def open(self, url: str, token: str, request: Request) -> httpx.Response:
+        """Sends a request once, and leaves the response's body for the caller, who must then call `finish`."""
         # Nodes then forward the request. A redirect would lose the token, and may name a node that we cannot reach.
         headers = request.headers | {"Headwater-Follow-Redirects": "0"}
         if token:
             headers["Authorization"] = f"Bearer {token}"
-        silence = self._timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self._timeout
+        silence = self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
         http = self._pool.acquire()
         try:
             message = http.build_request(
@@ -222,19 +255,17 @@ class Connection:
                 params=request.query,
                 headers=headers,
                 content=request.body,
-                timeout=httpx.Timeout(self._timeout, connect=min(self._timeout, _CONNECT_TIMEOUT), read=silence),
+                timeout=httpx.Timeout(self.timeout, connect=min(self.timeout, _CONNECT_TIMEOUT), read=silence),
                 extensions={"headwater_node": url, "headwater_http": http},
             )
-            response = await http.send(message, stream=True, follow_redirects=False)
+            return await http.send(message, stream=True, follow_redirects=False)
         except BaseException:
             await self._pool.release(http)
             raise
-        if not (request.is_live and response.is_success):
-            try:
-                await response.aread()
-            finally:
-                await self.finish(response)
-        return response
+
+
+def is_outage(status: int) -> bool:
+    return status == 408 or (status >= 500 and status not in (501, 507))
 
 
 def _checked_token(token: object) -> str:

@@ -15,9 +15,11 @@ JSON = "application/json"
 CLOSE_AFTER = "Headwater-Close-After"
 CLOSE_REASON = "Headwater-Close-Reason"
 NEXT_OFFSET = "Stream-Next-Offset"
+RENEW = "/__ds/renew"
 # The server's limit for a body, without the brackets of a batch.
 _MAX_MESSAGE_BYTES = (32 << 20) - 2
 _LONE_PERCENT_SIGN = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_ENCODER = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
 class Encoded(bytes):
@@ -58,7 +60,7 @@ def encode(action: str, message: object) -> Encoded:
     if isinstance(message, Encoded):
         return message
     try:
-        text = json.dumps(message, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+        text = _ENCODER.encode(message)
     except (TypeError, ValueError, RecursionError) as error:
         raise HeadwaterError(f"cannot {action}: a message is not JSON: {error}", "invalid-message") from error
     # Half a surrogate pair becomes its JSON escape.

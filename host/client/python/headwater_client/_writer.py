@@ -12,8 +12,11 @@ from typing import Any
 import httpx
 
 from . import _protocol as protocol
+from ._batch import MAX_BODY_BYTES
 from ._connection import Backoff, Connection, Request
 from ._errors import HeadwaterError, bad_response, problem, refusal
+from ._pacer import wake
+from ._sender import Sender
 from ._types import Ending, Reason
 
 logger = logging.getLogger("headwater_client")
@@ -32,16 +35,21 @@ _STREAM_IS_LOST = ("already-written", "deleted", "not-found", "producer-gap")
 class Outbox:
     """Iterates a source in a task of its own, and holds the messages that wait for a request."""
 
-    def __init__(self, action: str, source: AsyncIterable[object]) -> None:
+    def __init__(self, action: str, source: AsyncIterable[object], on_change: Callable[["Outbox"], None]) -> None:
         self.messages: deque[bytes] = deque()
         self.outcome: Reason | None = None
         """Set when no more messages will come."""
         self.error: Exception | None = None
-        self.changed = asyncio.Event()
+        self._on_change = on_change
         self._action = action
         self._bytes = 0
         self._has_room = asyncio.Event()
         self.task = asyncio.create_task(self._run(source))
+
+    @property
+    def is_urgent(self) -> bool:
+        """Whether the next request closes the stream, or is too large to share."""
+        return self.outcome is not None or self._bytes > MAX_BODY_BYTES
 
     def take(self) -> list[bytes]:
         """Returns the next batch. A large message goes alone, so that its refusal loses no other."""
@@ -63,7 +71,7 @@ class Outbox:
         if self.outcome is None:
             self.outcome = outcome
             self.error = error
-            self.changed.set()
+            self._on_change(self)
         elif error is not None:
             log_late_error(error)
 
@@ -81,7 +89,7 @@ class Outbox:
 
     async def _gather(self, source: AsyncIterable[object]) -> None:
         iterator = aiter(source)
-        last_pause = 0.0
+        last_pause: float | None = None
         try:
             async for message in iterator:
                 # The source has ignored its cancellation.
@@ -89,10 +97,10 @@ class Outbox:
                     return
                 self.messages.append(protocol.encode(self._action, message))
                 self._bytes += len(self.messages[-1])
-                self.changed.set()
+                self._on_change(self)
                 # A source that never awaits would keep its messages from being sent. A pause after every message
                 # would instead keep a source from catching up while the event loop is busy.
-                if time.monotonic() - last_pause > _PAUSE_INTERVAL:
+                if last_pause is None or (len(self.messages) > 1 and time.monotonic() - last_pause > _PAUSE_INTERVAL):
                     await asyncio.sleep(0)
                     last_pause = time.monotonic()
                 while self._bytes >= _BATCH_BYTES:
@@ -104,9 +112,10 @@ class Outbox:
 
 
 class Writer:
-    def __init__(self, connection: Connection, path: str, close_after: int | None) -> None:
+    def __init__(self, connection: Connection, sender: Sender, path: str, close_after: int | None) -> None:
         self.created = asyncio.Event()
         self._connection = connection
+        self._sender = sender
         self._path = path
         self._action = f"write {path}"
         self._close_after = close_after
@@ -115,6 +124,8 @@ class Writer:
         # Kept until it is acknowledged, because a sequence number must never stand for other bytes.
         self._in_flight: Request | None = None
         self._can_renew = True
+        # Set while the writer waits for the time of its next append.
+        self._due: asyncio.Future[None] | None = None
 
     async def run(self, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
         try:
@@ -125,7 +136,7 @@ class Writer:
         self.created.set()
         if not is_open:
             return Ending(reason="stopped")
-        outbox = Outbox(self._action, source)
+        outbox = Outbox(self._action, source, self._schedule)
         try:
             reason = await self._send_all(outbox)
         except asyncio.CancelledError:
@@ -190,7 +201,7 @@ class Writer:
 
     async def _send(self, request: Request) -> Reason | None:
         try:
-            response = await self._connection.send(request, self._connection.backoff(is_under_way=True))
+            response = await self._sender.send(request, self._connection.backoff(is_under_way=True))
         except HeadwaterError as error:
             if self._sequence == 0 and error.code in ("seq-conflict", "http-409"):
                 raise self._already_written() from error
@@ -205,32 +216,64 @@ class Writer:
         return protocol.close_reason(response, default="stopped" if request.body else "completed")
 
     async def _wait_for(self, outbox: Outbox) -> Reason | None:
-        """Waits until there is something to send. Returns a reason if the stream is closed meanwhile."""
-        if outbox.messages or outbox.outcome is not None:
+        """Waits until it is time to send, and renews the stream. Returns a reason if it is closed meanwhile."""
+        if self._is_urgent(outbox):
             return None
-        outbox.changed.clear()
-        renewals = asyncio.create_task(self._renew_until_closed())
-        arrival = asyncio.create_task(outbox.changed.wait())
+        loop = asyncio.get_running_loop()
+        due = loop.create_future()
+        renewals: asyncio.Task[Reason] | None = None
+
+        def start_renewals() -> None:
+            nonlocal renewals
+            renewals = loop.create_task(self._renew_until_closed())
+            renewals.add_done_callback(lambda _: wake(due))
+
+        # Most waits are short, and a timer costs far less than a task.
+        timer = loop.call_at(self._next_renewal(loop.time()), start_renewals)
+        self._due = due
+        self._schedule(outbox)
         try:
-            await asyncio.wait([renewals, arrival], return_when=asyncio.FIRST_COMPLETED)
-            return renewals.result() if renewals.done() else None
+            await due
+            return renewals.result() if renewals is not None and renewals.done() else None
         finally:
-            renewals.cancel()
-            arrival.cancel()
+            self._due = None
+            timer.cancel()
+            if renewals is not None:
+                renewals.cancel()
+
+    def _schedule(self, outbox: Outbox) -> None:
+        if self._due is None:
+            return
+        if self._is_urgent(outbox):
+            wake(self._due)
+        elif outbox.messages:
+            self._sender.gather(self._path, self._due)
+
+    def _is_urgent(self, outbox: Outbox) -> bool:
+        """A first message waits for no other reply."""
+        return outbox.is_urgent or (self._sequence == 0 and bool(outbox.messages))
+
+    def _next_renewal(self, now: float) -> float:
+        """The time is rounded down, so that quiet replies share requests."""
+        interval = min(_RENEW_INTERVAL, self._close_after / 3) if self._close_after else _RENEW_INTERVAL
+        step = interval / 4
+        return (now + interval) // step * step
 
     async def _renew_until_closed(self) -> Reason:
-        interval = _RENEW_INTERVAL if self._close_after is None else min(_RENEW_INTERVAL, self._close_after / 3)
+        loop = asyncio.get_running_loop()
         while True:
-            await asyncio.sleep(interval)
             reason = protocol.close_reason(await self._renew(), default="stopped")
             if reason is not None:
                 return reason
+            due = loop.create_future()
+            loop.call_at(self._next_renewal(loop.time()), wake, due)
+            await due
 
     async def _renew(self) -> httpx.Response:
         backoff = self._connection.backoff(is_under_way=True)
         if self._can_renew:
-            request = Request(self._action, "POST", f"{self._path}/__ds/renew", accepts=_is_final_refusal)
-            response = await self._connection.send(request, backoff)
+            request = Request(self._action, "POST", self._path + protocol.RENEW, accepts=_is_final_refusal)
+            response = await self._sender.send(request, backoff)
             if response.is_success or _says_closed(response):
                 return response
             if problem(response).get("code") in ("not-found", "deleted"):
