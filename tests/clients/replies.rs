@@ -34,6 +34,11 @@ fn the_client_keeps_the_contract() {
 }
 
 #[test]
+fn the_client_batches_and_falls_back() {
+    run(check("replies/sender.js", &[]));
+}
+
+#[test]
 fn the_client_works_without_the_extensions() {
     run(check("replies/fallback.js", &[]));
 }

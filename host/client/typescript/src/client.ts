@@ -1,11 +1,12 @@
 import { badResponse, hasCode, HeadwaterError, invalidArgument, parseJson } from "./errors.js"
-import { Http } from "./http.js"
+import { Http, type Sender } from "./http.js"
 import { baseUrl, escapePath, streamPath } from "./names.js"
 import { append, close, closeReason, create, encode, JSON_TYPE, producerHeaders, randomId } from "./protocol.js"
 import type { Ending, Producer, Reason, StreamOptions } from "./protocol.js"
 import { StreamReader, type Reader, type ReadOptions } from "./reader.js"
 import type { RequestOptions } from "./retry.js"
 import { Nodes, type Credential } from "./routes.js"
+import { createSender } from "./sender.js"
 import { write, type Source, type Writing } from "./writer.js"
 
 export interface HeadwaterOptions extends RequestOptions {
@@ -15,6 +16,8 @@ export interface HeadwaterOptions extends RequestOptions {
   token?: Credential
   /** The address at which browsers reach Headwater, for `signUrl`. Default: the node that signs. */
   publicUrl?: string
+  /** Seconds for which concurrent writes gather, to share one request. Default: 0.02. Null sends each alone. */
+  batchDelay?: number | null
 }
 
 export interface HistoryOptions {
@@ -53,6 +56,7 @@ interface Listing {
  */
 export class Headwater {
   readonly #http: Http
+  readonly #sender: Sender
   readonly #publicUrl: string | undefined
   readonly #hasToken: boolean
   /** `append` reuses ids, because a stream accepts only 10,000 of them in an hour. */
@@ -60,6 +64,7 @@ export class Headwater {
 
   constructor(options: HeadwaterOptions) {
     this.#http = new Http(new Nodes(options.url, options.token ?? ""), options)
+    this.#sender = createSender(this.#http, options.batchDelay)
     this.#publicUrl = options.publicUrl === undefined ? undefined : baseUrl(options.publicUrl)
     this.#hasToken = Boolean(options.token)
   }
@@ -69,7 +74,7 @@ export class Headwater {
    * 30 seconds, and null leaves it to the server. A stream takes only one write.
    */
   write(name: string, source: Source, options: StreamOptions = {}): Writing {
-    return write(this.#http, name, source, options)
+    return write(this.#http, this.#sender, name, source, options)
   }
 
   /** Follows the stream until it is closed, and resumes after any interruption. */
@@ -93,7 +98,7 @@ export class Headwater {
     const encoded = encode(path, message)
     const producer = this.#idleProducers.pop() ?? { id: randomId(), epoch: 0 }
     try {
-      await append(this.#http, path, [encoded], { headers: producerHeaders(producer, 0) })
+      await append(this.#sender, path, [encoded], { headers: producerHeaders(producer, 0), isAwaited: true })
     } finally {
       // Every stream accepts the sequence number 0 in a new epoch.
       this.#idleProducers.push({ id: producer.id, epoch: producer.epoch + 1 })

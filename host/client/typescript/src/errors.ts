@@ -15,12 +15,14 @@ export class HeadwaterError extends Error {
   }
 }
 
+type ResponseHead = Pick<Response, "status" | "headers">
+
 /** An error response, with the headers that only this package reads. */
 export class Refusal extends HeadwaterError {
   declare readonly status: number
   readonly #headers: Headers
 
-  constructor(action: string, response: Response, body: string) {
+  constructor(action: string, response: ResponseHead, body: string) {
     const problem = parseJson(body) as { code?: unknown; detail?: unknown } | null | undefined
     const code = typeof problem?.code === "string" ? problem.code : undefined
     const detail = typeof problem?.detail === "string" ? problem.detail : `HTTP status ${String(response.status)}`
@@ -35,7 +37,7 @@ export class Refusal extends HeadwaterError {
 }
 
 /** For a response to HEAD, and for those of proxies and other servers. */
-function codeOfStatus({ status, headers }: Response, body: string): string {
+function codeOfStatus({ status, headers }: ResponseHead, body: string): string {
   // A web page or another API says nothing about the stream.
   const isForeign = body !== "" && /html|json/.test(headers.get("content-type") ?? "")
   if (status === 404 && !isForeign) return "not-found"

@@ -19,14 +19,29 @@ export interface Call {
   body?: string
   signal?: AbortSignal
   patience?: Patience
+  /** The application may wait for this call before it makes the next, so the sender decides whether to gather. */
+  isAwaited?: boolean
+  /** Further options of `fetch`. */
+  init?: RequestInit
 }
+
+export type ResponseHeaders = Pick<Headers, "get" | "has">
 
 export interface Success {
   status: number
-  headers: Headers
+  headers: ResponseHeaders
   body: string
   /** The server that was asked. */
   base: string
+}
+
+/** Sends appends, closes and renewals. `Http` itself sends each alone. */
+export interface Sender {
+  send(call: Call): Promise<Success>
+  /** Waits, for at most `limit` seconds, until other streams send too. */
+  gather?: (path: string, limit?: number) => Promise<void> | undefined
+  /** Ends all such waits. */
+  stopGathering?: () => void
 }
 
 export class Http {
@@ -44,9 +59,10 @@ export class Http {
     return new Retries(this.route, this.options, patience)
   }
 
-  /** Repeats the same request until it succeeds, is refused for good, or the time is up. */
-  async send(call: Call): Promise<Success> {
+  /** Repeats a request until it succeeds, is refused for good, or the time is up. `failed` was its first attempt. */
+  async send(call: Call, failed?: { error: Refusal; target: Target }): Promise<Success> {
     const retries = this.retries(call.patience ?? "first")
+    if (failed) await retries.wait(failed.error, failed.target, call.signal)
     for (;;) {
       const attempt = new Attempt(this, call)
       try {
@@ -70,6 +86,7 @@ export class Attempt {
   readonly #controller = new AbortController()
   readonly #decoder = new TextDecoder()
   #body: ReadableStreamDefaultReader<Uint8Array> | undefined
+  #isComplete = false
 
   constructor(http: Http, call: Call) {
     this.#http = http
@@ -80,7 +97,7 @@ export class Attempt {
 
   /** Returns a successful response, whose body has not been read. */
   async start(): Promise<Response> {
-    const { action, method, path, query = {}, body, signal } = this.#call
+    const { action, method, path, query = {}, body, signal, init } = this.#call
     signal?.throwIfAborted()
     this.target = await this.#within(this.#timeout, this.#http.route.target())
 
@@ -92,9 +109,10 @@ export class Attempt {
     if (this.target.token) headers.authorization = `Bearer ${this.target.token}`
     const send = this.#http.options.fetch ?? fetch
     // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
-    const sent = send(url.href, { method, headers, body, cache: "no-store", signal: this.#controller.signal })
+    const sent = send(url.href, { ...init, method, headers, body, cache: "no-store", signal: this.#controller.signal })
     const response = await this.#fromNetwork(this.#timeout, sent)
     this.#body = response.body?.getReader()
+    this.#isComplete = !this.#body
     if (!response.ok) throw new Refusal(action, response, await this.readAll())
     return response
   }
@@ -103,6 +121,7 @@ export class Attempt {
   async read(grace = 0): Promise<string | undefined> {
     if (!this.#body) return undefined
     const { done, value } = await this.#fromNetwork(this.#timeout + grace, this.#body.read())
+    this.#isComplete = done
     return done ? undefined : this.#decoder.decode(value, { stream: true })
   }
 
@@ -115,7 +134,7 @@ export class Attempt {
   /** Drops the connection, unless the response is complete. */
   readonly close = (): void => {
     this.#call.signal?.removeEventListener("abort", this.close)
-    this.#controller.abort()
+    if (!this.#isComplete) this.#controller.abort()
   }
 
   unreachable(problem: string, cause?: unknown): HeadwaterError {

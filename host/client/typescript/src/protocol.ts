@@ -1,7 +1,7 @@
 // The requests that change a stream. Each checks its success, because a wrong URL can respond 200 to anything.
 
 import { badResponse, hasCode, HeadwaterError, invalidArgument } from "./errors.js"
-import type { Call, Http, Success } from "./http.js"
+import type { Call, Http, ResponseHeaders, Sender, Success } from "./http.js"
 
 /**
  * Why a stream was closed: its writer finished (`completed`), somebody stopped it, its source `failed`, or its writer
@@ -33,10 +33,14 @@ export interface Encoded {
   bytes: number
 }
 
-type Extras = Pick<Call, "headers" | "signal" | "patience">
+type Extras = Pick<Call, "headers" | "signal" | "patience" | "isAwaited">
 
 export const JSON_TYPE = { "content-type": "application/json" }
-/** The server's limit for a body, less the brackets of the batch. */
+/** Follows a stream's path. */
+export const RENEW = "/__ds/renew"
+/** A larger body gains little from a batch. */
+export const LARGEST_ENTRY = 16 * 1024
+/** The server's limit for a body, less the brackets of the array. */
 const LARGEST_MESSAGE = 32 * 1024 * 1024 - 2
 
 export function randomId(): string {
@@ -50,7 +54,7 @@ export function producerHeaders({ id, epoch }: Producer, sequence: number): Reco
 }
 
 /** Returns undefined if the stream is open, and `otherwise` if its close has no reason. */
-export function closeReason(headers: Headers, otherwise: Reason = "completed"): Reason | undefined {
+export function closeReason(headers: ResponseHeaders, otherwise: Reason = "completed"): Reason | undefined {
   if (headers.get("stream-closed") !== "true") return undefined
   return (headers.get("headwater-close-reason") as Reason | null) ?? otherwise
 }
@@ -67,7 +71,7 @@ export function encode(path: string, message: unknown): Encoded {
     const problem = `a message of type ${typeof message} cannot be written as JSON`
     throw new HeadwaterError("invalid-message", `cannot append to ${path}: ${problem}`, { cause })
   }
-  const bytes = new TextEncoder().encode(text).length
+  const bytes = /[^ -~]/.test(text) ? new TextEncoder().encode(text).length : text.length
   if (bytes > LARGEST_MESSAGE) {
     throw new HeadwaterError("too-large", `cannot append to ${path}: a message is over 32 MiB. Split it`)
   }
@@ -75,7 +79,7 @@ export function encode(path: string, message: unknown): Encoded {
 }
 
 /** Repeats the call without the extension's header if the cluster's upgrade is not finalized. */
-async function sendExtended(http: Http, call: Call, extension: Record<string, string>): Promise<Success> {
+async function sendExtended(http: Sender, call: Call, extension: Record<string, string>): Promise<Success> {
   try {
     return await http.send({ ...call, headers: { ...call.headers, ...extension } })
   } catch (error) {
@@ -108,14 +112,19 @@ function isAcknowledgement({ status, headers }: Success): boolean {
 }
 
 /** The server unwraps one array, so a message that is itself an array stays one message. */
-function batchBody(messages: Encoded[]): string {
+function arrayBody(messages: Encoded[]): string {
   return `[${messages.map(({ text }) => text).join(",")}]`
 }
 
 /** `extras` has the producer's headers. Returns the headers of the response. */
-export async function append(http: Http, path: string, messages: Encoded[], extras: Extras): Promise<Headers> {
+export async function append(
+  http: Sender,
+  path: string,
+  messages: Encoded[],
+  extras: Extras,
+): Promise<ResponseHeaders> {
   const action = `append to ${path}`
-  const body = batchBody(messages)
+  const body = arrayBody(messages)
   const headers = { ...JSON_TYPE, ...extras.headers }
   const response = await http.send({ ...extras, action, method: "POST", path, headers, body })
   if (!isAcknowledgement(response)) throw badResponse(action)
@@ -124,13 +133,13 @@ export async function append(http: Http, path: string, messages: Encoded[], extr
 
 /** Appends the `last` messages too. Returns the reason of the stream's first close, which may be another request's. */
 export async function close(
-  http: Http,
+  http: Sender,
   path: string,
   reason: Reason,
   extras: Extras = {},
   last: Encoded[] = [],
 ): Promise<Reason> {
-  const body = last.length > 0 ? batchBody(last) : undefined
+  const body = last.length > 0 ? arrayBody(last) : undefined
   const action = body ? `append to ${path}` : `close ${path}`
   const headers = { "stream-closed": "true", ...(body ? JSON_TYPE : {}), ...extras.headers }
   const call = { ...extras, action, method: "POST", path, headers, body }
@@ -140,6 +149,6 @@ export async function close(
   return recorded
 }
 
-export async function head(http: Http, path: string, extras: Extras = {}): Promise<Headers> {
+export async function head(http: Http, path: string, extras: Extras = {}): Promise<ResponseHeaders> {
   return (await http.send({ ...extras, action: `check ${path}`, method: "HEAD", path })).headers
 }

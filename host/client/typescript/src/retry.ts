@@ -22,7 +22,7 @@ const RETRY_FOR = { first: 30, underWay: 300 }
 const FIRST_DELAY = 0.1
 const LONGEST_DELAY = 2
 
-function isTemporary({ code, status = 0 }: HeadwaterError): boolean {
+export function isTemporary({ code, status = 0 }: HeadwaterError): boolean {
   if (code === "unreachable" || status === 408 || status === 429) return true
   return status >= 500 && status !== 501 && status !== 507
 }

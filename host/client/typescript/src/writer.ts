@@ -2,9 +2,9 @@
 
 import { Backlog } from "./backlog.js"
 import { hasCode, HeadwaterError, invalidArgument, Refusal } from "./errors.js"
-import type { Http } from "./http.js"
+import type { Http, Sender } from "./http.js"
 import { streamPath } from "./names.js"
-import { append, close, closeReason, create, encode, head, producerHeaders, randomId } from "./protocol.js"
+import { append, close, closeReason, create, encode, head, producerHeaders, randomId, RENEW } from "./protocol.js"
 import type { Encoded, Ending, Reason, StreamOptions } from "./protocol.js"
 import type { Patience } from "./retry.js"
 import { now, sleep } from "./time.js"
@@ -24,8 +24,8 @@ const RENEW_INTERVAL = 1
 /** After these errors, the name may belong to another reply. */
 const STREAM_IS_LOST = ["already-written", "deleted", "not-found", "producer-gap"]
 
-export function write(http: Http, name: string, source: Source, options: StreamOptions): Writing {
-  const opened = open(http, name, source, options)
+export function write(http: Http, sender: Sender, name: string, source: Source, options: StreamOptions): Writing {
+  const opened = open(http, sender, name, source, options)
   const ended = opened.then(async (writer) => ({ reason: writer ? await writer.run(source) : "stopped" }))
   return Object.defineProperty(ended, "created", {
     async get() {
@@ -41,7 +41,13 @@ export function write(http: Http, name: string, source: Source, options: StreamO
 }
 
 /** Returns undefined if the reply was stopped before it began. */
-async function open(http: Http, name: string, source: Source, options: StreamOptions): Promise<Writer | undefined> {
+async function open(
+  http: Http,
+  sender: Sender,
+  name: string,
+  source: Source,
+  options: StreamOptions,
+): Promise<Writer | undefined> {
   const path = streamPath(name)
   if (typeof source !== "function") throw invalidArgument("the source must be a function, such as (signal) => tokens")
   const { closeAfter = CLOSE_AFTER } = options
@@ -53,7 +59,7 @@ async function open(http: Http, name: string, source: Source, options: StreamOpt
     if (reason === "stopped") return undefined
     throw reason ? alreadyWritten(path) : error
   }
-  return new Writer(http, path, Math.min(RENEW_INTERVAL, (closeAfter ?? Infinity) / 3))
+  return new Writer(http, sender, path, Math.min(RENEW_INTERVAL, (closeAfter ?? Infinity) / 3))
 }
 
 function alreadyWritten(path: string): HeadwaterError {
@@ -79,6 +85,7 @@ function mayLackRenew(error: unknown): boolean {
 
 class Writer {
   readonly #http: Http
+  readonly #sender: Sender
   readonly #path: string
   readonly #renewInterval: number
   readonly #producer = { id: randomId(), epoch: 0 }
@@ -87,13 +94,14 @@ class Writer {
   /** Ends `send` and `watch`. */
   readonly #requests = new AbortController()
   #sequence = 0
-  /** When the last response arrived. Undefined while a batch is in flight. */
+  /** When the last response arrived. Undefined while an append is in flight. */
   #idleSince: number | undefined = now()
   #canRenew = true
   #sourceFailure: { error: unknown } | undefined
 
-  constructor(http: Http, path: string, renewInterval: number) {
+  constructor(http: Http, sender: Sender, path: string, renewInterval: number) {
     this.#http = http
+    this.#sender = sender
     this.#path = path
     this.#renewInterval = renewInterval
   }
@@ -160,16 +168,22 @@ class Writer {
     this.#backlog.end()
   }
 
-  /** Returns the last batch, which goes with the close, or the reason if somebody else has closed the stream. */
+  /** Returns the last messages, which go with the close, or the reason if somebody else has closed the stream. */
   async #send(): Promise<Encoded[] | Reason> {
     const { signal } = this.#requests
     for (;;) {
-      const batch = await this.#backlog.take()
-      if (this.#backlog.isDrained) return batch
+      await this.#backlog.ready()
+      if (this.#sequence > 0 && !this.#backlog.isUrgent) {
+        this.#backlog.onUrgent = this.#sender.stopGathering
+        await this.#sender.gather?.(this.#path)
+        this.#backlog.onUrgent = undefined
+      }
+      const messages = this.#backlog.take()
+      if (this.#backlog.isDrained) return messages
       this.#idleSince = undefined
       try {
         const extras = { headers: this.#headers(), signal, patience: "underWay" } as const
-        const reason = closeReason(await append(this.#http, this.#path, batch, extras), "stopped")
+        const reason = closeReason(await append(this.#sender, this.#path, messages, extras), "stopped")
         if (reason) return reason
       } catch (error) {
         return this.#reasonOfConflict(error, "stopped")
@@ -196,9 +210,10 @@ class Writer {
   async #renew(): Promise<Reason | undefined> {
     const extras = { signal: this.#requests.signal, patience: "underWay" } as const
     if (this.#canRenew) {
-      const path = `${this.#path}/__ds/renew`
+      const path = this.#path + RENEW
+      await this.#sender.gather?.(this.#path, this.#renewInterval)
       try {
-        await this.#http.send({ ...extras, action: `renew ${this.#path}`, method: "POST", path })
+        await this.#sender.send({ ...extras, action: `renew ${this.#path}`, method: "POST", path })
         return undefined
       } catch (error) {
         if (!mayLackRenew(error)) return reasonOfRefusal(error, "stopped")
@@ -210,7 +225,7 @@ class Writer {
 
   async #close(reason: Reason, patience: Patience, last: Encoded[] = []): Promise<Reason> {
     try {
-      return await close(this.#http, this.#path, reason, { headers: this.#headers(), patience }, last)
+      return await close(this.#sender, this.#path, reason, { headers: this.#headers(), patience }, last)
     } catch (error) {
       // Without a recorded reason, a close by another is a stop only if it keeps messages out.
       return this.#reasonOfConflict(error, last.length > 0 ? "stopped" : "completed")
