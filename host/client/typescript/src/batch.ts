@@ -1,5 +1,6 @@
 // One request to `{root}/__ds/appends`, which stands for the requests of several streams.
 
+import { Dispatch, nodeDispatcher } from "./dispatch.js"
 import { badResponse, parseJson } from "./errors.js"
 import { Attempt, type Call, type Http } from "./http.js"
 import type { Target } from "./routes.js"
@@ -48,7 +49,7 @@ export class Batch {
   /** The entries that wait for their results, by their streams. */
   readonly #pending = new Map<string, Entry>()
   #characters = 0
-  #attempt: Attempt | undefined
+  #attempt: Attempt | Dispatch | undefined
   hasResults = false
 
   get size(): number {
@@ -89,7 +90,7 @@ export class Batch {
   async send(http: Http): Promise<void> {
     const entries = [...this.#pending.values()]
     const root = sharedDirectory(entries)
-    const attempt = new Attempt(http, {
+    const call: Call = {
       action: ACTION,
       method: "POST",
       path: `${root}__ds/appends`,
@@ -97,7 +98,9 @@ export class Batch {
       body: entries.map((entry) => encodeEntry(entry, root)).join(""),
       // Only a proxy redirects a batch. Without redirects, Node also saves a copy of the request.
       init: { redirect: "error", window: null },
-    })
+    }
+    const dispatcher = nodeDispatcher(http)
+    const attempt = dispatcher ? new Dispatch(dispatcher, http.route, call) : new Attempt(http, call)
     this.#attempt = attempt
     await attempt.start()
 

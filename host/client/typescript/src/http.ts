@@ -109,7 +109,7 @@ export class Attempt {
     if (this.target.token) headers.authorization = `Bearer ${this.target.token}`
     const send = this.#http.options.fetch ?? fetch
     // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
-    const sent = send(url.href, { ...init, method, headers, body, cache: "no-store", signal: this.#controller.signal })
+    const sent = send(url.href, { method, headers, body, cache: "no-store", signal: this.#controller.signal, ...init })
     const response = await this.#fromNetwork(this.#timeout, sent)
     this.#body = response.body?.getReader()
     this.#isComplete = !this.#body

@@ -125,8 +125,9 @@ export async function append(
 ): Promise<ResponseHeaders> {
   const action = `append to ${path}`
   const body = arrayBody(messages)
-  const headers = { ...JSON_TYPE, ...extras.headers }
-  const response = await http.send({ ...extras, action, method: "POST", path, headers, body })
+  // V8 is many times slower at extending an object that begins with a spread.
+  const headers = Object.assign({}, JSON_TYPE, extras.headers)
+  const response = await http.send({ action, method: "POST", path, body, ...extras, headers })
   if (!isAcknowledgement(response)) throw badResponse(action)
   return response.headers
 }
