@@ -53,6 +53,26 @@ fn bench_leaves_no_streams_when_it_finishes_or_is_interrupted() {
     });
 }
 
+#[test]
+fn bench_counts_each_append_of_a_batch() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let node = cluster.node(1);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+        command.args("bench --batch=4 --streams=4 --connections=2 --duration=200ms --no-baseline".split(' '));
+        let output = command.args(["--json", "--url", &format!("{}/t", node.base())]).output().await?;
+        ensure!(output.status.success(), "{output:?}");
+        let report: Value = serde_json::from_slice(&output.stdout)?;
+        // Each stream gets one more append when it is set up.
+        let stored = node.admin().metric("headwater_stream_appends_total").await? - 4.0;
+        ensure!(
+            report["rows"][0]["errors"] == 0 && report["rows"][0]["count"] == stored,
+            "{stored}: {report}"
+        );
+        Ok(())
+    });
+}
+
 /// Runs a subcommand that starts nodes on the client ports at these `offsets`, and returns its report.
 async fn report_of(args: &str, offsets: impl IntoIterator<Item = u16>) -> Result<Value> {
     let offsets: Vec<u16> =

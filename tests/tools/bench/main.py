@@ -11,6 +11,7 @@ import abandoned
 import aged_footprint
 import ageing
 import baseline
+import batched
 import chats
 import detector
 import disk
@@ -33,6 +34,7 @@ from settings import RESULTS, TARGET, LabelledRow, Settings, show
 
 BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "appends": disk.appends,
+    "batched-appends": batched.appends,
     "baseline": baseline.speed,
     "slow-flushes": disk.slow_flushes,
     "large-appends": disk.large_appends,

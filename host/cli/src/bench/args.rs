@@ -1,11 +1,12 @@
 //! Arguments of the benchmarks.
 
-use super::{archive, failover, readers, restore, routing};
+use super::{archive, batch, failover, readers, restore, routing};
 use crate::credentials::Credentials;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use headwater_client::internal::{node_url, parse_url};
 use headwater_node_api::values::duration;
+use headwater_node_protocol::limits::{MAX_BATCH_BODY, MAX_BATCH_ENTRIES};
 use http::{HeaderName, HeaderValue};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +31,9 @@ pub struct BenchArgs {
     /// Record size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     pub size: usize,
+    /// Send this many appends in each request, through --url's /__ds/appends. Needs as many --streams.
+    #[arg(long, value_name = "N")]
+    pub(super) batch: Option<usize>,
     /// Duration of each measurement.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub duration: Duration,
@@ -69,6 +73,9 @@ impl BenchArgs {
         ensure!(self.connections > 0 && self.streams > 0, "--connections and --streams must be at least 1");
         ensure!((1..=MAX_RECORD_BYTES).contains(&self.size), "--size must be between 1 byte and 1 GiB");
         ensure!(!self.duration.is_zero(), "--duration must be greater than zero");
+        if let Some(entries) = self.batch {
+            self.check_batch(entries)?;
+        }
         // The HTTP baseline holds both ends of each connection.
         let limit = if self.has_baselines() { open_files / 2 } else { open_files };
         ensure!(
@@ -78,6 +85,27 @@ impl BenchArgs {
         ensure!(
             !parse_url(&self.url)?.authority().contains('@'),
             "--url must not contain credentials; use --header 'Authorization: ...'"
+        );
+        Ok(())
+    }
+
+    fn check_batch(&self, entries: usize) -> anyhow::Result<()> {
+        ensure!(
+            (1..=MAX_BATCH_ENTRIES).contains(&entries),
+            "--batch must be between 1 and {MAX_BATCH_ENTRIES}"
+        );
+        ensure!(
+            entries <= self.streams,
+            "--streams must be at least --batch, because the entries of one stream run one after another"
+        );
+        ensure!(
+            self.size + batch::ENTRY_OVERHEAD <= MAX_BATCH_BODY / entries,
+            "a batch would exceed {} MiB; lower --batch or --size",
+            MAX_BATCH_BODY >> 20
+        );
+        ensure!(
+            self.rate.is_none_or(|rate| (rate as usize).is_multiple_of(entries)),
+            "--rate must be a multiple of --batch"
         );
         Ok(())
     }

@@ -19,11 +19,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 5;
 /// How much of an error response is quoted.
 const MAX_ERROR_BYTES: usize = 300;
+const MAX_RESULT_BYTES: usize = 1 << 20;
 const NEEDS_FORWARDING: &str =
     "; to have nodes forward requests, pass --header 'Headwater-Follow-Redirects: 0'";
 const NEEDS_TOKEN: &str = "; pass a token that may create, append, read and delete with --token-file FILE, and end --url with its prefix";
 
-/// A response whose body has been read and discarded.
+/// A response whose body has been read.
 #[derive(Debug)]
 pub struct Response {
     /// The status.
@@ -37,8 +38,8 @@ pub struct Response {
     /// Body length in bytes.
     pub length: usize,
     method: Method,
-    /// The start of the body, unless the request succeeded.
-    error: Vec<u8>,
+    /// The results of a batch, or the start of an error. Other bodies are discarded.
+    pub body: Vec<u8>,
 }
 
 impl Response {
@@ -47,10 +48,10 @@ impl Response {
         if statuses.contains(&self.status.as_u16()) {
             return Ok(self);
         }
-        let Response { method, url, status, error, .. } = self;
-        let separator = if error.is_empty() { "" } else { ": " };
+        let Response { method, url, status, body, .. } = self;
+        let separator = if body.is_empty() { "" } else { ": " };
         let remedy = if matches!(status.as_u16(), 401 | 403) { NEEDS_TOKEN } else { "" };
-        bail!("{method} {url} returned {status}{separator}{}{remedy}", String::from_utf8_lossy(&error).trim())
+        bail!("{method} {url} returned {status}{separator}{}{remedy}", String::from_utf8_lossy(&body).trim())
     }
 }
 
@@ -177,13 +178,18 @@ impl Connection {
                 .extend(proxy.basic_auth().map(|it| (header::PROXY_AUTHORIZATION, it.clone())));
         }
         let mut response = self.sender(&uri).await?.send_request(request).await?;
-        let (status, mut length, mut error) = (response.status(), 0, Vec::<u8>::new());
+        let status = response.status();
+        let kept_bytes = match *method {
+            _ if !status.is_success() => MAX_ERROR_BYTES,
+            Method::POST => MAX_RESULT_BYTES,
+            _ => 0,
+        };
+        let mut length = 0;
+        let mut body = Vec::<u8>::new();
         while let Some(frame) = response.body_mut().frame().await {
             let data = frame?.into_data().unwrap_or_default();
             length += data.len();
-            if !status.is_success() {
-                error.extend_from_slice(&data[..data.len().min(MAX_ERROR_BYTES - error.len())]);
-            }
+            body.extend_from_slice(&data[..data.len().min(kept_bytes - body.len())]);
         }
         let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         if matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
@@ -202,7 +208,7 @@ impl Connection {
             up_to_date: text("stream-up-to-date") == Some("true"),
             length,
             method: method.clone(),
-            error,
+            body,
         }))
     }
 

@@ -23,6 +23,11 @@ pub trait Operation: Clone + Send + 'static {
         number: usize,
     ) -> impl Future<Output = anyhow::Result<usize>> + Send;
 
+    /// How many operations a successful run counts as, each with its latency and payload.
+    fn repetitions(&self) -> usize {
+        1
+    }
+
     /// One URL of each server to connect to before an open loop starts.
     fn servers(&self) -> Vec<Uri> {
         Vec::new()
@@ -101,7 +106,8 @@ impl Driver {
         let elapsed = run.elapsed().max(schedule.duration().unwrap_or_default());
         let mut sum = Measurement { elapsed, ..Measurement::default() };
         results.iter().for_each(|result| sum.merge(result));
-        sum.unsent = schedule.total().map_or(0, |total| total as u64 - sum.latencies.count() - sum.errors);
+        let sent = sum.latencies.count() / operation.repetitions() as u64 + sum.errors;
+        sum.unsent = schedule.total().map_or(0, |total| total as u64 - sent);
         sum
     }
 
@@ -156,11 +162,19 @@ impl Run {
             }
             let outcome = operation.run(&mut connection, number).await;
             let received = self.elapsed();
-            self.progress.record(outcome.is_ok());
-            if due.is_some() && outcome.is_ok() {
-                result.service_times.record(received - sent);
+            let latency = received.saturating_sub(due.unwrap_or(sent));
+            let Ok(bytes) = outcome else {
+                self.progress.record(false);
+                result.record(outcome, latency);
+                continue;
+            };
+            for _ in 0..operation.repetitions() {
+                self.progress.record(true);
+                if due.is_some() {
+                    result.service_times.record(received - sent);
+                }
+                result.record(Ok(bytes), latency);
             }
-            result.record(outcome, received.saturating_sub(due.unwrap_or(sent)));
         }
         result
     }

@@ -3,6 +3,7 @@
 mod archive;
 mod args;
 mod baseline;
+mod batch;
 mod client;
 mod driver;
 mod failover;

@@ -4,6 +4,7 @@
 
 use super::args::BenchArgs;
 use super::baseline;
+use super::batch::AppendBatch;
 use super::driver::Driver;
 use super::measurement::Measurement;
 use super::report::Report;
@@ -98,9 +99,16 @@ async fn measure(
         add(name, streams.create(&driver.labelled(name), &format!("{prefix}empty-"), args.register).await)?;
     }
     let closed_loop = Schedule::ClosedLoop(args.duration);
-    let schedule = args.rate.map_or(closed_loop, |rate| Schedule::OpenLoop { rate, duration: args.duration });
+    let request_rate = args.rate.map(|rate| rate / args.batch.unwrap_or(1) as u32);
+    let schedule =
+        request_rate.map_or(closed_loop, |rate| Schedule::OpenLoop { rate, duration: args.duration });
     let name = "append";
-    add(name, driver.labelled(name).run(schedule, Append::new(urls.clone(), args.size)).await)?;
+    let appender = driver.labelled(name);
+    let appends = match args.batch {
+        Some(entries) => appender.run(schedule, AppendBatch::new(&args.url, &urls, args.size, entries)).await,
+        None => appender.run(schedule, Append::new(urls.clone(), args.size)).await,
+    };
+    add(name, appends)?;
     let name = "catch-up read";
     add(name, driver.labelled(name).run(closed_loop, CatchUp::new(urls, args.connections)).await)?;
     Ok(report)
