@@ -59,11 +59,6 @@ fn the_blocking_client() -> Result<()> {
 }
 
 #[test]
-fn replies_are_exact_after_kills() -> Result<()> {
-    pytest("test_kills.py")
-}
-
-#[test]
 fn falls_back_on_the_reference_server_and_before_an_upgrade() -> Result<()> {
     pytest("test_fallback.py")
 }

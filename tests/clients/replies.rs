@@ -3,7 +3,7 @@
 use crate::program::Program;
 use crate::shell::Shell;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{ports, run};
+use headwater_harness::{ports, run, tools};
 use std::path::Path;
 
 /// Runs a script, which prints a line for each step and `"passed"` at its end.
@@ -12,7 +12,9 @@ async fn check(script: &str, extra: &[&str]) -> Result<()> {
     let path = directory.path().to_str().context("invalid path")?;
     let server_port = ports::reserve().to_string();
     let app_port = ports::reserve().to_string();
-    let arguments = [&[env!("CARGO_BIN_EXE_headwater"), path, &server_port, &app_port], extra].concat();
+    let binary = tools::release_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_headwater").into());
+    let binary = binary.to_str().context("invalid path")?;
+    let arguments = [&[binary, path, &server_port, &app_port], extra].concat();
     let mut program = Program::node(script, &arguments)?;
     // The timeout applies to each step.
     let mut index = 0;
@@ -21,6 +23,13 @@ async fn check(script: &str, extra: &[&str]) -> Result<()> {
     }
     program.signal().await?;
     program.result().await.map(drop)
+}
+
+/// Runs a script that also drives the Python client.
+async fn check_both_clients(script: &str, extra: &[&str]) -> Result<()> {
+    let python = tools::python()?;
+    let python = python.to_str().context("invalid path")?;
+    check(script, &[&[python], extra].concat()).await
 }
 
 #[test]
@@ -44,18 +53,31 @@ fn the_client_works_without_the_extensions() {
 }
 
 #[test]
-fn twenty_replies_are_exact_after_a_kill_of_their_owner() {
-    run(check("replies/kills.js", &["owner"]));
+fn a_hundred_replies_are_exact_after_a_kill_of_their_owner() {
+    run(check_both_clients("replies/kills.js", &["owner"]));
 }
 
 #[test]
-fn twenty_replies_are_exact_after_a_kill_of_the_writers_node() {
-    run(check("replies/kills.js", &["entry"]));
+fn a_hundred_replies_are_exact_after_a_kill_of_the_writers_node() {
+    run(check_both_clients("replies/kills.js", &["entry"]));
 }
 
 #[test]
-fn twenty_replies_are_exact_after_a_kill_of_their_container() {
-    run(check("replies/kills.js", &["container"]));
+fn a_hundred_replies_are_exact_after_a_kill_of_their_container() {
+    run(check_both_clients("replies/kills.js", &["container"]));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_hundred_replies_are_exact_after_an_upgrade_from_the_previous_release() {
+    run(async {
+        let previous = std::env::var("HEADWATER_TEST_PREVIOUS_BINARY");
+        let previous = previous.context("no released binary: use `tests/run long upgrade`")?;
+        let node_ports: Vec<String> = (0..9).map(|_| ports::reserve().to_string()).collect();
+        let mut arguments = vec![previous.as_str()];
+        arguments.extend(node_ports.iter().map(String::as_str));
+        check_both_clients("replies/upgrade.js", &arguments).await
+    });
 }
 
 #[test]

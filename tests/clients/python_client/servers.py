@@ -25,17 +25,12 @@ process.stdin.on("end", () => process.exit()).resume()
 @dataclass(frozen=True)
 class Cluster:
     binary: Path
-    directory: Path
     urls: list[str]
     admin_urls: list[str]
 
     def admin(self, *arguments: str) -> str:
-        """Runs a command on the last node, which no test kills."""
         command = [str(self.binary), *arguments, "--admin", self.admin_urls[-1]]
         return subprocess.check_output(command, env={}, text=True).strip()
-
-    def kill(self, node: int) -> None:
-        subprocess.run([self.binary, "dev", "kill", str(node), "--dir", self.directory], env={}, check=True)
 
 
 @contextmanager
@@ -57,16 +52,7 @@ def first_line(process: subprocess.Popen[str]) -> str:
 def dev_cluster(binary: Path, parent: Path, *flags: str) -> Iterator[Cluster]:
     with running([str(binary), *DEV, *flags, "--", "--auth=required"], parent, WITH_TOKEN) as process:
         nodes = json.loads(first_line(process))["nodes"]
-        yield Cluster(binary, parent / "dev", [node["url"] for node in nodes], [node["admin_url"] for node in nodes])
-
-
-@contextmanager
-def container(binary: Path, parent: Path, data: str, port: int) -> Iterator[subprocess.Popen[str]]:
-    """A node with `--single`. It is not yet ready."""
-    command = [str(binary), "serve", "--single", "--store=./store", f"--data={data}", "--exit-with-stdin"]
-    addresses = [f"--listen=127.0.0.1:{port}", "--admin=127.0.0.1:0", "--peer=127.0.0.1:0"]
-    with running(command + addresses, parent, WITH_TOKEN) as process:
-        yield process
+        yield Cluster(binary, [node["url"] for node in nodes], [node["admin_url"] for node in nodes])
 
 
 @contextmanager

@@ -1,7 +1,8 @@
-// Twenty replies are written and followed through a kill. The last argument says what dies.
+// Replies are written and followed through a kill. Further arguments: Python, and what dies.
 import assert from "node:assert/strict"
-import { check, collect, counter, eventually, Headwater, holds, pass, range } from "./common.js"
-import { kill, startCluster, startContainer, TOKEN } from "./servers.js"
+import { startBackends } from "./backends.js"
+import { check, pass } from "./common.js"
+import { extraArguments, kill, startCluster, startContainer, TOKEN } from "./servers.js"
 
 /** Asks for forwarding, as a request with a token does. */
 function forwarded(url, init) {
@@ -25,36 +26,16 @@ const VICTIMS = {
   },
 }
 
-const { clients, strike } = await VICTIMS[process.argv.at(-1)]()
-let retries = 0
-const replies = range(20).map((index) => {
-  const streams = new Headwater({ ...clients[index % clients.length], retryFor: 300, onRetry: () => retries++ })
-  const name = `/replies/${index}`
-  const numbers = counter(40)
-  const writing = streams.write(name, numbers.source, { closeAfter: 300 })
-  const reader = streams.read(name, { waitFor: 300 })
-  const seen = []
-  return { streams, name, numbers, writing, reader, seen, reading: collect(reader, seen) }
-})
-
-/** Waits until each reader has messages that do not exist yet. */
-async function progress() {
-  const goals = replies.map(({ numbers }) => numbers.count + 5)
-  await eventually(() => replies.forEach(({ seen }, index) => assert.ok(seen.length >= goals[index])))
-}
-
-await check("before the kill", progress)
-retries = 0
+const [python, victim] = extraArguments
+const { clients, strike } = await VICTIMS[victim]()
+const backends = startBackends(python, clients)
+const before = await backends.progressInBatches()
 await check("the kill", strike)
-await check("after the kill", progress)
-await check("all are exact", async () => {
-  assert.ok(retries > 0, "no client noticed the kill")
-  for (const { numbers } of replies) numbers.finish()
-  for (const { streams, name, numbers, writing, reader, reading } of replies) {
-    assert.deepEqual(await writing, { reason: "completed" })
-    assert.deepEqual(await reading, range(numbers.count))
-    assert.equal(reader.reason, "completed")
-    await holds(streams.read(name), range(numbers.count))
-  }
+await check("batches resume", async () => {
+  const after = await backends.progressInBatches()
+  // A node that forwards a client's requests can hide the owner's death from it.
+  const noticed = after.some(({ retries }, index) => retries > before[index].retries)
+  assert.ok(noticed, "no client noticed the kill")
 })
+await check("all are exact", backends.verify)
 await pass()

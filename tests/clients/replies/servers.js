@@ -11,7 +11,7 @@ import { createInterface } from "node:readline"
 import { promisify } from "node:util"
 import { eventually } from "./common.js"
 
-export const [binary, directory, serverPort, appPort] = process.argv.slice(2)
+export const [binary, directory, serverPort, appPort, ...extraArguments] = process.argv.slice(2)
 export const TOKEN = "0123456789abcdef0123456789abcdef"
 
 const children = new Set()
