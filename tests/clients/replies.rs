@@ -48,6 +48,11 @@ fn the_client_batches_and_falls_back() {
 }
 
 #[test]
+fn batches_survive_proxies_and_freezes() {
+    run(check("replies/batches.js", &[]));
+}
+
+#[test]
 fn the_client_works_without_the_extensions() {
     run(check("replies/fallback.js", &[]));
 }
