@@ -17,7 +17,7 @@ MAX_BODY_BYTES = 64 << 10
 # More than an entry's keys and headers take.
 _ENTRY_OVERHEAD = 512
 # Stands for most results, because building a response takes longer than all other work on an entry.
-_ACKNOWLEDGED = httpx.Response(204)
+ACKNOWLEDGED = httpx.Response(204)
 
 
 def stream_of(request: Request) -> str:
@@ -65,5 +65,5 @@ def decode(line: bytes) -> tuple[int, httpx.Response]:
     if not isinstance(index, int) or index < 0 or not isinstance(status, int):
         raise ValueError("invalid result of a batch: expected an index and a status")
     if "stream-closed" not in headers and (status == 204 or (status == 200 and "producer-seq" in headers)):
-        return index, _ACKNOWLEDGED
+        return index, ACKNOWLEDGED
     return index, httpx.Response(status, headers=headers, json=result.get("problem"))

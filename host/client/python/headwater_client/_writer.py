@@ -12,10 +12,11 @@ from typing import Any
 import httpx
 
 from . import _protocol as protocol
-from ._batch import MAX_BODY_BYTES
+from ._batch import ACKNOWLEDGED, MAX_BODY_BYTES
 from ._connection import Backoff, Connection, Request
 from ._errors import HeadwaterError, bad_response, problem, refusal
 from ._pacer import wake
+from ._renewals import Renewals
 from ._sender import Sender
 from ._types import Ending, Reason
 
@@ -89,7 +90,7 @@ class Outbox:
 
     async def _gather(self, source: AsyncIterable[object]) -> None:
         iterator = aiter(source)
-        last_pause: float | None = None
+        last_turn: float | None = None
         try:
             async for message in iterator:
                 # The source has ignored its cancellation.
@@ -98,11 +99,14 @@ class Outbox:
                 self.messages.append(protocol.encode(self._action, message))
                 self._bytes += len(self.messages[-1])
                 self._on_change(self)
-                # A source that never awaits would keep its messages from being sent. A pause after every message
-                # would instead keep a source from catching up while the event loop is busy.
-                if last_pause is None or (len(self.messages) > 1 and time.monotonic() - last_pause > _PAUSE_INTERVAL):
+                if last_turn is not None and len(self.messages) == 1:
+                    # The writer has taken the earlier messages, so the event loop has turned.
+                    last_turn = time.monotonic()
+                elif last_turn is None or time.monotonic() - last_turn > _PAUSE_INTERVAL:
+                    # A source that never awaits would keep its messages from being sent. A pause after every message
+                    # would instead keep a source from catching up while the event loop is busy.
                     await asyncio.sleep(0)
-                    last_pause = time.monotonic()
+                    last_turn = time.monotonic()
                 while self._bytes >= _BATCH_BYTES:
                     self._has_room.clear()
                     await self._has_room.wait()
@@ -118,13 +122,14 @@ class Writer:
         self._sender = sender
         self._path = path
         self._action = f"write {path}"
-        self._close_after = close_after
+        interval = min(_RENEW_INTERVAL, close_after / 3) if close_after else _RENEW_INTERVAL
+        self._renewals = Renewals(interval, self._renew)
         self._producer = str(uuid.uuid4())
         self._sequence = 0
         # Kept until it is acknowledged, because a sequence number must never stand for other bytes.
         self._in_flight: Request | None = None
         self._can_renew = True
-        # Set while the writer waits for the time of its next append.
+        # Completes when it is time for the next append.
         self._due: asyncio.Future[None] | None = None
 
     async def run(self, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
@@ -206,6 +211,8 @@ class Writer:
             if self._sequence == 0 and error.code in ("seq-conflict", "http-409"):
                 raise self._already_written() from error
             raise
+        if response is ACKNOWLEDGED and "Stream-Closed" not in request.headers:
+            return None
         if response.is_success:
             protocol.check_appended(self._action, response)
             if "Stream-Closed" in request.headers:
@@ -219,30 +226,12 @@ class Writer:
         """Waits until it is time to send, and renews the stream. Returns a reason if it is closed meanwhile."""
         if self._is_urgent(outbox):
             return None
-        loop = asyncio.get_running_loop()
-        due = loop.create_future()
-        renewals: asyncio.Task[Reason] | None = None
-
-        def start_renewals() -> None:
-            nonlocal renewals
-            renewals = loop.create_task(self._renew_until_closed())
-            renewals.add_done_callback(lambda _: wake(due))
-
-        # Most waits are short, and a timer costs far less than a task.
-        timer = loop.call_at(self._next_renewal(loop.time()), start_renewals)
-        self._due = due
+        self._due = asyncio.get_running_loop().create_future()
         self._schedule(outbox)
-        try:
-            await due
-            return renewals.result() if renewals is not None and renewals.done() else None
-        finally:
-            self._due = None
-            timer.cancel()
-            if renewals is not None:
-                renewals.cancel()
+        return await self._renewals.run_until(self._due)
 
     def _schedule(self, outbox: Outbox) -> None:
-        if self._due is None:
+        if self._due is None or self._due.done():
             return
         if self._is_urgent(outbox):
             wake(self._due)
@@ -253,23 +242,10 @@ class Writer:
         """A first message waits for no other reply."""
         return outbox.is_urgent or (self._sequence == 0 and bool(outbox.messages))
 
-    def _next_renewal(self, now: float) -> float:
-        """The time is rounded down, so that quiet replies share requests."""
-        interval = min(_RENEW_INTERVAL, self._close_after / 3) if self._close_after else _RENEW_INTERVAL
-        step = interval / 4
-        return (now + interval) // step * step
+    async def _renew(self) -> Reason | None:
+        return protocol.close_reason(await self._send_renewal(), default="stopped")
 
-    async def _renew_until_closed(self) -> Reason:
-        loop = asyncio.get_running_loop()
-        while True:
-            reason = protocol.close_reason(await self._renew(), default="stopped")
-            if reason is not None:
-                return reason
-            due = loop.create_future()
-            loop.call_at(self._next_renewal(loop.time()), wake, due)
-            await due
-
-    async def _renew(self) -> httpx.Response:
+    async def _send_renewal(self) -> httpx.Response:
         backoff = self._connection.backoff(is_under_way=True)
         if self._can_renew:
             request = Request(self._action, "POST", self._path + protocol.RENEW, accepts=_is_final_refusal)
