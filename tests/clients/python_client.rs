@@ -39,6 +39,11 @@ fn gathers_batches_and_falls_back() -> Result<()> {
 }
 
 #[test]
+fn the_connections_of_batches() -> Result<()> {
+    pytest("test_direct.py")
+}
+
+#[test]
 fn cancelled_writes() -> Result<()> {
     pytest("test_cancel.py")
 }

@@ -10,6 +10,7 @@ from email.utils import mktime_tz, parsedate_tz
 
 import httpx
 
+from ._direct import Direct, may_need_proxy
 from ._errors import HeadwaterError, invalid_argument, refusal, unreachable
 from ._logs import quiet
 from ._pool import Pool
@@ -128,6 +129,9 @@ class Connection:
         self._retry_for = retry_for
         self._on_retry = on_retry
         self._pool = Pool(http)
+        self._direct: dict[str, Direct] = {}
+        if self._pool.tls is not None:
+            self._direct = {node: Direct(node, self._pool.tls) for node in self._urls if not may_need_proxy(node)}
         self._requests = Turnstile(_REQUESTS_PER_TURN)
         # Live reads queue apart, so that they never keep a writer waiting.
         self.reads = Turnstile(_READS_PER_TURN)
@@ -138,6 +142,8 @@ class Connection:
         return self._credential.current
 
     async def aclose(self) -> None:
+        for direct in self._direct.values():
+            direct.close()
         with quiet():
             await self._pool.aclose()
 
@@ -190,11 +196,18 @@ class Connection:
             else:
                 raise error
 
+    async def send_batch(self, url: str, token: str, request: Request) -> httpx.Response:
+        """Makes one attempt. The caller limits its time, reads the response's body, and then calls `finish`."""
+        if url in self._direct:
+            return await self._direct[url].post(request.path, _headers(request, token), request.body)
+        return await self._open(url, token, request)
+
     async def finish(self, response: httpx.Response) -> None:
         try:
             await response.aclose()
         finally:
-            await self._pool.release(response.request.extensions["headwater_http"])
+            if "headwater_http" in response.extensions:
+                await self._pool.release(response.extensions["headwater_http"])
 
     def broken(self, request: Request, url: str, cause: Exception) -> HeadwaterError:
         """Leaves a node whose connection failed, and returns the error."""
@@ -227,7 +240,7 @@ class Connection:
             await (self.reads if request.is_live else self._requests).enter()
             url = self.url
             try:
-                response = await self.open(url, token, request)
+                response = await self._open(url, token, request)
                 if not (request.is_live and response.is_success):
                     await self._read(response)
                 return Attempt(url, token, response)
@@ -240,12 +253,7 @@ class Connection:
         finally:
             await self.finish(response)
 
-    async def open(self, url: str, token: str, request: Request) -> httpx.Response:
-        """Sends a request once, and leaves the response's body for the caller, who must then call `finish`."""
-        # Nodes then forward the request. A redirect would lose the token, and may name a node that we cannot reach.
-        headers = request.headers | {"Headwater-Follow-Redirects": "0"}
-        if token:
-            headers["Authorization"] = f"Bearer {token}"
+    async def _open(self, url: str, token: str, request: Request) -> httpx.Response:
         silence = self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
         http = self._pool.acquire()
         try:
@@ -253,19 +261,29 @@ class Connection:
                 request.method,
                 url + request.path,
                 params=request.query,
-                headers=headers,
+                headers=_headers(request, token),
                 content=request.body,
                 timeout=httpx.Timeout(self.timeout, connect=min(self.timeout, _CONNECT_TIMEOUT), read=silence),
-                extensions={"headwater_node": url, "headwater_http": http},
+                extensions={"headwater_node": url},
             )
-            return await http.send(message, stream=True, follow_redirects=False)
+            response = await http.send(message, stream=True, follow_redirects=False)
         except BaseException:
             await self._pool.release(http)
             raise
+        response.extensions["headwater_http"] = http
+        return response
 
 
 def is_outage(status: int) -> bool:
     return status == 408 or (status >= 500 and status not in (501, 507))
+
+
+def _headers(request: Request, token: str) -> dict[str, str]:
+    # Nodes then forward the request. A redirect would lose the token, and may name a node that we cannot reach.
+    headers = request.headers | {"Headwater-Follow-Redirects": "0"}
+    if token:
+        headers["Authorization"] = f"Bearer {token}"
+    return headers
 
 
 def _checked_token(token: object) -> str:

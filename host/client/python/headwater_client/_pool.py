@@ -9,7 +9,7 @@ from collections import deque
 
 import httpx
 
-_IDLE_SECONDS = 5.0
+IDLE_SECONDS = 5.0
 
 
 class Pool:
@@ -17,7 +17,7 @@ class Pool:
         """With `shared`, every request gets that client, and its owner closes it."""
         self._shared = shared
         # Loading the CAs takes far longer than making a client.
-        self._tls = None if shared else httpx.create_ssl_context()
+        self.tls = None if shared else httpx.create_ssl_context()
         self._clients: set[httpx.AsyncClient] = set()
         self._idle: deque[tuple[httpx.AsyncClient, float]] = deque()
         self._is_closed = False
@@ -29,7 +29,7 @@ class Pool:
             return self._shared
         if self._idle:
             return self._idle.pop()[0]
-        client = httpx.AsyncClient(verify=self._tls or True)
+        client = httpx.AsyncClient(verify=self.tls or True)
         self._clients.add(client)
         return client
 
@@ -38,7 +38,7 @@ class Pool:
             return
         self._idle.append((client, time.monotonic()))
         oldest, idle_since = self._idle[0]
-        if time.monotonic() - idle_since > _IDLE_SECONDS:
+        if time.monotonic() - idle_since > IDLE_SECONDS:
             self._idle.popleft()
             self._clients.remove(oldest)
             await oldest.aclose()

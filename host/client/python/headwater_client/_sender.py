@@ -79,7 +79,7 @@ class Sender:
         if entry.attempt is None:
             return await self._send_alone(request, backoff)
         response = entry.attempt.response
-        if response.is_success:
+        if response is batch.ACKNOWLEDGED or response.is_success:
             return response
         if response.status_code != 404:
             return await self._send_alone(request, backoff, entry.attempt)
@@ -145,7 +145,7 @@ class Sender:
 
     async def _exchange(self, entries: list[_Entry], token: str) -> None:
         url = self._connection.url
-        response = await self._connection.open(url, token, batch.encode([entry.request for entry in entries]))
+        response = await self._connection.send_batch(url, token, batch.encode([entry.request for entry in entries]))
         try:
             if not batch.has_results(response):
                 if response.status_code not in (401, 429) and not is_outage(response.status_code):
