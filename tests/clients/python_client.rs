@@ -39,6 +39,11 @@ fn gathers_batches_and_falls_back() -> Result<()> {
 }
 
 #[test]
+fn batches_on_a_node() -> Result<()> {
+    pytest("test_batches.py")
+}
+
+#[test]
 fn the_connections_of_batches() -> Result<()> {
     pytest("test_direct.py")
 }
