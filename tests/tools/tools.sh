@@ -15,7 +15,8 @@ declare -A TOOL_GROUPS=(
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
     [long]="build tests network kubernetes arm dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
-    [bench]="network wrk npm client-packages curl openssl minio postgresql electric"
+    [backends]="bench-packages npm client-packages curl minio redis-server redis-packages"
+    [bench]="network backends wrk openssl postgresql electric"
 )
 # The directory below $TOOLS, and the requirements file.
 declare -A VENVS=(
@@ -30,6 +31,7 @@ declare -A NPM_PROJECTS=(
     [chat-packages]=docs/examples/chat
     [typescript-packages]=host/cli/typescript
     [npm-tools]=tests/tools/npm-tools
+    [redis-packages]=tests/tools/bench
     [dashboard-packages]=host/admin/dashboard
 )
 # Programs that Debian lacks.

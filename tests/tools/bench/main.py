@@ -10,6 +10,7 @@ from pathlib import Path
 import abandoned
 import aged_footprint
 import ageing
+import backends
 import baseline
 import batched
 import chats
@@ -94,6 +95,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "abandoned": partial(abandoned.replies, False),
     "abandoned-released": partial(abandoned.replies, True),
     "replies": replies.times,
+    "backend-cpu": backends.beside_redis,
+    "backend-capacity": backends.capacity,
+    "backend-latency": replies.with_and_without_batches,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),
     "failover-database": partial(failover.rounds, failover.kill, "database"),
     "failover-bucket": partial(failover.rounds, failover.kill, "s3"),
@@ -133,9 +137,12 @@ def main() -> None:
         nargs="+",
         default=(),
         metavar="N",
-        help="only the rows with this many connections, readers, streams, nodes or MiB",
+        help="only the rows with this many connections, readers, replies, streams, nodes or MiB",
     )
     parser.add_argument("--cases", nargs="+", default=(), choices=single.CASES, help="for `single`")
+    parser.add_argument(
+        "--clients", nargs="+", default=(), choices=replies.PROGRAMS, help="for `replies` and `backend-*`"
+    )
     parser.add_argument("--quick", action="store_true", help="fewer and shorter runs")
     args = parser.parse_args()
     for binary in (args.binary, args.baseline):
@@ -151,6 +158,7 @@ def main() -> None:
         args.quick,
         args.tenants,
         args.cases,
+        args.clients,
     )
     RESULTS.mkdir(parents=True, exist_ok=True)
     for name in args.names:

@@ -4,10 +4,11 @@ import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Headwater } from "../../../host/client/typescript/dist/index.js";
 
-const writer = new Headwater({ url: process.argv[2] });
+const [rate, length, replies, stops, silentStops, neighbours, hasBatches] = process.argv.slice(4).map(Number);
+const root = `/typescript/${crypto.randomUUID()}`;
+const writer = new Headwater({ url: process.argv[2], batchDelay: hasBatches ? undefined : null });
 const reader = new Headwater({ url: process.argv[3] });
-const [rate, seconds, replies, stops] = process.argv.slice(4).map(Number);
-const samples = { appends: [], delays: [], ends: [], writing: [], silent: [] };
+const samples = { appends: [], firsts: [], delays: [], ends: [], writing: [], silent: [] };
 
 async function* tokens(count) {
   const start = performance.now();
@@ -30,7 +31,7 @@ async function loneAppends(name) {
 }
 
 async function wholeReply(name) {
-  const reply = writer.write(name, () => tokens(rate * seconds));
+  const reply = writer.write(name, () => tokens(length));
   await reply.created;
   const received = [];
   for await (const [number, due] of reader.read(name)) {
@@ -40,10 +41,11 @@ async function wholeReply(name) {
   }
   samples.ends.push(performance.now() - received.at(-1));
   await reply;
-  assert.equal(received.length, rate * seconds, `${name} is not exact`);
+  assert.equal(received.length, length, `${name} is not exact`);
 }
 
 async function stoppedReply(name, kind, pause) {
+  const start = performance.now();
   let abortedAt;
   const reply = writer.write(name, async function* (signal) {
     abortedAt = once(signal, "abort").then(() => performance.now());
@@ -53,6 +55,7 @@ async function stoppedReply(name, kind, pause) {
   await reply.created;
   const messages = reader.read(name)[Symbol.asyncIterator]();
   await messages.next();
+  samples.firsts.push(performance.now() - start);
   await messages.return();
   await sleep(1000 * pause);
   const stoppedAt = performance.now();
@@ -61,10 +64,15 @@ async function stoppedReply(name, kind, pause) {
   assert.equal((await reply).reason, "stopped");
 }
 
-await loneAppends("/typescript/lone");
-for (let number = 0; number < replies; number++) await wholeReply(`/typescript/whole/${number}`);
+const others = Array.from({ length: neighbours }, (_, number) => `${root}/neighbours/${number}`);
+for (const name of others) await writer.write(name, () => tokens(Infinity)).created;
+await loneAppends(`${root}/lone`);
+for (let number = 0; number < replies; number++) await wholeReply(`${root}/whole/${number}`);
 for (let number = 0; number < stops; number++) {
-  await stoppedReply(`/typescript/writing/${number}`, "writing", (0.1 * number) / stops);
-  await stoppedReply(`/typescript/silent/${number}`, "silent", (number + 1) / stops);
+  await stoppedReply(`${root}/writing/${number}`, "writing", (0.1 * number) / stops);
 }
+for (let number = 0; number < silentStops; number++) {
+  await stoppedReply(`${root}/silent/${number}`, "silent", (number + 1) / silentStops);
+}
+await Promise.all(others.map((name) => reader.stop(name)));
 console.log(JSON.stringify(samples));

@@ -4,14 +4,16 @@ import asyncio
 import json
 import sys
 import time
+import uuid
 from collections.abc import AsyncIterator
 
 from headwater_client import AsyncHeadwater
 
-writer = AsyncHeadwater(sys.argv[1])
+RATE, TOKENS, REPLIES, STOPS, SILENT_STOPS, NEIGHBOURS, HAS_BATCHES = map(int, sys.argv[3:])
+ROOT = f"/python/{uuid.uuid4()}"
+writer = AsyncHeadwater(sys.argv[1]) if HAS_BATCHES else AsyncHeadwater(sys.argv[1], batch_delay=None)
 reader = AsyncHeadwater(sys.argv[2])
-RATE, SECONDS, REPLIES, STOPS = map(int, sys.argv[3:])
-samples: dict[str, list[float]] = {"appends": [], "delays": [], "ends": [], "writing": [], "silent": []}
+samples: dict[str, list[float]] = {"appends": [], "firsts": [], "delays": [], "ends": [], "writing": [], "silent": []}
 
 
 def now() -> float:
@@ -38,7 +40,7 @@ async def lone_appends(name: str) -> None:
 
 
 async def whole_reply(name: str) -> None:
-    reply = writer.write(name, tokens(RATE * SECONDS))
+    reply = writer.write(name, tokens(TOKENS))
     await reply.created
     numbers = []
     async for number, due in reader.read(name):
@@ -46,7 +48,7 @@ async def whole_reply(name: str) -> None:
         numbers.append(number)
     samples["ends"].append(now() - due)
     await reply
-    assert numbers == list(range(RATE * SECONDS)), f"{name} is not exact"
+    assert numbers == list(range(TOKENS)), f"{name} is not exact"
 
 
 async def stopped_reply(name: str, kind: str, pause: float) -> None:
@@ -58,9 +60,11 @@ async def stopped_reply(name: str, kind: str, pause: float) -> None:
         finally:
             samples[kind].append(now() - stopped_at)
 
+    start = now()
     reply = writer.write(name, source())
     await reply.created
     await anext(aiter(reader.read(name)))
+    samples["firsts"].append(now() - start)
     await asyncio.sleep(pause)
     stopped_at = now()
     await reader.stop(name)
@@ -69,13 +73,16 @@ async def stopped_reply(name: str, kind: str, pause: float) -> None:
 
 async def main() -> None:
     async with writer, reader:
-        await lone_appends("/python/lone")
+        for number in range(NEIGHBOURS):
+            await writer.write(f"{ROOT}/neighbours/{number}", tokens(sys.maxsize)).created
+        await lone_appends(f"{ROOT}/lone")
         for number in range(REPLIES):
-            await whole_reply(f"/python/whole/{number}")
+            await whole_reply(f"{ROOT}/whole/{number}")
         # The pauses spread the stops over a batch's request, and over the second between two renewals.
         for number in range(STOPS):
-            await stopped_reply(f"/python/writing/{number}", "writing", 0.1 * number / STOPS)
-            await stopped_reply(f"/python/silent/{number}", "silent", (number + 1) / STOPS)
+            await stopped_reply(f"{ROOT}/writing/{number}", "writing", 0.1 * number / STOPS)
+        for number in range(SILENT_STOPS):
+            await stopped_reply(f"{ROOT}/silent/{number}", "silent", (number + 1) / SILENT_STOPS)
     print(json.dumps(samples))
 
 

@@ -29,6 +29,11 @@ def free_port() -> int:
             return port
 
 
+def cpu_seconds(pid: int) -> float:
+    # The id that clock_getcpuclockid(3) returns. /proc only counts in steps of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 class Server:
     """A child process that serves HTTP at `url` and its status at `admin`."""
 
@@ -82,8 +87,7 @@ class Server:
             await http.post(f"{self.admin}/admin/defaults", json=defaults)
 
     def cpu_seconds(self) -> float:
-        # The id that clock_getcpuclockid(3) returns. /proc only counts in steps of 10 ms.
-        return time.clock_gettime(~self.process.pid << 3 | 2)
+        return cpu_seconds(self.process.pid)
 
     def memory(self, field: str = "VmRSS") -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()

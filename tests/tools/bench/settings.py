@@ -29,6 +29,7 @@ class Settings:
     quick: bool = False
     tenants: int | None = None
     cases: Sequence[str] = ()
+    clients: Sequence[str] = ()
 
     def selects(self, size: int) -> bool:
         """Whether to measure the row with this number of connections, readers or MiB."""
