@@ -162,3 +162,17 @@ async def test_wrong_offsets_and_other_content_types(streams: AsyncHeadwater, ur
         await streams.history(name)
     with fails_with("bad-response"):
         await stored(streams, name)
+
+
+async def test_a_reader_outwaits_its_clients_late_create(watched: AsyncHeadwater, network: Network, name: str) -> None:
+    async def delay_create(request: httpx.Request) -> httpx.Response:
+        if request.method == "PUT":
+            await until(lambda: len(network.requests) > 3)
+        return await network.deliver(request)
+
+    network.fault = delay_create
+    reply = watched.write(name, source(1))
+    assert [message async for message in watched.read(name, wait_for=0.01)] == [1]
+    await reply
+    with fails_with("not-found"):
+        await anext(aiter(watched.read(f"{name}/other", wait_for=0.01)))

@@ -50,7 +50,7 @@ class AsyncHeadwater:
         self._sender = Sender(self._connection, batch_delay)
         self._has_token = bool(token)
         # The event loop has only weak references to tasks.
-        self._writes: set[asyncio.Task[Ending]] = set()
+        self._writes: dict[asyncio.Task[Ending], Writer] = {}
         self._idle_producers: list[tuple[str, int]] = []
 
     async def __aenter__(self) -> Self:
@@ -88,13 +88,16 @@ class AsyncHeadwater:
         settings = protocol.create_headers(close_after, ttl, expires_at)
         writer = Writer(self._connection, self._sender, path, close_after)
         task = asyncio.get_running_loop().create_task(writer.run(settings, source), name=f"write {path}")
-        self._writes.add(task)
-        task.add_done_callback(self._writes.discard)
+        self._writes[task] = writer
+        task.add_done_callback(self._writes.pop)
         return Reply(task, writer.created)
 
     def read(self, name: str, *, offset: str = "-1", wait_for: float = 5) -> AsyncReader:
         """Follows a stream until its close. A stream that does not exist yet is awaited for `wait_for`."""
-        return AsyncReader(self._connection, protocol.stream_path(name), offset, wait_for)
+        return AsyncReader(self._connection, protocol.stream_path(name), offset, wait_for, self._is_creating)
+
+    def _is_creating(self, path: str) -> bool:
+        return any(writer.is_creating(path) for writer in self._writes.values())
 
     async def stop(self, name: str) -> Ending:
         """Closes a stream as `stopped`, which aborts its writer's source. If it has already ended, returns how."""

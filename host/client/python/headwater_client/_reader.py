@@ -3,7 +3,7 @@
 import asyncio
 import json
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any
@@ -56,11 +56,14 @@ class Position:
 class AsyncReader(Position):
     """The messages of a stream, until its close. Iterating again continues from `offset`."""
 
-    def __init__(self, connection: Connection, path: str, offset: str, wait_for: float) -> None:
+    def __init__(
+        self, connection: Connection, path: str, offset: str, wait_for: float, is_creating: Callable[[str], bool]
+    ) -> None:
         super().__init__(offset)
         self._connection = connection
         self._path = path
         self._wait_for = wait_for
+        self._is_creating = is_creating
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         async with aclosing(self._follow(self.offset)) as batches:
@@ -69,14 +72,17 @@ class AsyncReader(Position):
                     yield message
 
     def _follow(self, position: str) -> AsyncGenerator[Batch, None]:
-        return _follow(self._connection, self._path, position, self._wait_for)
+        return _follow(self._connection, self._path, position, self._wait_for, self._is_creating)
 
 
-async def _follow(connection: Connection, path: str, position: str, wait_for: float) -> AsyncGenerator[Batch, None]:
+async def _follow(
+    connection: Connection, path: str, position: str, wait_for: float, is_creating: Callable[[str], bool]
+) -> AsyncGenerator[Batch, None]:
     offset, _ = _parse_offset(position)
     query = {"offset": offset, "live": "sse"}
     # Any other offset proves that the stream has existed.
-    may_be_missing_until = time.monotonic() + wait_for if position in ("-1", "now") else 0
+    is_awaited = wait_for > 0 and position in ("-1", "now")
+    deadline = time.monotonic() + wait_for
     backoff = connection.backoff()
     next_connection = 0.0
     while True:
@@ -84,13 +90,15 @@ async def _follow(connection: Connection, path: str, position: str, wait_for: fl
         next_connection = time.monotonic() + _RECONNECT_INTERVAL
         # With `Accept: text/event-stream`, a node would hide a 429 or 503 behind an empty 200, for EventSource's sake.
         request = Request(f"read {path}", "GET", path, query=query, is_live=True)
+        # A busy client may be late both with its own create and with this response.
+        may_be_missing = is_awaited and (time.monotonic() < deadline or is_creating(path))
         try:
             response = await connection.send(request, backoff)
         except HeadwaterError as error:
-            if error.code == "not-found" and time.monotonic() < may_be_missing_until:
+            if error.code == "not-found" and may_be_missing:
                 continue
             raise
-        may_be_missing_until = 0
+        is_awaited = False
         try:
             async with aclosing(_batches(request.action, response)) as batches:
                 async for batch in batches:

@@ -132,6 +132,9 @@ class Writer:
         # Completes when it is time for the next append.
         self._due: asyncio.Future[None] | None = None
 
+    def is_creating(self, path: str) -> bool:
+        return path == self._path and not self.created.is_set()
+
     async def run(self, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
         try:
             is_open = await self._create(settings)
