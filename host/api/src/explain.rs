@@ -103,6 +103,8 @@ string_enum! {
         Native = "native",
         /// An operator.
         Operator = "operator",
+        /// The node that received the request, because it had no other candidate or could not reach the chosen one.
+        Receiver = "receiver",
     }
 }
 

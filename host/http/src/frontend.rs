@@ -397,8 +397,18 @@ impl Frontend {
             boxed(|| self.shared.require_version(V20, header, upload.deadline())).await?;
         }
         let (shared, resends) = (&self.shared, Resends::new(request.is_repeatable(head, upload.present)));
-        let mut router =
-            Router { shared, input, head, id, upload, observation, request, placed_by: None, resends };
+        let mut router = Router {
+            shared,
+            input,
+            head,
+            id,
+            upload,
+            observation,
+            request,
+            placed_by: None,
+            revives: false,
+            resends,
+        };
         let mut result = match ended {
             None => router.run().await,
             Some(ended) => {

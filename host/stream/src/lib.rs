@@ -41,10 +41,11 @@ pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use lifecycle::create::CreateOptions;
 pub use lifecycle::expiry::is_renewed_by_reads;
+pub use lifecycle::place::stands_in;
 pub use lifecycle::recover;
 pub use lifecycle::recover::{RecoverError, Recovery};
 pub use lifecycle::release::TransferOutcome;
-pub use lifecycle::step::has_to_be_placed;
+pub use lifecycle::step::{has_to_be_placed, may_revive};
 pub use load::StreamLoad;
 pub use log::{Log, note_reached};
 #[doc(hidden)]

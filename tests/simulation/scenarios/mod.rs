@@ -68,6 +68,7 @@ mod responses;
 mod restarts;
 mod restore;
 mod retention;
+mod revivals;
 mod scale_to_zero;
 mod short_streams;
 mod single_volume;

@@ -13,5 +13,6 @@ mod no_retry;
 mod outages;
 mod planted;
 mod replies;
+mod revivals;
 mod seeds;
 mod wrong_store;

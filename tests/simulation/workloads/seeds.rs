@@ -9,7 +9,8 @@
 
 use super::chaos::{Options, Report, simulate, wal_of};
 use super::{
-    any_node, availability, constraints, containers, disaster, fleet, no_retry, outages, replies, wrong_store,
+    any_node, availability, constraints, containers, disaster, fleet, no_retry, outages, replies, revivals,
+    wrong_store,
 };
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
@@ -43,6 +44,7 @@ pub const WAL_STORES: Workload =
 pub const CONSTRAINTS: Workload =
     Workload { simulate: constraints::simulate, test: "a_few_constrained_seeds_pass" };
 pub const OUTAGES: Workload = Workload { simulate: outages::simulate, test: "a_few_outage_seeds_pass" };
+pub const REVIVALS: Workload = Workload { simulate: revivals::simulate, test: "a_few_revival_seeds_pass" };
 pub const WRONG_STORE: Workload =
     Workload { simulate: wrong_store::simulate, test: "a_few_wrong_stores_pass" };
 pub const REPLIES: Workload = Workload { simulate: replies::simulate, test: "a_few_reply_seeds_pass" };
@@ -126,6 +128,11 @@ fn a_few_constrained_seeds_pass() {
 #[test]
 fn a_few_outage_seeds_pass() {
     run_here(OUTAGES, seeds(1, 3));
+}
+
+#[test]
+fn a_few_revival_seeds_pass() {
+    run_here(REVIVALS, seeds(1, 2));
 }
 
 #[test]
@@ -213,6 +220,12 @@ fn many_wal_store_disasters_pass() {
 #[ignore = "long"]
 fn many_constrained_seeds_pass() {
     run_in_parallel(CONSTRAINTS, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_revival_seeds_pass() {
+    run_in_parallel(REVIVALS, seeds(1, 100));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::extract::{LocalNode, Query};
 use crate::metadata::latest_view;
 use crate::openapi::{BadRequest, NotFound};
 use crate::policy_status::policy_name;
-use headwater_metadata::decision::{Decision, Event, Group, Trigger};
+use headwater_metadata::decision::{Decision, Event, Group, OPENED_BY_RECEIVER, Trigger};
 use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::explain::{
     Decider, DecisionQuery, DecisionScenario, Explanation, PlacementDecision, PlacementEvent,
@@ -149,8 +149,9 @@ fn describe(
         },
         by: match trigger {
             Trigger::Manual | Trigger::Forced => Decider::Operator,
-            _ if decision.by == Digest::BUILTIN => Decider::Native,
-            _ => Decider::Policy,
+            _ if decision.by != Digest::BUILTIN => Decider::Policy,
+            _ if &*decision.reason == OPENED_BY_RECEIVER => Decider::Receiver,
+            _ => Decider::Native,
         },
         reason: (!decision.reason.is_empty()).then(|| decision.reason.to_string()),
         policy: policy_name(view, policy),

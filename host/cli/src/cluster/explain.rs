@@ -78,6 +78,7 @@ fn print_decision(label: &str, decision: Option<PlacementDecision>, otherwise: &
     );
     match decision.by {
         Decider::Operator => out!("{label:<9} {result}, by an operator ({})", cell(decision.trigger)),
+        Decider::Receiver => out!("{label:<9} {result}, by that node itself, not by the policy"),
         Decider::Native if decision.version.is_none() => {
             out!("{label:<9} {result}, by lowest assigned/slots")
         }

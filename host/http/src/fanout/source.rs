@@ -10,7 +10,7 @@ use headwater_env::{Backoff, BoxFuture, count};
 use headwater_metadata::version::V16;
 use headwater_metadata::{NodeId, Position, Session, StreamId};
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
-use headwater_node_stream::{Body, Log, ReadFrom, StreamError};
+use headwater_node_stream::{Body, Log, ReadFrom, StreamError, stands_in};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -79,7 +79,9 @@ impl Source {
         let remote = {
             let view = shared.log.view();
             let node = node.or_else(|| owner_of(&view, self.id));
-            node.filter(|node| *node != shared.node).map(|node| view.session_of(node))
+            let stream = view.stream(self.id);
+            let stands_in = stream.is_some_and(|stream| stands_in(&*shared.log, &view, stream, shared.node));
+            node.filter(|node| *node != shared.node && !stands_in).map(|node| view.session_of(node))
         };
         let session = match remote {
             None => return query.run(shared).await,

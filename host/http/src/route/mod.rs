@@ -29,8 +29,8 @@ use crate::target::Target;
 use crate::upload::Upload;
 use headwater_env::{boxed, count};
 use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
-use headwater_node_stream::has_to_be_placed;
-use headwater_policy::Ownership;
+use headwater_node_stream::{has_to_be_placed, may_revive, stands_in};
+use headwater_policy::{Decision, Ownership};
 use http::{HeaderValue, Response, request};
 use policy::Route;
 use std::sync::Arc;
@@ -54,6 +54,8 @@ pub struct Router<'a> {
     pub request: StreamRequest,
     /// The policy that placed the stream, if this request caused the placement.
     pub placed_by: Option<Digest>,
+    /// The request has found its stream released, so this node responds for whichever node reopens it.
+    pub revives: bool,
     pub resends: Resends,
 }
 
@@ -126,7 +128,7 @@ impl Router<'_> {
         }
     }
 
-    fn inspect(&self, view: &View, stream: Option<&Arc<Stream>>) -> Result<(Route, Facts), Problem> {
+    fn inspect(&mut self, view: &View, stream: Option<&Arc<Stream>>) -> Result<(Route, Facts), Problem> {
         let operation = self.request.operation;
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
@@ -137,13 +139,16 @@ impl Router<'_> {
             self.input.admit_fork(view, &fork.source)?;
         }
         tracing::debug!(?effective, decision = %route.action, "routed");
+        let here = self.shared.node;
+        self.revives |= subject.is_some_and(|stream| may_revive(view, stream, here));
+        let stands_in = subject.is_some_and(|stream| stands_in(&*self.shared.log, view, stream, here));
         let facts = Facts {
             sender: self.input.sender,
             operation,
-            decision: route.action.decision(),
+            decision: if stands_in { Decision::Here } else { route.action.decision() },
             exists: stream.is_some(),
             has_owner: policy::owner(ownership).is_some(),
-            needs_placement: has_to_be_placed(view, effective, self.shared.node)
+            needs_placement: has_to_be_placed(view, effective, here)
                 && stream.is_some_and(|stream| policy::needs_owner(operation, stream)),
             view_is_behind: view.index() < self.shared.watermarks.heard(),
         };

@@ -72,6 +72,7 @@ pub fn owner_of(view: &View, stream: StreamId) -> Option<NodeId> {
 /// Whether an operation needs an owner, so that a stream that has none is placed first.
 pub fn needs_owner(operation: Operation, stream: &Stream) -> bool {
     match operation {
+        _ if stream.damaged => false,
         Operation::Append => true,
         Operation::Tail => !stream.eof || is_renewed_by_reads(stream.expiry),
         Operation::Read => is_renewed_by_reads(stream.expiry),

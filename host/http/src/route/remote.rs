@@ -77,10 +77,13 @@ impl Router<'_> {
             self.shared.require_release(owner, since, feature)?;
         }
         self.announce(index, stream, owner).await;
+        if self.revives && !self.has_responded(owner, index).await {
+            return Err(Problem::no_owner(OWNER_UNREACHABLE));
+        }
         let length = self.upload.announced_length();
         let policy = self.placed_by.or(route.policy);
         let view = self.shared.log.view();
-        let address = self.redirect_address(&view, &route.action, owner);
+        let address = self.redirect_address(&view, &route.action, owner).filter(|_| !self.revives);
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
             || self.upload.is_entry
             || is_event_source(head)
@@ -153,6 +156,16 @@ impl Router<'_> {
                 Announcement::InBackground => drop(tokio::spawn(tell)),
                 Announcement::BeforeRequest => tell.await,
             }
+        }
+    }
+
+    /// Whether `owner` has responded since the view with this index. A policy can choose a node that has just failed,
+    /// and an append to that node would have an unknown outcome.
+    fn has_responded(&self, owner: NodeId, index: u64) -> impl Future<Output = bool> + use<> {
+        let shared = self.shared.clone();
+        async move {
+            shared.watermarks.was_told(owner, index)
+                || shared.env.timeout(MAX_OUTAGE, shared.peers.tell_seen(owner, index)).await == Some(true)
         }
     }
 

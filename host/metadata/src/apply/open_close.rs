@@ -2,7 +2,7 @@
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
-use crate::decision::Decision;
+use crate::decision::{Decision, OPENED_BY_RECEIVER};
 use crate::model::*;
 
 impl Apply<'_> {
@@ -27,7 +27,7 @@ impl Apply<'_> {
         }
         let (from, node) = (stream.ownership.last_node(), Some(self.by.node));
         if from != node {
-            let reason = "opened by the node that received the request".into();
+            let reason = OPENED_BY_RECEIVER.into();
             let decision = Decision { node, by: Digest::BUILTIN, failed: false, reason };
             self.record(id, from, self.state.trigger_for(stream), decision);
         }

@@ -4,6 +4,7 @@
 
 use crate::Inner;
 use crate::api::StreamError;
+use crate::lifecycle::acquire::Purpose;
 use crate::open::Phase;
 use headwater_metadata::{Effective, NodeId, StreamId, View};
 use std::sync::Arc;
@@ -87,6 +88,7 @@ impl Inner {
 
     /// Opens or places a stream. Returns false if that has failed.
     async fn open_for_close(self: Arc<Self>, id: StreamId) -> bool {
+        self.start_opener(id, None, Purpose::Close);
         let mut in_use = match self.open(id).await {
             Ok(in_use) => in_use,
             Err(StreamError::Moved(_) | StreamError::NotFound | StreamError::Deleted) => return true,

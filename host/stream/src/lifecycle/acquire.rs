@@ -5,8 +5,9 @@
 
 use crate::api::StreamError;
 use crate::lifecycle::expiry::recorded_touch;
+use crate::lifecycle::place::stands_in;
 use crate::lifecycle::release::release_command;
-use crate::lifecycle::step::{Step, next};
+use crate::lifecycle::step::{Step, may_revive, next};
 use crate::open::{Ended, OpenStream, Phase};
 use crate::registry::OpenSlot;
 use crate::usage::InUse;
@@ -40,6 +41,15 @@ type Opening = watch::Receiver<Option<Result<(), StreamError>>>;
 /// The streams that are being opened.
 #[derive(Default)]
 pub struct Openers(Mutex<BTreeMap<StreamId, Opening>>);
+
+/// Why a stream is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A client needs it.
+    Serve,
+    /// Its close timer has run out. Balancing it would only delay the close until another node's sweep.
+    Close,
+}
 
 impl Inner {
     /// Returns the serving stream, opening it first if this node may.
@@ -133,7 +143,12 @@ impl Inner {
     }
 
     /// Spawns the stream's opener, unless it is running.
-    pub(super) fn start_opener(self: &Arc<Self>, id: StreamId, slot: Option<OpenSlot>) -> Opening {
+    pub(crate) fn start_opener(
+        self: &Arc<Self>,
+        id: StreamId,
+        slot: Option<OpenSlot>,
+        purpose: Purpose,
+    ) -> Opening {
         let mut openers = self.openers.0.lock();
         // Replace an opener that exited without a result.
         if let Some(opening) = openers.get(&id).filter(|o| o.borrow().is_some() || o.has_changed().is_ok()) {
@@ -143,7 +158,7 @@ impl Inner {
         openers.insert(id, opening.clone());
         let inner = self.clone();
         tokio::spawn(headwater_raft::in_request(async move {
-            let result = limit_disk_reads(pin!(inner.opener(id, slot)), || true).await;
+            let result = limit_disk_reads(pin!(inner.opener(id, slot, purpose)), || true).await;
             inner.openers.0.lock().remove(&id);
             sender.send_replace(Some(result));
         }));
@@ -151,7 +166,7 @@ impl Inner {
     }
 
     async fn join_opener(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<(), StreamError> {
-        let mut opening = self.start_opener(id, None);
+        let mut opening = self.start_opener(id, None, Purpose::Serve);
         match self.env.timeout_at(deadline, opening.wait_for(Option::is_some)).await {
             Some(Ok(result)) => result.clone().unwrap_or(Ok(())),
             Some(Err(_)) => Err(StreamError::unavailable("the stream could not be opened")),
@@ -159,7 +174,12 @@ impl Inner {
         }
     }
 
-    async fn opener(self: &Arc<Self>, id: StreamId, mut slot: Option<OpenSlot>) -> Result<(), StreamError> {
+    async fn opener(
+        self: &Arc<Self>,
+        id: StreamId,
+        mut slot: Option<OpenSlot>,
+        purpose: Purpose,
+    ) -> Result<(), StreamError> {
         let deadline = self.deadline();
         let mut fresh = false;
         loop {
@@ -173,7 +193,7 @@ impl Inner {
             let places = self.opens_with_placement(&view, id);
             let step = match view.stream(id) {
                 Some(stream) if places => Step::Open(stream.epoch),
-                _ => next(&view, id, self.session),
+                _ => self.next_step(&view, id, purpose),
             };
             // Under an enforced policy, the command must carry the constraints that the step was checked against.
             let open = view.open_command(id, view.stream(id).map_or(StreamEpoch(0), |stream| stream.epoch));
@@ -228,6 +248,18 @@ impl Inner {
                 }
             }
         }
+    }
+
+    /// Like [`next`], with the two cases in which this node opens a stream that the policy has not given it.
+    fn next_step(&self, view: &View, id: StreamId, purpose: Purpose) -> Step {
+        let step = next(view, id, self.session);
+        let Some(stream) = view.stream(id) else { return step };
+        let opens_here = match step {
+            Step::Place => purpose == Purpose::Close && may_revive(view, stream, self.me()),
+            Step::Moved(_) => stands_in(self.log.as_ref(), view, stream, self.me()),
+            _ => false,
+        };
+        if opens_here { Step::Open(stream.epoch) } else { step }
     }
 
     /// Waits for another view.

@@ -7,7 +7,7 @@ pub(crate) mod expiry;
 mod fork;
 mod idle;
 mod open_ahead;
-mod place;
+pub(crate) mod place;
 pub mod recover;
 pub(crate) mod release;
 pub(crate) mod step;

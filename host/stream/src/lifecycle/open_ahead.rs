@@ -1,6 +1,7 @@
 //! Opens a new stream as soon as it is placed on this node, while its first request is still on its way.
 
 use crate::Inner;
+use crate::lifecycle::acquire::Purpose;
 use crate::lifecycle::step::is_only_candidate;
 use crate::registry::OpenSlot;
 use headwater_metadata::decision::Trigger;
@@ -58,14 +59,14 @@ impl Inner {
     pub(super) fn load_created(self: &Arc<Self>, id: StreamId, slot: OpenSlot) {
         let ownership = self.log.view().stream(id).map(|stream| stream.ownership);
         if ownership == Some(Ownership::Opened(self.session)) {
-            self.start_opener(id, Some(slot));
+            self.start_opener(id, Some(slot), Purpose::Serve);
         }
     }
 
     /// Does nothing at `--max-open`: only a request may evict another stream.
     fn open_ahead(self: &Arc<Self>, id: StreamId) {
         if let Some(slot) = self.registry.try_reserve(self.settings.max_open) {
-            self.start_opener(id, Some(slot));
+            self.start_opener(id, Some(slot), Purpose::Serve);
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::Inner;
 use crate::api::StreamError;
-use crate::lifecycle::step::is_only_choice;
+use crate::lifecycle::step::{is_only_choice, replaceable_choice};
+use crate::log::Log;
 use headwater_env::count;
 use headwater_metadata::decision::Cause;
-use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, StreamId, View};
+use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,14 @@ const MAX_LISTED_NODES: usize = 20;
 /// How long a refusal is reused. Otherwise every retry would add a log entry and a policy call on each node.
 const REFUSAL_TTL_MS: u64 = 250;
 const CREATE_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A killed node is evicted sooner, so the policy spreads its streams over all survivors.
+const STAND_IN_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether `here` reopens a stream because it cannot reach the node that was chosen for that.
+pub fn stands_in(log: &dyn Log, view: &View, stream: &Stream, here: NodeId) -> bool {
+    let outage = replaceable_choice(view, stream, here).and_then(|chosen| log.unreachable_for(chosen));
+    outage.is_some_and(|lasted| lasted >= STAND_IN_AFTER)
+}
 
 impl Inner {
     /// Requests placement and returns the chosen node and deciding policy. Fails with `Moved` if the stream

@@ -1,5 +1,6 @@
 //! Decides from a metadata view what a node must do to serve a stream. Pure; `acquire` executes the steps.
 
+use headwater_metadata::decision::Trigger;
 use headwater_metadata::version::V16;
 use headwater_metadata::{
     Digest, Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
@@ -45,7 +46,7 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
     };
     match view.effective(stream) {
         Effective::Unregistered => Step::Absent,
-        it if waits.is_none() && has_to_be_placed(view, it, session.node) => Step::Place,
+        it if waits.is_none() && !stream.damaged && has_to_be_placed(view, it, session.node) => Step::Place,
         Effective::Placed(node) if node == session.node => open,
         Effective::Placed(node) => Step::Moved(node),
         Effective::Opened(other) => Step::Moved(other.node),
@@ -60,9 +61,8 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
 
 /// Whether a stream needs placement before it is opened.
 ///
-/// To save a hop, the receiving node opens a released stream directly if it is a candidate and the built-in
-/// policy, which accepts any candidate, is active. A custom policy is always consulted. If there are no
-/// candidates, the receiving node opens the stream, unless the policy is enforced.
+/// The receiving node opens a released stream directly if the default policy has no other candidate to choose. It
+/// also does if there are no candidates, unless the policy is enforced. A custom policy is always consulted.
 pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool {
     match effective {
         Effective::Unplaced => true,
@@ -74,12 +74,40 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
             true
         }
         Effective::Closed(_) => {
-            let active = view.active_policy().policy;
-            let built_in = active == Digest::BUILTIN || active == Digest::LEAST_RATIO;
-            !(built_in && view.node(here).is_some_and(Node::takes_streams)) && view.has_candidate()
+            view.has_candidate() && !(has_default_policy(view) && is_only_candidate(view, here))
         }
         _ => false,
     }
+}
+
+/// Whether the policy only balances, so that any node with slots is a valid owner.
+fn has_default_policy(view: &View) -> bool {
+    let active = view.active_policy().policy;
+    !view.is_enforced() && (active == Digest::BUILTIN || active == Digest::LEAST_RATIO)
+}
+
+/// Whether a stream is released and not open again, and `here` would be a valid owner without the policy's choice.
+pub fn may_revive(view: &View, stream: &Stream, here: NodeId) -> bool {
+    let is_released = match stream.ownership {
+        Ownership::Placed(_) => {
+            let trigger = view.history(stream.id).last().map(|event| event.trigger);
+            matches!(trigger, Some(Trigger::Revival | Trigger::Failover))
+        }
+        _ => matches!(view.effective(stream), Effective::Closed(_)),
+    };
+    is_released && has_default_policy(view) && view.node(here).is_some_and(Node::takes_streams)
+}
+
+/// The session that was chosen to reopen a stream, if `here` would be a valid owner too.
+pub fn replaceable_choice(view: &View, stream: &Stream, here: NodeId) -> Option<Session> {
+    let Ownership::Placed(chosen) = stream.ownership else { return None };
+    // A doubtful node qualifies, because its broken link to the chosen node may be the reason for that grade.
+    let is_valid_owner = view.node(here).is_some_and(|node| node.slots > 0 && !node.empties());
+    let is_released = stream.epoch > StreamEpoch(0) && !stream.damaged;
+    if chosen != here && is_valid_owner && is_released && has_default_policy(view) {
+        return view.session_of(chosen);
+    }
+    None
 }
 
 /// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.

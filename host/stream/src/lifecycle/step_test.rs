@@ -128,7 +128,7 @@ fn next_step_for_each_ownership_state() {
                 f.open(1);
                 f.close(1);
             },
-            [Step::Open(epoch(1)), Step::Open(epoch(1))],
+            [Step::Place, Step::Place],
         ),
         (
             "moving, still open",
@@ -172,7 +172,7 @@ fn next_step_for_each_ownership_state() {
                 let node = NodeId(2);
                 f.apply(3, 100, Command::SetNode { node, slots: None, labels: None, draining: Some(true) });
             },
-            [Step::Open(epoch(1)), Step::Place],
+            [Step::Place, Step::Place],
         ),
         (
             "closed, and node 2 has no slots",
@@ -180,6 +180,15 @@ fn next_step_for_each_ownership_state() {
                 f.open(2);
                 f.close(2);
                 f.without_slots([2]);
+            },
+            [Step::Place, Step::Place],
+        ),
+        (
+            "closed, and only node 1 has slots",
+            |f| {
+                f.open(2);
+                f.close(2);
+                f.without_slots(2..=3);
             },
             [Step::Open(epoch(1)), Step::Place],
         ),
@@ -208,7 +217,7 @@ fn next_step_for_each_ownership_state() {
                 f.close(1);
                 f.activate(headwater_policy::builtin().1);
             },
-            [Step::Open(epoch(1)), Step::Open(epoch(1))],
+            [Step::Place, Step::Place],
         ),
         (
             "deleted",

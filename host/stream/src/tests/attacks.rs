@@ -113,6 +113,7 @@ async fn uncertain_release_blocks_appends_and_tail_claims() {
     while cluster.view().stream(id).expect("it").ownership != Ownership::Closed(NodeId(1)) {
         super::pause(Duration::from_millis(1)).await;
     }
+    two.set_slots(1, 0);
     assert_eq!(two.put(id, "y").await, Position(2));
     assert!(!closing.is_finished());
     let unavailable = |error: Option<StreamError>| matches!(error, Some(StreamError::Unavailable { .. }));

@@ -517,6 +517,16 @@ impl Process {
         }
     }
 
+    /// Sets a node's slots. With 0, the other node of a pair reopens every released stream.
+    pub fn set_slots(&self, node: u64, slots: u32) {
+        self.log.now(Command::SetNode {
+            node: NodeId(node),
+            slots: Some(slots),
+            labels: None,
+            draining: None,
+        });
+    }
+
     /// Appends text and expects success.
     pub async fn put(&self, id: StreamId, body: &str) -> Position {
         self.streams.append(id, text(body)).await.expect("an append").tail

@@ -63,6 +63,7 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
         let few = p.streams.read(second.id, ReadFrom::Start, 1).await.expect("a read");
         assert_eq!((few.next, few.up_to_date), (Position(1), false), "a read ends where a run ends");
     }
+    two.set_slots(1, 0);
     two.put(first.id, "!").await;
     assert_eq!(two.all(first.id).await, "ABCD!", "inherited objects and its own tail in one response");
 }

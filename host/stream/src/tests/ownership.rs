@@ -37,7 +37,11 @@ async fn non_owner_names_the_owner() {
     assert_eq!(two.streams.delete(id).await.err(), moved);
     one.streams.close(id).await.expect("closes");
     assert_eq!(two.all(id).await, "x", "any node reads a released stream");
-    assert_eq!(two.put(id, "y").await, Position(2), "and revives it");
+    assert_eq!(two.streams.append(id, text("y")).await.err(), moved, "and places it again");
+    one.streams.open(id).await.expect("opens");
+    one.streams.close(id).await.expect("closes");
+    two.set_slots(1, 0);
+    assert_eq!(two.put(id, "y").await, Position(2), "the only candidate revives it");
     assert_eq!(one.streams.append(id, text("z")).await.err(), Some(StreamError::Moved(NodeId(2))));
 }
 
@@ -737,7 +741,9 @@ async fn stream_with_a_lost_checkpoint_is_read_moved_and_deleted() {
     assert_eq!(one.streams.append(read, text("y")).await, Err(StreamError::Damaged { at }));
     one.log.now(Command::AcceptLoss { stream: read, epoch, now_ms: 0 });
     let again = Append { seq: Some("1".into()), ..text("y") };
+    one.set_slots(2, 0);
     assert_eq!(one.streams.append(read, again).await.expect("accepted").tail, Position(at.0 + 1));
+    one.set_slots(2, 1);
 
     one.log.now(Command::Transfer { stream: moved, epoch: moving, target: NodeId(2) });
     one.streams.hand_over(moved).await.expect("released");

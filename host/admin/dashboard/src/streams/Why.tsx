@@ -18,6 +18,7 @@ const because = ({ reason }: Decision) => (reason ? `: ${reason}` : ".")
 
 function describe(decision: Decision): string {
   const { by, node, policy, trigger } = decision
+  if (by === "receiver") return `Node ${node} opened it without the policy, because it received the request.`
   const who = by === "operator" ? "An operator" : by === "native" ? "The native rule" : `The policy ${policy}`
   const parts = [who, node === null ? "refused it" : `chose node ${node}`, TRIGGERS[trigger]]
   return parts.filter(Boolean).join(" ") + because(decision)
