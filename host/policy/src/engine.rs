@@ -224,6 +224,8 @@ pub(crate) struct Guest {
     memory: usize,
     /// The total size of its memories.
     taken: usize,
+    /// Whether the current call has asked for more memory than the limit.
+    is_over_limit: bool,
     /// Whether the host failed an allocation within the limit. Other nodes may have succeeded.
     pub(crate) host_failed: bool,
     /// Where the guest writes a message before it traps.
@@ -243,6 +245,7 @@ impl Guest {
             Guest {
                 memory,
                 taken: 0,
+                is_over_limit: false,
                 host_failed: false,
                 panic_buffer: None,
                 instance: None,
@@ -258,7 +261,21 @@ impl Guest {
     /// Sets the fuel of the next call.
     pub(crate) fn refuel(store: &mut Store<Guest>, allowance: Allowance) {
         store.data_mut().allowance = allowance;
+        store.data_mut().is_over_limit = false;
         store.set_fuel(allowance.fuel).expect("the engine meters fuel");
+    }
+
+    /// Names the memory limit, if the current call has reached it.
+    pub(crate) fn memory_exceeded(&self) -> Option<String> {
+        let standard = Limits::STANDARD.memory;
+        if !self.is_over_limit {
+            return None;
+        }
+        let mut message = format!("out of memory: the memory limit is {} MiB", standard >> 20);
+        if self.memory != standard {
+            message += &format!(", of which validation allows {} MiB", self.memory >> 20);
+        }
+        Some(message)
     }
 }
 
@@ -271,6 +288,7 @@ impl ResourceLimiter for Guest {
     ) -> wasmtime::Result<bool> {
         let taken = (self.taken - current).saturating_add(desired);
         let allowed = taken <= self.memory && maximum.is_none_or(|maximum| desired <= maximum);
+        self.is_over_limit |= taken > self.memory;
         if allowed {
             self.taken = taken;
         }
@@ -280,7 +298,11 @@ impl ResourceLimiter for Guest {
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
         // Growth beyond the 32-bit address space fails before the limiter is called, and is the guest's
         // fault.
-        self.host_failed |= !error.to_string().contains("memory type's limits");
+        if error.to_string().contains("memory type's limits") {
+            self.is_over_limit = true;
+        } else {
+            self.host_failed = true;
+        }
         Ok(())
     }
 

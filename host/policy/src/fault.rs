@@ -33,16 +33,9 @@ impl Fault {
         if is_host_error(error) {
             return Fault::host(format!("a free instance: {error:#}"));
         }
-        let message = panic_message(store).unwrap_or_else(|| match error.downcast_ref::<Trap>() {
-            Some(Trap::OutOfFuel) => store.data().allowance.exceeded(),
-            Some(trap) => trap.to_string(),
-            None => error
-                .downcast_ref::<Exception>()
-                .map_or_else(|| "invalid result or size limit exceeded".to_owned(), Exception::to_string),
-        });
         let cause = cause_of(error);
         let needs_budget = cause == Cause::Fuel && store.data().allowance.raisable_budget().is_some();
-        Fault { needs_budget, ..Fault::of(cause, message) }
+        Fault { needs_budget, ..Fault::of(cause, describe(store, error)) }
     }
 
     pub(crate) fn of(cause: Cause, message: impl Into<Arc<str>>) -> Fault {
@@ -91,6 +84,20 @@ pub(crate) fn check_exception(store: &mut Store<Guest>) -> wasmtime::Result<()> 
     let (Some(message),) = take.call(store, ())? else { return Ok(()) };
     Err(Exception(message[..message.floor_char_boundary(MAX_PANIC_BYTES)].replace(char::is_control, " "))
         .into())
+}
+
+fn describe(store: &Store<Guest>, error: &wasmtime::Error) -> String {
+    let guest = store.data();
+    let own = panic_message(store).or_else(|| error.downcast_ref::<Exception>().map(Exception::to_string));
+    match (guest.memory_exceeded(), own, error.downcast_ref::<Trap>()) {
+        (Some(limit), Some(own), _) => format!("{limit}; {own}"),
+        (None, Some(own), _) => own,
+        (_, None, Some(Trap::OutOfFuel)) => guest.allowance.exceeded(),
+        // An allocator aborts without a message.
+        (Some(limit), None, _) => limit,
+        (None, None, Some(trap)) => trap.to_string(),
+        (None, None, None) => "invalid result or size limit exceeded".to_owned(),
+    }
 }
 
 fn panic_message(store: &Store<Guest>) -> Option<String> {

@@ -7,7 +7,7 @@ use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, modu
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject};
 use headwater_policy::{
     Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner, Policies,
-    Routed, all_is_metered, builtin, check, digest_of,
+    Routed, Trial, all_is_metered, builtin, check, digest_of,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -381,6 +381,14 @@ fn memory_cannot_exceed_the_limit() {
         assert_eq!(placed == Choice::Fault, !allowed, "{pages} pages: {placed:?}");
     }
     assert_eq!(policies.counters().waits, 0, "never treated as a host error");
+    for (pages, names_limit) in [("1100", true), ("16", false)] {
+        let trapping = grow(pages).replace(answer, "unreachable");
+        let trial =
+            Trial::load(&component(&world().expect("world"), &trapping).expect("made")).expect("loads");
+        trial.place(&subject("/a"), &candidates()).expect("runs");
+        let failure = &trial.problems()[0];
+        assert_eq!(failure.ends_with("out of memory: the memory limit is 64 MiB"), names_limit, "{failure}");
+    }
     // A component whose initial memory is too large is rejected.
     let large =
         module(Entry::Place, Deed::NoAnswer, When::Always).replace("\"memory\") 1)", "\"memory\") 2000)");
