@@ -9,7 +9,7 @@ use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
 use headwater_metadata::version::{V15, V16};
 use headwater_metadata::{Digest, Placement, View};
 use headwater_node_api::policies::{FailureMode, PolicySettings};
-use headwater_policy::{CheckError, Planner, shipped};
+use headwater_policy::{CheckError, Planner, rules, shipped};
 use http::StatusCode;
 
 /// Combines the requested settings with their defaults. The caller sets `can_refuse`.
@@ -118,6 +118,7 @@ pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Ve
         let trial = policies.trial_configured(policy, &config).ok()?;
         let mut warnings = trial.warnings(&view.candidates(trial.description().needs));
         if trial.description().name == "rules" {
+            warnings.extend(rules::hidden_routes(&trial, &config));
             warnings.extend(unknown_addresses(view, &config));
         }
         Some(warnings)

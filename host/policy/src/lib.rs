@@ -18,6 +18,7 @@
 //! - `cost.rs`: the cost of a placement, for `policy check`
 //! - `counters.rs`, `history.rs`: metrics, and the export of recent placements
 //! - `trial.rs`, `scenario/`, `simulate/`: run a policy without a cluster
+//! - `rules/`: finds hidden and untested rules in a file of the `rules` policy
 
 mod bindings;
 mod check;
@@ -39,6 +40,8 @@ mod placement;
 mod policies;
 mod program;
 mod routing;
+#[doc(hidden)]
+pub mod rules;
 pub mod scenario;
 mod shadow;
 #[doc(hidden)]

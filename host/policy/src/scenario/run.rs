@@ -4,12 +4,12 @@ use super::Scenario;
 use super::expect::{Line, Owner, Taken};
 use super::file::{ActionSpec, PlaceCase, RouteCase, Suite};
 use crate::counters::Cause;
-use crate::routing::{Action, Decision, RequestData};
+use crate::routing::{Action, Decision, Operation, RequestData};
 use crate::trial::{Decided, Groups, Node, ResourceError, Situation, Trial};
 use headwater_metadata::decision::{Rates, Trigger};
 use headwater_metadata::{NodeId, StreamId, Subject};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The result of one case.
@@ -54,6 +54,21 @@ impl Suite {
         }
         outcomes.extend(self.route.iter().map(|case| route(policy, case, &self.nodes)));
         Ok(outcomes)
+    }
+
+    /// The reasons that a policy gives for the streams of the placement cases.
+    pub(crate) fn reasons(&self, policy: &Trial) -> Result<BTreeSet<Arc<str>>, ResourceError> {
+        let mut reasons = BTreeSet::new();
+        for case in &self.place {
+            let placed = place_streams(policy, case, case.nodes.as_ref().unwrap_or(&self.nodes), &[])?;
+            reasons.extend(placed.into_iter().map(|stream| stream.decided.reason));
+        }
+        Ok(reasons)
+    }
+
+    /// The requests of the routing cases.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (Operation, &RequestData)> {
+        self.route.iter().map(|case| (case.operation.into(), &case.request))
     }
 }
 

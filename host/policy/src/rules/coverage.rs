@@ -1,0 +1,57 @@
+//! Finds the rules that no case of the scenarios reaches.
+
+use super::{RouteProbe, Rule, Rules, probe};
+use crate::check::CheckError;
+use crate::scenario::Suite;
+use crate::trial::Trial;
+use headwater_metadata::decision::Config;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// A rule that decided no case.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct UnreachedRule {
+    /// `place` or `route`.
+    pub section: &'static str,
+    /// Where it starts in the file.
+    pub line: usize,
+    /// Its prefix or pattern.
+    pub path: String,
+}
+
+/// The rules of `config` that decide no case, in the order of the file. Empty unless `policy` is `rules`.
+pub fn unreached_rules(
+    policy: &Trial,
+    config: &Config,
+    suites: &[&Suite],
+) -> Result<Vec<UnreachedRule>, CheckError> {
+    let rules = Rules::parse(policy, config);
+    if rules.place.is_empty() && rules.route.is_empty() {
+        return Ok(Vec::new());
+    }
+    let placements = probe(policy, "place", &rules.place, |index| format!("require.'#'='{index}'"))?;
+    let routes = RouteProbe::new(policy, &rules.route)?;
+    let mut placed = BTreeSet::new();
+    let mut routed = BTreeSet::new();
+    for suite in suites {
+        let reasons = suite.reasons(&placements).map_err(|error| CheckError::Host(error.to_string()))?;
+        placed.extend(reasons.iter().filter_map(|reason| required_index(reason)));
+        routed.extend(suite.requests().filter_map(|(operation, request)| routes.find(operation, request)));
+    }
+    let mut unreached = others("place", &rules.place, &placed);
+    unreached.extend(others("route", &rules.route, &routed));
+    unreached.sort_by_key(|rule| rule.line);
+    Ok(unreached)
+}
+
+/// Reads `3` from `rule "/a/" requires #=3: no such node is available`. A path cannot contain `#`.
+fn required_index(reason: &str) -> Option<usize> {
+    let (_, rest) = reason.split_once("#=")?;
+    rest.split(':').next()?.parse().ok()
+}
+
+fn others(section: &'static str, rules: &[Rule], reached: &BTreeSet<usize>) -> Vec<UnreachedRule> {
+    let others = rules.iter().enumerate().filter(|(index, _)| !reached.contains(index));
+    others.map(|(_, rule)| UnreachedRule { section, line: rule.line, path: rule.path().to_owned() }).collect()
+}
