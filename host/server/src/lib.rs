@@ -16,6 +16,7 @@ pub mod input;
 mod memory;
 mod peer_rtt;
 mod peer_service;
+pub mod policy_source;
 mod policy_sync;
 mod process;
 mod removal;

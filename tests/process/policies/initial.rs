@@ -1,5 +1,6 @@
 //! `--initial-policy`: when a node is ready, and what it says about flags that have no effect.
 
+use super::offline::HIDDEN_ROUTE;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Cluster, Node, eventually, run};
 use std::fs;
@@ -102,6 +103,31 @@ fn a_warning_gives_the_command_that_applies_ignored_flags() {
         joiner.start().await?;
         let text = warning(joiner).await?.context("the second node does not warn")?;
         ensure!(text.contains("another failure mode") && text.contains("--on-failure refuse"), "{text}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_initial_policy_may_be_a_file_of_rules() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().prepare().await?;
+        let rules = cluster.dir().join("rules.toml");
+        fs::write(&rules, [HIDDEN_ROUTE, FIRST].concat())?;
+        let node = cluster.node(1);
+        node.configure(|settings| settings.args.push(format!("--initial-policy={}", rules.display())));
+        node.start().await?;
+        ensure!(node.command(&["policy", "config"]).await?.contains(FIRST));
+        ensure!(
+            warning(node).await?.is_none() && node.log().contains("has a hidden route"),
+            "{}",
+            node.log()
+        );
+
+        fs::write(&rules, EDITED)?;
+        node.restart_hard().await?;
+        node.wait_ready().await?;
+        follow_warning(node).await?;
+        ensure!(node.command(&["policy", "config"]).await?.contains(EDITED));
         Ok(())
     });
 }

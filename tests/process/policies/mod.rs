@@ -11,6 +11,7 @@ mod load;
 mod locality;
 mod mistakes;
 mod newcomer;
+mod offline;
 mod outages;
 mod pipeline;
 mod placing;

@@ -122,8 +122,7 @@ fn a_moved_crate_builds_with_its_rustflags_and_reports_output_and_panics() -> Re
         ("", &[("RUSTFLAGS", "--cfg c")], "flags [false, false, true]"),
     ] {
         std::fs::write(dir.join(".cargo/config.toml"), config)?;
-        headwater(&dir, "policy build", variables, 0)?;
-        let report = headwater(&dir, "policy test flags.wasm scenarios/basic.toml", &[], 1)?;
+        let report = headwater(&dir, "policy test", variables, 1)?;
         ensure!(
             report.contains("/orders/1: panicked at src/decide.rs:") && report.contains(expected),
             "{report}"

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-const REQUIRE: &str = "[[place]]\nprefix = '/de/'\nrequire.land = 'de'\n";
+pub(super) const REQUIRE: &str = "[[place]]\nprefix = '/de/'\nrequire.land = 'de'\n";
 const PREFER: &str = "[[place]]\nprefix = '/de/'\nprefer.land = 'de'\n";
 
 /// Runs a command in `dir`, checks its exit code and output, and returns its stdout.
-async fn expect(dir: &Path, line: &str, code: i32, texts: &[&str]) -> Result<String> {
+pub(super) async fn expect(dir: &Path, line: &str, code: i32, texts: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_headwater"));
     let output = command.args(line.split(' ')).current_dir(dir).output().await?;
     let stdout = String::from_utf8(output.stdout)?;
@@ -24,7 +24,7 @@ async fn expect(dir: &Path, line: &str, code: i32, texts: &[&str]) -> Result<Str
     Ok(stdout)
 }
 
-async fn expect_on(cluster: &Cluster, line: &str, code: i32, texts: &[&str]) -> Result<String> {
+pub(super) async fn expect_on(cluster: &Cluster, line: &str, code: i32, texts: &[&str]) -> Result<String> {
     let line = format!("{line} --admin {}", cluster.node(1).admin().base());
     expect(cluster.dir(), &line, code, texts).await
 }

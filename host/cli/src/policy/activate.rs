@@ -196,8 +196,7 @@ fn export(env: &Env, rehearsal: &Rehearsal, file: &Path) -> Result<()> {
     env.disk
         .write_atomic(file, scenario.as_bytes())
         .with_context(|| format!("cannot write {name}, so nothing was changed"))?;
-    note!("wrote {name}; repeat that outage with `headwater policy test COMPONENT {name}`");
-    note!("for a file of rules, COMPONENT is `builtin:rules --config FILE`");
+    note!("wrote {name}; repeat that outage with `headwater policy test PATH {name}`");
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Arguments of the policy commands.
 
-use super::{activate, build, deploy, new, simulate, test};
+use super::{activate, build, deploy, new, simulate, test_args};
 use crate::client::AdminFlags;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -29,10 +29,11 @@ pub enum OfflineCommand {
     New(new::NewArgs),
     /// Build a component from Rust, TypeScript, JavaScript or a core Wasm module (offline).
     Build(build::BuildArgs),
-    /// Validate a component as a cluster would, and describe it (offline).
+    /// Validate a policy as a cluster would, and describe it (offline).
     Check {
-        /// Component file, `builtin` for the default policy, or `builtin:NAME` for a shipped one.
-        file: PathBuf,
+        /// A project directory, a component, `builtin`, `builtin:NAME`, or a .toml file of rules. Source code is built first.
+        #[arg(default_value = ".")]
+        path: PathBuf,
         /// Configuration file to validate and test the component with.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
@@ -44,8 +45,10 @@ pub enum OfflineCommand {
         #[arg(long)]
         trusted: bool,
     },
-    /// Run scenario files against a component and report mismatches (offline).
-    Test(test::TestArgs),
+    /// Build a policy if necessary, run its scenarios and report mismatches (offline).
+    ///
+    /// Exits with 1 if a case fails or no scenario is found. For rules, it also names those that no case reached.
+    Test(test_args::TestArgs),
     /// Simulate placement under membership changes, or rebalancing under a workload (offline).
     Simulate(Box<simulate::SimulateArgs>),
 }

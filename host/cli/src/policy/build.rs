@@ -9,11 +9,10 @@ use clap::Args;
 use headwater_env::Env;
 use headwater_guest_build::{JavaScriptPolicy, Toolchain, build_outside, check_no_imports, wrap};
 use headwater_node_api::Exit;
+use headwater_node_server::policy_source::{COMPONENT_HEADER, Source};
 use headwater_policy::FuelBudget;
 use serde_json::json;
 use std::path::{Path, PathBuf};
-
-pub const COMPONENT_HEADER: &[u8] = b"\0asm\x0d\0\x01\0";
 
 /// Arguments of `headwater policy build`.
 #[derive(Args, Clone, Debug)]
@@ -34,11 +33,14 @@ pub struct BuildArgs {
     fuel: Option<FuelBudget>,
 }
 
-impl BuildArgs {
-    /// The arguments of `headwater policy build SOURCE`.
-    pub fn of(source: &Path) -> BuildArgs {
-        BuildArgs { source: source.to_owned(), out: None, fuel: None }
+/// Returns the component of a policy, and builds it if necessary.
+pub fn component_of(source: &Source, env: &Env) -> anyhow::Result<Vec<u8>> {
+    if let Some(component) = &source.component {
+        return Ok(component.clone());
     }
+    let (component, file) = build(&BuildArgs { source: source.path.clone(), out: None, fuel: None }, env)?;
+    note!("built {}", sanitize(&file.display().to_string()));
+    Ok(component)
 }
 
 pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
@@ -52,7 +54,7 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
 }
 
 /// Builds a component and writes it. Returns it and its file.
-pub fn build(args: &BuildArgs, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
+fn build(args: &BuildArgs, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     let (component, file, budget) = match JavaScriptPolicy::find(&args.source)? {
         Some(policy) => {
             let declared = policy.fuel.as_deref().map(str::parse::<FuelBudget>).transpose();

@@ -6,7 +6,7 @@ use crate::output::{out, print_json};
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
-use headwater_policy::{Checked, FuelBudget, Trial, shipped};
+use headwater_policy::{Checked, FuelBudget, Trial, rules, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -27,7 +27,10 @@ pub fn run(
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
     let description = report.description;
-    let warnings = file_warnings(component, config)?;
+    let warnings = match config.filter(|_| is_rules(component)) {
+        Some(config) => rules_warnings(&Trial::load_configured(component, config)?, config),
+        None => Vec::new(),
+    };
     warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
     if as_json {
         print_json(&json!({
@@ -81,10 +84,11 @@ pub fn run(
     Ok(Exit::Done)
 }
 
+pub fn is_rules(component: &[u8]) -> bool {
+    shipped::get("rules") == Some(component)
+}
+
 /// Warnings about a rules file. Other policies would take the empty list of nodes for an empty cluster.
-fn file_warnings(component: &[u8], config: Option<&Config>) -> anyhow::Result<Vec<String>> {
-    match config.filter(|_| shipped::get("rules") == Some(component)) {
-        Some(config) => Ok(Trial::load_configured(component, config)?.warnings(&[])),
-        None => Ok(Vec::new()),
-    }
+pub fn rules_warnings(policy: &Trial, config: &Config) -> Vec<String> {
+    [policy.warnings(&[]), rules::hidden_routes(policy, config)].concat()
 }

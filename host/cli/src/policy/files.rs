@@ -3,29 +3,32 @@
 use crate::output::format::escape;
 use anyhow::Context;
 use headwater_env::Env;
-use headwater_metadata::decision::Config;
 use headwater_policy::scenario::Suite;
 use headwater_policy::{Console, Loaded, Trial};
 use std::path::Path;
 use std::sync::Arc;
 
 pub use headwater_node_server::input::{read_component, read_config, read_text};
+pub use headwater_node_server::policy_source::{Kind, Source};
 
 /// Writes what a policy prints to stderr, with `label` before each line.
 pub fn console(label: &'static str) -> Arc<Console> {
     Console::new(move |line| note!("{label}{}", escape(line)))
 }
 
-/// Reads, compiles and configures a component, and also returns the component.
-pub fn load_policy(
-    env: &Env,
-    file: &Path,
-    config: &Config,
-    console: Arc<Console>,
-) -> anyhow::Result<(Trial, Vec<u8>)> {
-    let component = read_component(env, file)?;
-    let trial = Loaded::new(&component).and_then(|policy| policy.with_console(console).trial(config));
-    Ok((trial.with_context(|| format!("cannot load policy {}", file.display()))?, component))
+/// Compiles the component of `source`. `label` precedes each line that the policy prints.
+pub fn load(source: &Source, component: &[u8], label: &'static str) -> anyhow::Result<Loaded> {
+    let policy =
+        Loaded::new(component).with_context(|| format!("cannot load policy {}", source.path.display()))?;
+    Ok(policy.with_console(console(label)))
+}
+
+/// Configures a policy with the configuration of `source`, or without one.
+pub fn configure(source: &Source, policy: &Loaded) -> anyhow::Result<Trial> {
+    policy.trial(&source.config.clone().unwrap_or_default()).with_context(|| match &source.config_file {
+        Some(file) => format!("cannot configure the policy from {}", file.display()),
+        None => format!("cannot load policy {}", source.path.display()),
+    })
 }
 
 pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Suite> {

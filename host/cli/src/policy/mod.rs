@@ -16,10 +16,12 @@ mod log;
 mod manage;
 mod new;
 mod report;
+mod scenarios;
 mod sdk;
 mod shadow;
 mod simulate;
 mod test;
+mod test_args;
 mod timeline;
 mod timeline_report;
 
@@ -49,13 +51,13 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
     match command {
         OfflineCommand::New(new) => new::run(&new, env, as_json),
         OfflineCommand::Build(build) => build::run(&build, env, as_json),
-        OfflineCommand::Check { file, config, nodes, trusted } => {
-            let component = files::read_component(env, &file)?;
-            if !trusted {
+        OfflineCommand::Check { path, config, nodes, trusted } => {
+            let source = files::Source::read(env, &path, config.as_deref())?;
+            let component = build::component_of(&source, env)?;
+            if !trusted && !source.is_code() {
                 headwater_policy::all_is_metered(&component)?;
             }
-            let config = config.map(|file| files::read_config(env, Some(&file))).transpose()?;
-            check::run(&component, config.as_ref(), nodes, env, as_json)
+            check::run(&component, source.config.as_ref(), nodes, env, as_json)
         }
         OfflineCommand::Test(test) => test::run(&test, env, as_json),
         OfflineCommand::Simulate(simulate) => simulate::run(&simulate, env, as_json),

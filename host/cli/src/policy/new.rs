@@ -74,12 +74,12 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
          letter",
         args.name
     );
-    let (files, next) = match args.language {
-        Language::Rust => (render(&args.name, &find_sdk(env, args.sdk.as_deref())?), "cargo test"),
+    let (files, install) = match args.language {
+        Language::Rust => (render(&args.name, &find_sdk(env, args.sdk.as_deref())?), ""),
         Language::TypeScript => {
             let files =
                 TYPESCRIPT_FILES.map(|(path, text)| (path, text.replace(TYPESCRIPT_NAME, &args.name)));
-            (files.to_vec(), "npm install, npm test")
+            (files.to_vec(), " `npm install` and")
         }
     };
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(&args.name));
@@ -100,7 +100,10 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     out!("{}", dir.display());
-    note!("Next: cd {}, {next}, and `headwater policy deploy .`. See README.md for more.", dir.display());
+    note!(
+        "Next: cd {}, and run{install} `headwater policy test`, which needs no cluster. See README.md for more.",
+        dir.display()
+    );
     Ok(Exit::Done)
 }
 

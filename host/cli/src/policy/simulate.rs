@@ -1,9 +1,9 @@
 //! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots, step by step
 //! or over time.
 
-use super::files::{console, load_policy, read_config, read_scenario, read_text};
+use super::files::{Source, configure, load, read_scenario, read_text};
 use super::timeline::{TimelineArgs, split_time};
-use super::{report, timeline_report};
+use super::{build, report, timeline_report};
 use crate::output::{out, print_json};
 use crate::paths;
 use anyhow::{Context, ensure};
@@ -14,15 +14,16 @@ use headwater_node_control::simulation;
 use headwater_policy::simulate::{
     Grouping, Named, Setup, Simulated, Split, agreement, parse_event, parse_nodes, recorded, replay, simulate,
 };
-use headwater_policy::{History, Trial};
+use headwater_policy::{History, Trial, rules};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy simulate`.
 #[derive(Args, Clone, Debug)]
 pub struct SimulateArgs {
-    /// Component file, `builtin` for the default policy, or `builtin:NAME` for a shipped one.
-    file: PathBuf,
+    /// A project directory, a component, `builtin`, `builtin:NAME`, or a .toml file of rules. Source code is built first.
+    #[arg(default_value = ".")]
+    path: PathBuf,
     /// Configuration file of the policy.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -55,8 +56,8 @@ pub struct SimulateArgs {
     /// Reassign every stream after each event. A cluster's rebalance may move fewer: use --duration to simulate that.
     #[arg(long)]
     rebalance: bool,
-    /// Compare with another component file, or `builtin`.
-    #[arg(long, value_name = "FILE")]
+    /// Compare with another policy, in any form that PATH takes.
+    #[arg(long, value_name = "PATH")]
     against: Option<PathBuf>,
     /// Configuration file of the --against policy.
     #[arg(long, value_name = "FILE", requires = "against")]
@@ -81,11 +82,9 @@ type Policy = (Trial, Vec<u8>);
 /// Runs the simulation, or two of them side by side.
 pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let setup = setup(args, env)?;
-    let mut policies =
-        vec![load_policy(env, &args.file, &read_config(env, args.config.as_deref())?, console(""))?];
-    if let Some(file) = &args.against {
-        let config = read_config(env, args.against_config.as_deref())?;
-        policies.push(load_policy(env, file, &config, console("--against: "))?);
+    let mut policies = vec![load_policy(env, &args.path, args.config.as_deref(), "")?];
+    if let Some(path) = &args.against {
+        policies.push(load_policy(env, path, args.against_config.as_deref(), "--against: ")?);
     }
     let nodes = match args.timeline.is_selected() {
         true => over_time(args, env, &setup, &policies, as_json)?,
@@ -102,6 +101,16 @@ pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit
         policy.problems().iter().for_each(|problem| note!("{label}{problem}"));
     }
     Ok(Exit::Done)
+}
+
+fn load_policy(env: &Env, path: &Path, config: Option<&Path>, label: &'static str) -> anyhow::Result<Policy> {
+    let source = Source::read(env, path, config)?;
+    let component = build::component_of(&source, env)?;
+    let policy = configure(&source, &load(&source, &component, label)?)?;
+    for warning in rules::hidden_routes(&policy, &source.config.unwrap_or_default()) {
+        note!("{label}warning: {warning}");
+    }
+    Ok((policy, component))
 }
 
 /// Returns the initial nodes.

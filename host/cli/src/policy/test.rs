@@ -1,67 +1,116 @@
-//! `headwater policy test`: runs scenario files against a component.
+//! `headwater policy test`: builds a policy if necessary, and runs its scenarios.
 
-use super::files::{console, read_component, read_config, read_scenario};
-use crate::output::format::plural;
+use super::check::{is_rules, rules_warnings};
+use super::files::{Source, configure, load};
+use super::scenarios::{self, Scenario};
+use super::test_args::TestArgs;
+use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json};
-use anyhow::{Context, ensure};
-use clap::Args;
+use anyhow::{Context, bail, ensure};
 use headwater_env::Env;
+use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
 use headwater_node_api::outages::Survive;
-use headwater_policy::Loaded;
+use headwater_policy::rules::{UnreachedRule, unreached_rules};
 use headwater_policy::scenario::{Line, Outcome};
+use headwater_policy::{Loaded, Trial};
 use serde_json::{Value, json};
 use std::fmt::Write;
-use std::path::PathBuf;
 
-/// Arguments of `headwater policy test`.
-#[derive(Args, Clone, Debug)]
-pub struct TestArgs {
-    /// Component file, `builtin` for the default policy, or `builtin:NAME`.
-    file: PathBuf,
-    /// Scenario files, TOML or JSON.
-    #[arg(required = true, value_name = "SCENARIO")]
-    scenarios: Vec<PathBuf>,
-    /// Policy configuration. Overrides `config` in the scenario files.
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Repeat each placement case under the loss of each node and each zone, and fail if a stream then gets no node.
-    /// With `node`, only nodes are lost. With `zone`, a node must have the label `zone`.
-    #[arg(long, value_name = "node|zone")]
-    survive: Option<Option<Survive>>,
+/// What is reported about a file of rules. None of it fails the test.
+#[derive(Default)]
+struct RulesReview {
+    warnings: Vec<String>,
+    unreached: Vec<UnreachedRule>,
 }
 
 /// Runs the scenarios. The exit code is 1 if any case fails.
 pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
-    let config = args.config.as_deref().map(|file| read_config(env, Some(file))).transpose()?;
-    let policy = Loaded::new(&read_component(env, &args.file)?)
-        .with_context(|| format!("cannot load policy {}", args.file.display()))?
-        .with_console(console(""));
-    let mut files = Vec::new();
-    let mut has_zones = false;
-    for path in &args.scenarios {
-        let scenario = read_scenario(env, path)?;
-        let source = args.config.as_ref().unwrap_or(path).display();
-        let trial = policy
-            .trial(&config.clone().unwrap_or_else(|| scenario.config()))
-            .with_context(|| format!("cannot configure the policy from {source}"))?;
-        let mut outcomes = scenario.run(&trial)?;
-        if let Some(survive) = args.survive {
-            outcomes.extend(scenario.run_outages(&trial, survive != Some(Survive::Node))?);
-        }
-        has_zones |= scenario.has_zones();
-        files.push((path.display().to_string(), outcomes));
-    }
+    let source = Source::read(env, &args.path, args.config.as_deref())?;
+    let mut scenarios = find_scenarios(env, &source, args)?;
+    let component = super::build::component_of(&source, env)?;
+    let policy = load(&source, &component, "")?;
+    let name = &policy.description().name;
+    scenarios::keep_for(&mut scenarios, name);
+    ensure!(!scenarios.is_empty(), "found no scenario for the policy {name}: check `policy` in the files");
     ensure!(
-        has_zones || args.survive != Some(Some(Survive::Zone)),
+        args.survive != Some(Some(Survive::Zone)) || scenarios.iter().any(|it| it.suite.has_zones()),
         "cannot test the loss of a zone: no node of a placement case has the label `zone`; add it, or use --survive node"
     );
+
+    let mut files = Vec::new();
+    for scenario in &scenarios {
+        files.push((scenario.file.clone(), run_scenario(&source, &policy, scenario, args)?));
+    }
+    let review = match source.config.as_ref().filter(|_| is_rules(&component)) {
+        Some(rules) => review_rules(&configure(&source, &policy)?, rules, &scenarios),
+        None => RulesReview::default(),
+    };
+    for warning in &review.warnings {
+        note!("warning: {}", sanitize(warning));
+    }
     let passed = files.iter().flat_map(|(_, outcomes)| outcomes).all(Outcome::passed);
-    match as_json {
-        true => print_json(&to_json(&policy.description().name, passed, &files)),
-        false => files.iter().for_each(|(file, outcomes)| out!("{}", render(file, outcomes).trim_end())),
+    if as_json {
+        let mut report = to_json(name, passed, &files);
+        report["warnings"] = json!(review.warnings);
+        report["unreached"] = json!(review.unreached);
+        print_json(&report);
+    } else {
+        for (file, outcomes) in &files {
+            out!("{}", render(file, outcomes).trim_end());
+        }
+        for rule in &review.unreached {
+            out!("no case reached the [[{}]] rule for {:?} on line {}", rule.section, rule.path, rule.line);
+        }
     }
     Ok(if passed { Exit::Done } else { Exit::Error })
+}
+
+/// Fails if there are none.
+fn find_scenarios(env: &Env, source: &Source, args: &TestArgs) -> anyhow::Result<Vec<Scenario>> {
+    let found = scenarios::find(env, source, &args.scenarios)?;
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let command = "`headwater policy test PATH SCENARIO`";
+    match scenarios::default_directory(source) {
+        Some(directory) => bail!(
+            "found no scenario files (.toml or .json) in {}/: add one, or name one with {command}",
+            directory.display()
+        ),
+        None => bail!("found no scenario files, because a shipped policy has none: name one with {command}"),
+    }
+}
+
+fn run_scenario(
+    source: &Source,
+    policy: &Loaded,
+    scenario: &Scenario,
+    args: &TestArgs,
+) -> anyhow::Result<Vec<Outcome>> {
+    let Scenario { file, suite, .. } = scenario;
+    let trial = if source.config.is_some() {
+        configure(source, policy)?
+    } else {
+        policy.trial(&suite.config()).with_context(|| format!("cannot configure the policy from {file}"))?
+    };
+    let mut outcomes = suite.run(&trial)?;
+    if let Some(survive) = args.survive {
+        outcomes.extend(suite.run_outages(&trial, survive != Some(Survive::Node))?);
+    }
+    Ok(outcomes)
+}
+
+fn review_rules(policy: &Trial, rules: &Config, scenarios: &[Scenario]) -> RulesReview {
+    let mut review = RulesReview { warnings: rules_warnings(policy, rules), unreached: Vec::new() };
+    let suites = Vec::from_iter(scenarios.iter().map(|scenario| &scenario.suite));
+    match unreached_rules(policy, rules, &suites) {
+        Ok(unreached) => review.unreached = unreached,
+        Err(error) => {
+            review.warnings.push(format!("cannot check a copy of the rules for unreached ones: {error}"))
+        }
+    }
+    review
 }
 
 pub fn to_json(policy: &str, passed: bool, files: &[(String, Vec<Outcome>)]) -> Value {

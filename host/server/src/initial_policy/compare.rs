@@ -1,6 +1,7 @@
 //! Tells the operator when the flags describe another policy than the active one.
 
 use super::flags::{PolicyFiles, PolicyFlags};
+use crate::policy_source::Kind;
 use headwater_env::Env;
 use headwater_metadata::View;
 use headwater_metadata::decision::OnFailure;
@@ -38,7 +39,7 @@ fn deploy_command(flags: &PolicyFlags, files: &PolicyFiles, view: &View) -> Stri
     let mut command = format!("headwater policy deploy {}", path_argument(flags.file()));
     if let Some(config) = &flags.initial_policy_config {
         command += &format!(" --config {}", path_argument(config));
-    } else if !view.policy_settings().config.text().is_empty() {
+    } else if files.kind != Kind::Rules && !view.policy_settings().config.text().is_empty() {
         command += " --config /dev/null";
     }
     command += match flags.on_failure() {

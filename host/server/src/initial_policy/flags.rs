@@ -1,6 +1,6 @@
 //! The flags that choose a new cluster's policy, and the validation of their files.
 
-use crate::input::{read_component, read_config};
+use crate::policy_source::{Kind, Source};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use clap::Args;
@@ -9,7 +9,7 @@ use headwater_metadata::decision::{Config, OnFailure, Settings};
 use headwater_metadata::{Command, Digest};
 use headwater_node_admin::check_policy_name;
 use headwater_node_api::policies::FailureMode;
-use headwater_policy::Policies;
+use headwater_policy::{Policies, Trial, rules};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -19,8 +19,8 @@ const NODES: usize = 3;
 /// The policy with which a new cluster starts.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct PolicyFlags {
-    /// Policy that a new cluster activates before it serves: a component file, or builtin:NAME. An existing cluster
-    /// keeps its policy.
+    /// Policy that a new cluster activates before it serves: a .toml file of rules, a component, or builtin:NAME. An
+    /// existing cluster keeps its policy.
     #[arg(long, env = "HEADWATER_INITIAL_POLICY", value_name = "FILE")]
     pub(super) initial_policy: Option<PathBuf>,
     /// Configuration file of the initial policy.
@@ -43,6 +43,7 @@ pub struct PolicyFlags {
 pub(super) struct PolicyFiles {
     pub component: Bytes,
     pub config: Config,
+    pub kind: Kind,
 }
 
 /// A validated policy.
@@ -77,16 +78,25 @@ impl PolicyFlags {
 
     /// Blocks.
     pub(super) fn read(&self, env: &Env) -> Result<PolicyFiles> {
-        let component = Bytes::from(read_component(env, self.file())?);
-        let config = read_config(env, self.initial_policy_config.as_deref())?;
-        Ok(PolicyFiles { component, config })
+        let source = Source::read(env, self.file(), self.initial_policy_config.as_deref())?;
+        let component = source.component.with_context(|| {
+            format!(
+                "{} must be built first: run `headwater policy build` on it, and pass the component",
+                self.file().display()
+            )
+        })?;
+        Ok(PolicyFiles {
+            component: component.into(),
+            config: source.config.unwrap_or_default(),
+            kind: source.kind,
+        })
     }
 
     /// Validates the policy as a trusted push and an activation would: whoever starts a node can stall it anyway.
     /// Blocks.
     pub(super) fn validate(&self, env: &Env, policies: &Policies) -> Result<Validated> {
         let file = self.file();
-        let PolicyFiles { component, config } = self.read(env)?;
+        let PolicyFiles { component, config, .. } = self.read(env)?;
         let checked = policies.check_and_cache(&component, Some(&config), NODES, &|| true);
         let checked = checked.with_context(|| match &self.initial_policy_config {
             Some(config) => format!("{} with {}", file.display(), config.display()),
@@ -99,6 +109,12 @@ impl PolicyFlags {
             name != "least-ratio" || digest == headwater_policy::builtin().0,
             "`{name}` is the built-in policy; set --initial-policy-name"
         );
+        // The check compiles the component again, so it is skipped for a file without routes.
+        if description.name == "rules" && config.text().contains("route") {
+            for warning in rules::hidden_routes(&Trial::load_configured(&component, &config)?, &config) {
+                tracing::warn!(%warning, "the initial policy has a hidden route");
+            }
+        }
         let version = description.version.as_str().into();
         Ok(Validated {
             put: Command::PutPolicy { name: name.into(), version, needs: description.needs, component },

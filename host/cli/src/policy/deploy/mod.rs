@@ -1,24 +1,21 @@
 //! `headwater policy deploy`: builds, tests, pushes, rehearses and activates a policy.
 
-mod scenarios;
-mod source;
-
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
-use super::files::console;
-use super::manage;
+use super::files::{Source, configure, load};
+use super::scenarios::{self, Scenario};
+use super::{build, check, manage, test};
 use crate::client::{AdminClient, decode};
-use crate::output::format::{sanitize, short_digest};
+use crate::output::format::{escape, sanitize, short_digest};
 use crate::output::print_json;
 use crate::paths;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::policies::{FailureMode, Policy, PolicyList};
-use headwater_policy::{Loaded, shipped};
-use scenarios::Scenarios;
+use headwater_policy::Loaded;
+use headwater_policy::scenario::Outcome;
 use serde_json::{Value, json};
-use source::Source;
 use std::path::PathBuf;
 
 /// Arguments of `headwater policy deploy`.
@@ -29,7 +26,7 @@ pub struct DeployArgs {
     /// Policy name. Defaults to the name that the component has in the cluster, else to the one that it declares.
     #[arg(long)]
     name: Option<String>,
-    /// Run this scenario file, instead of those in `scenarios/` in the project or next to PATH. Can be repeated.
+    /// Run this scenario file or directory, instead of `scenarios/` in the project or next to PATH. Can be repeated.
     #[arg(long, value_name = "FILE")]
     scenario: Vec<PathBuf>,
     /// Run no scenarios.
@@ -123,25 +120,21 @@ async fn deploy(
 /// Builds, names and tests the policy. It only reads from the cluster.
 async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mut Report) -> Result<Release> {
     let source = Source::read(env, &args.path, args.activation.config.as_deref())?;
-    let scenarios = if args.no_scenarios {
-        Scenarios::default()
-    } else if args.scenario.is_empty() {
-        Scenarios::find(env, &source)?
-    } else {
-        Scenarios::read(env, &args.scenario)?
-    };
+    let mut scenarios = find_scenarios(env, &source, args)?;
     // Before the build, so that a wrong URL or token is reported at once.
     let cluster = list(client).await?;
 
-    let component = source.component(env)?;
+    let component = build::component_of(&source, env)?;
     let digest = headwater_policy::digest_of(&component).to_string();
     report.digest = Some(digest.clone());
     let is_trusted = args.trusted || source.is_code();
-    let policy = load(&component, is_trusted)
-        .with_context(|| format!("cannot load policy {}", args.path.display()))?;
-    if let Some(config) = &source.config {
-        let file = args.activation.config.as_ref().unwrap_or(&args.path).display();
-        policy.trial(config).with_context(|| format!("cannot configure the policy from {file}"))?;
+    if !is_trusted {
+        headwater_policy::all_is_metered(&component)
+            .with_context(|| format!("cannot load policy {}", args.path.display()))?;
+    }
+    let policy = load(&source, &component, "")?;
+    if source.config.is_some() {
+        configure(&source, &policy)?;
     }
     let name = choose_name(args.name.as_deref(), stored(&cluster, &digest), &policy.description().name)?;
     report.name = Some(name.clone());
@@ -152,16 +145,51 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
         None if is_update => Config::new(&cluster.settings.config),
         None => Config::default(),
     };
-    let is_rules = shipped::get("rules") == Some(component.as_slice());
-    scenarios.run(&policy, &config, is_rules, &mut report.scenarios)?;
+    scenarios::keep_for(&mut scenarios, &policy.description().name);
+    run_scenarios(&scenarios, &policy, &config, check::is_rules(&component), report)?;
     Ok(Release { name, digest, component, config: source.config, is_trusted })
 }
 
-fn load(component: &[u8], is_trusted: bool) -> Result<Loaded> {
-    if !is_trusted {
-        headwater_policy::all_is_metered(component)?;
+fn find_scenarios(env: &Env, source: &Source, args: &DeployArgs) -> Result<Vec<Scenario>> {
+    if args.no_scenarios {
+        return Ok(Vec::new());
     }
-    Ok(Loaded::new(component)?.with_console(console("")))
+    let found = scenarios::find(env, source, &args.scenario)?;
+    if found.is_empty()
+        && let Some(directory) = scenarios::default_directory(source)
+    {
+        note!("found no scenario files in {}/", sanitize(&directory.display().to_string()));
+    }
+    Ok(found)
+}
+
+/// Fails unless all cases pass.
+fn run_scenarios(
+    scenarios: &[Scenario],
+    policy: &Loaded,
+    deployed: &Config,
+    is_rules: bool,
+    report: &mut Report,
+) -> Result<()> {
+    let mut results = Vec::new();
+    for Scenario { file, suite, .. } in scenarios {
+        let own = suite.config();
+        // A scenario that ran with its own rules would say nothing about those that are deployed.
+        let config = if is_rules || own.is_empty() { deployed } else { &own };
+        let trial =
+            policy.trial(config).with_context(|| format!("cannot configure the policy for {file}"))?;
+        let outcomes = suite.run(&trial)?;
+        note!("{}", escape(test::render(file, &outcomes).trim_end()));
+        results.push((file.clone(), outcomes));
+    }
+    let passed = results.iter().flat_map(|(_, outcomes)| outcomes).all(Outcome::passed);
+    report.scenarios = Some(test::to_json(&policy.description().name, passed, &results));
+    ensure!(
+        passed,
+        "a scenario failed, so nothing was changed: correct the policy or the scenario, or select others with \
+         --scenario"
+    );
+    Ok(())
 }
 
 async fn list(client: &AdminClient) -> Result<PolicyList> {

@@ -1,0 +1,81 @@
+//! Finds the scenarios of a policy, for `policy test` and `policy deploy`.
+
+use super::files::{Kind, Source, read_scenario};
+use crate::output::format::sanitize;
+use anyhow::{Context, Result, ensure};
+use headwater_env::Env;
+use headwater_policy::scenario::Suite;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf, absolute};
+
+pub struct Scenario {
+    pub file: String,
+    pub suite: Suite,
+    /// Whether it comes from a directory that several policies may share.
+    is_shared: bool,
+}
+
+/// Where a policy's scenarios are, if it can have any.
+pub fn default_directory(source: &Source) -> Option<PathBuf> {
+    match source.kind {
+        Kind::Project => Some(source.path.join("scenarios")),
+        Kind::Shipped => None,
+        _ => Some(source.path.with_file_name("scenarios")),
+    }
+}
+
+/// Reads the given files and directories, or else the default directory. Only that one may be empty or missing.
+pub fn find(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenario>> {
+    if given.is_empty()
+        && let Some(directory) = default_directory(source)
+    {
+        return Ok(read_directory(env, source, &directory)?.unwrap_or_default());
+    }
+    let mut scenarios = Vec::new();
+    for path in given {
+        match read_directory(env, source, path)? {
+            Some(found) => {
+                ensure!(!found.is_empty(), "found no scenario files (.toml or .json) in {}", path.display());
+                scenarios.extend(found);
+            }
+            None => scenarios.push(read(env, path, false)?),
+        }
+    }
+    Ok(scenarios)
+}
+
+/// Drops the scenarios of a shared directory that name another policy.
+pub fn keep_for(scenarios: &mut Vec<Scenario>, policy: &str) {
+    scenarios.retain(|Scenario { file, suite, is_shared }| {
+        let is_skipped = *is_shared && suite.policy.as_ref().is_some_and(|tested| tested != policy);
+        if is_skipped {
+            note!("{}: skipped, because it is for another policy", sanitize(file));
+        }
+        !is_skipped
+    });
+}
+
+/// `None` if there is no such directory.
+fn read_directory(env: &Env, source: &Source, directory: &Path) -> Result<Option<Vec<Scenario>>> {
+    let mut paths = match env.disk.list(directory) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        listed => listed.with_context(|| format!("cannot list {}", directory.display()))?,
+    };
+    let config = source.config_file.as_ref().and_then(|file| absolute(file).ok());
+    paths.retain(|path| is_scenario(path) && absolute(path).ok() != config);
+    paths.sort();
+    let scenarios = paths.iter().map(|path| read(env, path, source.kind != Kind::Project));
+    Ok(Some(scenarios.collect::<Result<_>>()?))
+}
+
+fn read(env: &Env, path: &Path, is_shared: bool) -> Result<Scenario> {
+    Ok(Scenario { file: path.display().to_string(), suite: read_scenario(env, path)?, is_shared })
+}
+
+/// Editors keep their lock and backup files hidden, or under another extension.
+fn is_scenario(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    !name.starts_with('.') && (name.ends_with(".toml") || name.ends_with(".json"))
+}

@@ -1,0 +1,75 @@
+//! `policy test`, `check` and `simulate` on files of rules. `newcomer.rs` and `typescript.rs` have projects.
+
+use super::outages::{REQUIRE, expect};
+use anyhow::Result;
+use headwater_harness::run;
+use serde_json::{Value, json};
+use std::fs;
+use tempfile::TempDir;
+
+const SCENARIO: &str = "nodes = [{ id = 1 }, { id = 2, labels.land = 'de' }]
+place = [{ name = 'at home', stream = '/de/a', expect = 2 }]";
+pub(super) const HIDDEN_ROUTE: &str =
+    "[[route]]\nprefix = '/t/'\naction = 'forward'\n[[route]]\nprefix = '/t/private/'\naction = 'reject'\n";
+
+fn directory(rules: &str) -> Result<TempDir> {
+    let dir = tempfile::tempdir()?;
+    fs::create_dir(dir.path().join("scenarios"))?;
+    fs::write(dir.path().join("scenarios/de.toml"), SCENARIO)?;
+    fs::write(dir.path().join("rules.toml"), rules)?;
+    Ok(dir)
+}
+
+#[test]
+fn rules_go_from_a_failing_scenario_to_a_passing_one() {
+    run(async {
+        let dir = directory(&REQUIRE.replace("/de/", "/ed/"))?;
+        let dir = dir.path();
+        let unreached = "no case reached the [[place]] rule for \"/ed/\" on line 1";
+        expect(dir, "policy test", 1, &["0 of 1 case passed", unreached]).await?;
+
+        fs::write(dir.join("rules.toml"), [REQUIRE, HIDDEN_ROUTE].concat())?;
+        let hidden =
+            "line 7: the route for \"/t/private/\" never applies, because the route for \"/t/\" on line 4";
+        let report = expect(dir, "policy test rules.toml scenarios --json", 0, &[hidden]).await?;
+        let route = |line: u32, path: &str| json!({ "section": "route", "line": line, "path": path });
+        let report: Value = serde_json::from_str(&report)?;
+        assert_eq!(report["unreached"], json!([route(4, "/t/"), route(7, "/t/private/")]));
+        expect(dir, "policy check rules.toml", 0, &[hidden]).await?;
+        let simulate = "policy simulate --against rules.toml --streams 4 --names /de/{n}";
+        expect(dir, simulate, 0, &[hidden, "--against: 4 streams unplaced"]).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn finding_no_scenario_is_an_error() {
+    run(async {
+        let dir = directory(REQUIRE)?;
+        let dir = dir.path();
+        fs::write(dir.join("scenarios/de.toml"), format!("policy = 'other'\n{SCENARIO}"))?;
+        expect(dir, "policy test", 1, &["found no scenario for the policy rules"]).await?;
+        fs::remove_file(dir.join("scenarios/de.toml"))?;
+        for arguments in [".", "rules.toml scenarios", "rules.toml .", "builtin"] {
+            expect(dir, &format!("policy test {arguments}"), 1, &["found no scenario files"]).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_path_may_follow_survive() {
+    run(async {
+        let dir = directory(REQUIRE)?;
+        for arguments in [
+            "--survive rules.toml",
+            "--survive . scenarios",
+            "rules.toml --survive scenarios",
+            "--survive node rules.toml",
+        ] {
+            expect(dir.path(), &format!("policy test {arguments}"), 1, &["2 of 3 cases passed"]).await?;
+        }
+        expect(dir.path(), "policy test --survive rack", 2, &["expected `node` or `zone`"]).await?;
+        Ok(())
+    });
+}
