@@ -60,10 +60,12 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     out!("streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {closed} closed){stale}");
     out!("transfers {}", cluster.transfers);
     let policy = cluster.policy;
+    let mut label = sanitize(&policy.name);
+    if policy.digest != headwater_metadata::Digest::BUILTIN.to_string() {
+        label += &format!(" {}", short_digest(&policy.digest));
+    }
     out!(
-        "policy    {} {} (active from index {}; all policies: {} fallbacks on this node)",
-        sanitize(&policy.name),
-        short_digest(&policy.digest),
+        "policy    {label} (active from index {}; all policies: {} fallbacks on this node)",
         policy.activated_index,
         policy.fallbacks,
     );

@@ -7,6 +7,7 @@ use crate::paths;
 use headwater_node_api::policies::{ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest};
 use http::Method;
 use serde_json::Value;
+use std::io::{IsTerminal, stdout};
 
 pub async fn push(
     client: &AdminClient,
@@ -64,7 +65,12 @@ pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Re
     let message = without_effect.unwrap_or_else(|| {
         format!("{name}{version} is active on every node from log index {activated_index}")
     });
-    print_result(body, &digest, &message, as_json);
+    // The message has the name. The digest is for scripts, and that of the native rule is only zeros.
+    if stdout().is_terminal() && !as_json {
+        out!("{}", sanitize(&message));
+    } else {
+        print_result(body, &digest, &message, as_json);
+    }
     if !as_json {
         warnings
             .iter()
