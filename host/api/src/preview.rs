@@ -37,6 +37,12 @@ pub struct Preview {
     pub moves: u64,
     /// The first 20 of those transfers.
     pub examples: Vec<PlannedTransfer>,
+    /// Streams that would be on a node which the policy forbids, until they are moved or released.
+    #[serde(default)]
+    pub forbidden: u64,
+    /// The first 20 of those.
+    #[serde(default)]
+    pub forbidden_examples: Vec<ForbiddenStream>,
     /// Streams that would have to leave their node but have no permitted target.
     pub blocked: u64,
     /// Streams on which the policy failed.
@@ -49,6 +55,17 @@ pub struct Preview {
     pub before: Figures,
     /// The figures after the rebalance, under the same traffic.
     pub after: Figures,
+}
+
+/// A stream on a node that a policy forbids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ForbiddenStream {
+    /// Stream name.
+    pub stream: String,
+    /// Its node.
+    pub node: u64,
+    /// The policy's reason.
+    pub reason: String,
 }
 
 /// How good a placement is, and what it took.

@@ -5,6 +5,7 @@ use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
+use headwater_node_api::preview::ForbiddenStream;
 use headwater_node_peer::ClusterTraffic;
 use headwater_policy::Planner;
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ pub struct Preview {
     pub view: View,
     /// The transfers.
     pub plan: Plan,
+    /// The streams whose present node the policy forbids.
+    pub forbidden: Vec<ForbiddenStream>,
     /// Whether some streams were left out.
     pub is_sample: bool,
     /// The message for each stream on which the policy failed.
@@ -59,10 +62,13 @@ pub async fn plan(
             damping: None,
             has_time: &has_time,
         };
-        let plan = planner::rebalance(&view, &recorder, &options);
+        let mut plan = planner::rebalance(&view, &recorder, &options);
+        let forbidden = forbidden(&view, &recorder.planner, &plan, &has_time);
+        plan.timed_out |= !has_time();
         Preview {
             view,
             plan,
+            forbidden,
             is_sample: streams > SAMPLE_SIZE,
             failures: recorder.failures.into_inner(),
             traffic,
@@ -73,6 +79,24 @@ pub async fn plan(
         Ok(preview) => Ok(preview),
         Err(_) => Err(PlanError::BrokeOff),
     }
+}
+
+/// A plan moves or blocks every stream on a forbidden node that is not leaving it already, so only those are checked.
+fn forbidden(
+    view: &View,
+    placement: &dyn Placement,
+    plan: &Plan,
+    has_time: &dyn Fn() -> bool,
+) -> Vec<ForbiddenStream> {
+    let moved = plan.steps.iter().map(|step| step.transfer.stream);
+    let suspects = BTreeSet::from_iter(moved.chain(plan.blocked.iter().map(|(id, _)| *id)));
+    let check = |id| {
+        let stream = view.stream(id)?;
+        let node = stream.destination()?;
+        let reason = view.permits(placement, stream, node).err()?;
+        Some(ForbiddenStream { stream: stream.name.to_string(), node: node.0, reason: reason.to_string() })
+    };
+    suspects.into_iter().take_while(|_| has_time()).filter_map(check).collect()
 }
 
 fn busiest(traffic: &ClusterTraffic) -> BTreeSet<StreamId> {

@@ -1,5 +1,7 @@
 //! `headwater policy deploy` with files. `newcomer.rs` and `typescript.rs` deploy projects.
 
+use super::offline::HIDDEN_ROUTE;
+use super::outages::REQUIRE;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Cluster, placed_stream, prebuilt, run};
 use serde_json::{Value, json};
@@ -216,6 +218,56 @@ fn wrong_arguments_are_explained_and_change_nothing() {
         let without_token = cluster.node(1).try_command(&["policy", "deploy", "builtin:rules"]).await?;
         ensure!(without_token.status.code() == Some(1));
         ensure!(String::from_utf8(without_token.stderr)?.contains("pass the admin token"));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_plan_has_the_changed_lines_the_moves_and_the_forbidden_nodes() {
+    run(async {
+        let cluster = start(2).await?;
+        headwater(&cluster, "label 2 land=de", 0, "").await?;
+        ensure!(placed_stream(&cluster, cluster.node(1), "/de/a").await? == 1);
+        write(&cluster, "rules.toml", [REQUIRE, HIDDEN_ROUTE].concat())?;
+        let printed =
+            deploy(&cluster, "rules.toml", 0, "the route for \"/t/private/\" never applies").await?;
+        for expected in [
+            "policy: least-ratio (",
+            "+ require.land = 'de'",
+            "a rebalance would move 1 of 1 assigned stream\n    /de/a: node 1 -> 2",
+            "/de/a on node 1: rule \"/de/\" requires land=de",
+        ] {
+            ensure!(printed.stderr.contains(expected), "no {expected:?} in {}", printed.stderr);
+        }
+        let again = deploy_json(&cluster, "builtin:rules", 0).await?;
+        ensure!(
+            again["plan"]["config_diff"] == json!([]) && again["plan"]["preview"]["forbidden"] == 1,
+            "{again}"
+        );
+
+        write(&cluster, "rules.toml", "[[place]]\nprefix = '/de/'")?;
+        let plan = deploy_nothing(&cluster, "rules.toml --dry-run", 0, "").await?.stdout;
+        ensure!(plan.contains("prefix = '/de/'\n    - require.land = 'de'"), "{plan}");
+        ensure!(plan.contains("no assigned stream would be on a forbidden node"), "{plan}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_terminal_gets_the_name_of_the_native_rule_and_a_script_its_digest() {
+    run(async {
+        let cluster = start(1).await?;
+        assert_eq!(headwater(&cluster, "policy activate native", 0, "").await?.stdout.trim(), "0".repeat(64));
+        deploy(&cluster, "builtin:highest-id", 0, "policy: native -> highest-id").await?;
+        let output = tokio::process::Command::new("python3")
+            .args(["-c", "import pty, sys; pty.spawn(sys.argv[1:])", env!("CARGO_BIN_EXE_headwater")])
+            .args(["policy", "rollback", "--admin", cluster.node(1).admin().base()])
+            .env("HEADWATER_ADMIN_TOKEN", TOKEN)
+            .stdin(std::process::Stdio::null())
+            .output()
+            .await?;
+        let screen = String::from_utf8(output.stdout)?;
+        ensure!(screen.starts_with("native is active") && !screen.contains("0000"), "{screen}");
         Ok(())
     });
 }

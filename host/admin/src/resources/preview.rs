@@ -68,7 +68,7 @@ pub async fn run(
 }
 
 fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: Vec<String>) -> Preview {
-    let preview::Preview { view, plan, is_sample, failures, traffic } = preview;
+    let preview::Preview { view, plan, forbidden, is_sample, failures, traffic } = preview;
     let registered = || view.registered_nodes();
     let assigned: Vec<(NodeId, &Stream)> =
         registered().flat_map(|node| streams_on(view, node.id).map(|stream| (node.id, stream))).collect();
@@ -107,6 +107,8 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
         nodes: nodes.into_values().collect(),
         moves,
         examples: plan.steps.iter().take(MAX_EXAMPLES).map(describe_transfer).collect(),
+        forbidden: forbidden.len() as u64,
+        forbidden_examples: forbidden.iter().take(MAX_EXAMPLES).cloned().collect(),
         blocked: plan.blocked.len() as u64,
         failures: failures.len() as u64,
         problems: refusal.into_iter().chain(failure).chain(missing).collect(),

@@ -73,6 +73,8 @@ pub struct Activation<'a> {
     pub flags: &'a ActivationFlags,
     /// Whether a failed or impossible rehearsal is an error, unless the activation is forced.
     pub check: bool,
+    /// Printed after the verdict.
+    pub plan: Option<String>,
 }
 
 /// The cluster's responses, for `--json`. They are filled in as far as the activation gets.
@@ -90,7 +92,8 @@ pub async fn run(
     config: Option<String>,
     as_json: bool,
 ) -> Result<()> {
-    let activation = Activation { policy: args.policy, config, flags: &args.flags, check: args.check };
+    let activation =
+        Activation { policy: args.policy, config, flags: &args.flags, check: args.check, plan: None };
     let mut responses = Responses::default();
     let result = rehearse_and_activate(client, env, activation, &mut responses, as_json).await;
     let ends_with_rehearsal = args.flags.dry_run || responses.is_blocked;
@@ -109,7 +112,7 @@ pub async fn rehearse_and_activate(
     responses: &mut Responses,
     as_json: bool,
 ) -> Result<()> {
-    let Activation { policy, config, flags, check } = activation;
+    let Activation { policy, config, flags, check, plan } = activation;
     let ActivationFlags { on_failure, rollback_after, survive, force, dry_run, .. } = *flags;
     let check = check || survive.is_some();
     let probation = flags.probation.map(show_duration);
@@ -147,6 +150,11 @@ pub async fn rehearse_and_activate(
         true if dry_run || is_blocked || rehearsal.passed => {}
         false if dry_run => out!("{}", render(&rehearsal)),
         _ => note!("{}", render(&rehearsal)),
+    }
+    match plan.filter(|_| !as_json) {
+        Some(plan) if dry_run => out!("{plan}"),
+        Some(plan) => note!("{plan}"),
+        None => {}
     }
     if flags.probation.is_some()
         && let Some(warning) = outages::probation_warning(&rehearsal)

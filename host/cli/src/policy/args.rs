@@ -57,6 +57,9 @@ pub enum OfflineCommand {
 pub enum ClusterCommand {
     /// Build, test, push, rehearse and activate a policy.
     ///
+    /// It prints a plan: the change of configuration, the streams that a rebalance would move, and those on nodes that
+    /// the policy forbids.
+    ///
     /// If a step fails, the active policy stays in place and the exit code is 1. Repeating the command is safe.
     ///
     /// A rehearsal needs the component on the cluster, so --dry-run pushes it too. An upload that is not activated is

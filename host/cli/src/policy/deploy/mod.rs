@@ -1,5 +1,8 @@
 //! `headwater policy deploy`: builds, tests, pushes, rehearses and activates a policy.
 
+mod diff;
+mod plan;
+
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
 use super::files::{Source, configure, load};
 use super::scenarios::{self, Scenario};
@@ -46,6 +49,7 @@ struct Report {
     name: Option<String>,
     digest: Option<String>,
     scenarios: Option<Value>,
+    plan: Option<Value>,
     responses: Responses,
     was_active: bool,
 }
@@ -67,6 +71,7 @@ pub async fn run(client: &AdminClient, env: &Env, args: &DeployArgs, as_json: bo
             "name": report.name,
             "digest": report.digest,
             "scenarios": report.scenarios,
+            "plan": report.plan,
             "rehearsal": report.responses.rehearsal,
             "active": report.responses.active,
             "was_active": report.was_active,
@@ -91,10 +96,14 @@ async fn deploy(
         push(client, &release).await?;
     }
 
+    let plan = plan::make(client, &before, &release, args.activation.on_failure).await;
+    report.plan = Some(plan.json);
+
     // By digest, because the name may select another job's upload by now.
     let policy = release.digest.clone();
     let config = release.config.as_ref().map(|config| config.text().to_owned());
-    let activation = Activation { policy, config, flags: &args.activation, check: true };
+    let activation =
+        Activation { policy, config, flags: &args.activation, check: true, plan: Some(plan.text) };
     let result = rehearse_and_activate(client, env, activation, &mut report.responses, as_json).await;
     let Some(active) = &report.responses.active else {
         if is_new {
