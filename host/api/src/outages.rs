@@ -53,7 +53,7 @@ pub struct Outage {
     pub busiest: Option<BusiestSurvivor>,
     /// Whether the active policy would do better for some stream, which ends a probation with a rollback.
     pub ends_probation: bool,
-    /// Whether half or more of the present voters are lost. No stream moves until a quorum is back.
+    /// Whether half or more of the voters are lost or down already. No stream moves until a quorum is back.
     pub loses_quorum: bool,
 }
 
@@ -76,6 +76,11 @@ pub struct BusiestSurvivor {
 }
 
 impl Outage {
+    /// Whether this is one of the outages that `survive` names.
+    pub fn is_among(&self, survive: Survive) -> bool {
+        survive == Survive::Zone || self.zone.is_none()
+    }
+
     /// Counts streams for a survivor.
     pub fn add_streams(&mut self, node: u64, streams: u64) {
         match self.survivors.binary_search_by_key(&node, |survivor| survivor.node) {

@@ -119,10 +119,12 @@ pub async fn step(
     let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
     let remaining = streams.remaining + requests.remaining;
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor };
+    let mut verdict = format!("{} {}", policy_label(&active, policy), summary(&streams, &requests));
+    verdict.extend(options.survive.and_then(|survive| quorum_warning(&streams.outages, survive)));
     Ok(Rehearsal {
         digest: policy.to_string(),
         passed: is_clean && remaining == 0,
-        summary: format!("{} {}", policy_label(&active, policy), summary(&streams, &requests)),
+        summary: verdict,
         active: policy_label(&active, active.active_policy().policy),
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
@@ -155,7 +157,7 @@ async fn try_streams(
     });
     let mut streams = streams.await?;
     if options.drain.is_none() {
-        mark_lost_quorums(state, &mut streams.outages);
+        mark_lost_quorums(state, active, &mut streams.outages);
     }
     Ok(streams)
 }
@@ -173,12 +175,22 @@ fn check_possible(view: &View, options: OutageOptions) -> Result<(), Problem> {
     Ok(())
 }
 
-fn mark_lost_quorums(state: &AdminState, outages: &mut [Outage]) {
+fn mark_lost_quorums(state: &AdminState, view: &View, outages: &mut [Outage]) {
     let voters = state.metadata.status().voters;
     for outage in outages {
-        let lost = voters.iter().filter(|voter| outage.nodes.contains(&voter.node.0)).count();
+        let is_lost = |node: NodeId| outage.nodes.contains(&node.0) || view.session_of(node).is_none();
+        let lost = voters.iter().filter(|voter| is_lost(voter.node)).count();
         outage.loses_quorum = 2 * lost >= voters.len();
     }
+}
+
+/// Ends a verdict, which would otherwise suggest that the cluster survives these outages.
+fn quorum_warning(outages: &[Outage], survive: Survive) -> Option<String> {
+    let fatal = outages.iter().filter(|outage| outage.loses_quorum && outage.is_among(survive));
+    let lost = Vec::from_iter(fatal.map(|outage| outage.lost.as_str())).join(" or ");
+    (!lost.is_empty()).then(|| {
+        format!(" (warning: the loss of {lost} would take the quorum, so no stream could fail over)")
+    })
 }
 
 /// Runs `work` on a blocking thread. Its time starts when it first asks, so it always tries something.

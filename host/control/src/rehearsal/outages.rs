@@ -274,11 +274,7 @@ impl Loss {
     }
 
     fn is_required(&self, survive: Option<Survive>) -> bool {
-        match survive {
-            None => false,
-            Some(Survive::Node) => self.report.zone.is_none(),
-            Some(Survive::Zone) => true,
-        }
+        survive.is_some_and(|survive| self.report.is_among(survive))
     }
 }
 
