@@ -3,8 +3,10 @@
 use crate::outages::{Outage, Survive};
 use crate::policies::FailureMode;
 use crate::query::{distinct_parameters, unknown_parameter};
+use crate::schema;
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use utoipa::{IntoParams, ToSchema};
@@ -97,6 +99,25 @@ pub struct RehearsalRequest {
     /// Try nothing but the drain of this node, and report it as the only outage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain: Option<u64>,
+    /// Try nothing but this change, and report it as the only outage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub change: Option<NodeChange>,
+}
+
+/// Other slots or labels for a node. Omitted fields keep their value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NodeChange {
+    /// Node id.
+    pub node: u64,
+    /// Placement weight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<u32>,
+    /// Replaces all labels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(schema_with = schema::labels)]
+    pub labels: Option<BTreeMap<String, String>>,
 }
 
 /// What a policy would break that works under the active one.

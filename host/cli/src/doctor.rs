@@ -3,22 +3,31 @@
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json};
+use crate::rehearsal::survival;
 use anyhow::Context;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::diagnosis::{ClusterProblem, Severity};
+use headwater_node_api::outages::Survive;
+use serde_json::json;
 use std::time::Duration;
 
 const PATH: &str = "/admin/problems";
 /// A working node responds within 2 s, whatever the state of the others.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-pub async fn run(admin: AdminFlags, env: Env) -> anyhow::Result<Exit> {
-    let client = admin.client(env)?.timeout(TIMEOUT);
-    let body = client
+pub async fn run(admin: AdminFlags, survive: Option<Survive>, env: Env) -> anyhow::Result<Exit> {
+    let client = admin.client(env.clone())?.timeout(TIMEOUT);
+    let mut body = client
         .get(PATH)
         .await
         .context("cannot get a diagnosis from this node; try another one with --admin")?;
+    if let Some(survive) = survive
+        && let Some(listed) = body.as_array_mut()
+    {
+        let found = survival::problems(&admin.client(env.clone())?, &env, survive).await;
+        listed.extend(found.iter().map(|problem| json!(problem)));
+    }
     let problems: Vec<ClusterProblem> = decode(&body)?;
     if admin.json() {
         print_json(&body);
@@ -59,7 +68,6 @@ pub fn render(problems: &[ClusterProblem]) -> String {
 mod tests {
     use super::*;
     use crate::mock::MockServer;
-    use serde_json::json;
 
     #[tokio::test(start_paused = true)]
     async fn problems_are_rendered_as_inert_text() {

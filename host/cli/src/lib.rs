@@ -97,6 +97,10 @@ enum Command {
     ///
     /// Ask any running node. No quorum is needed.
     Doctor {
+        /// Also rehearse the active policy, and report an error if the loss of any node would leave a stream without
+        /// one or take the quorum. With `zone`, the same goes for any zone.
+        #[arg(long, value_name = "node|zone")]
+        survive: Option<headwater_node_api::outages::Survive>,
         #[command(flatten)]
         admin: client::AdminFlags,
     },
@@ -188,7 +192,7 @@ async fn run(command: Command) -> Exit {
         Command::Stream(command) => stream::run(command, env).boxed_local(),
         Command::Copy(args) => copy::run(*args, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
-        Command::Doctor { admin } => doctor::run(admin, env).boxed_local(),
+        Command::Doctor { survive, admin } => doctor::run(admin, survive, env).boxed_local(),
         Command::Defaults(args) => defaults::run(args, env).boxed_local(),
         Command::Usage(args) => usage::run(args, env).boxed_local(),
         Command::Quota(args) => quota::run(args, env).boxed_local(),

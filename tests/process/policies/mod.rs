@@ -11,6 +11,7 @@ mod load;
 mod locality;
 mod mistakes;
 mod newcomer;
+mod node_changes;
 mod offline;
 mod outages;
 mod pipeline;

@@ -90,7 +90,7 @@ pub async fn update(
     Ok(Json(describe(&state, &view, &state.metadata.present_nodes(), find(&view, id)?, is_stale(&state))))
 }
 
-fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
     for (key, value) in &labels {
         if key.contains('=') {
             return Err(format!("invalid label key `{key}`: it contains an equals sign"));

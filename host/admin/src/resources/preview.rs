@@ -13,7 +13,6 @@ use headwater_metadata::{Digest, NodeId, Stream, View};
 use headwater_node_api::preview::{Preview, PreviewNode, PreviewRequest};
 use headwater_node_api::rehearsal::RehearsalStep;
 use headwater_node_control::rebalance::PlanError;
-use headwater_node_control::rehearsal::OutageOptions;
 use headwater_node_control::{figures, preview};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -49,8 +48,8 @@ pub async fn run(
     let (rehearsal, outages) = if is_active {
         (None, rehearsal::active_outages(&state, &view).await?)
     } else {
-        let options = OutageOptions::default();
-        let step = rehearsal::step(&state, policy, &settings, options, RehearsalStep::default()).await?;
+        let scope = rehearsal::Scope::Policy(None);
+        let step = rehearsal::step(&state, policy, &settings, &scope, RehearsalStep::default()).await?;
         let outages = step.outages.clone();
         (Some(step), outages)
     };

@@ -1,5 +1,6 @@
 //! Tries a policy on the cluster's streams and recent requests.
 
+use super::nodes;
 use super::policies::{resolve, run_validation};
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam, Query};
@@ -8,7 +9,7 @@ use crate::openapi::{BadRequest, Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_status::policy_label;
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::Settings;
-use headwater_metadata::{Digest, NodeId, View};
+use headwater_metadata::{Digest, Node, NodeId, View};
 use headwater_node_api::outages::{Outage, Survive};
 use headwater_node_api::rehearsal::{
     Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
@@ -21,6 +22,36 @@ use std::time::Duration;
 // The time of one step.
 const PLACEMENT_TIME: Duration = Duration::from_secs(2);
 const ROUTING_TIME: Duration = Duration::from_secs(1);
+
+/// What a rehearsal tries.
+pub enum Scope {
+    /// The streams, the requests and all outages, of which the policy must survive these.
+    Policy(Option<Survive>),
+    /// Only the drain of this node.
+    Drain(NodeId),
+    /// Only the change that gives a node this state.
+    Change(Box<Node>),
+}
+
+impl Scope {
+    fn of(view: &View, request: &RehearsalRequest) -> Result<Scope, Problem> {
+        match (request.survive, request.drain, &request.change) {
+            (survive, None, None) => Ok(Scope::Policy(survive)),
+            (None, Some(node), None) => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
+            (None, None, Some(change)) => {
+                let mut node = nodes::find(view, NodeId(change.node))?.clone();
+                node.slots = change.slots.unwrap_or(node.slots);
+                if let Some(labels) = &change.labels {
+                    node.labels = nodes::validate_labels(labels.clone()).map_err(Problem::bad)?.into();
+                }
+                Ok(Scope::Change(Box::new(node)))
+            }
+            _ => {
+                Err(Problem::bad("`survive`, `drain` and `change` exclude each other: set only one of them"))
+            }
+        }
+    }
+}
 
 /// Find what a policy would refuse, reject or fail on that works now
 ///
@@ -45,18 +76,20 @@ pub async fn run(
 ) -> Result<Json<Rehearsal>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &reference)?;
-    let options = OutageOptions { survive: request.survive, drain: request.drain.map(NodeId) };
-    if options.survive.is_some() && options.drain.is_some() {
-        return Err(Problem::bad("`survive` does not apply to a drain: omit one of them"));
-    }
-    if let Some(node) = options.drain {
-        super::nodes::find(&view, node)?;
-    }
+    let scope = Scope::of(&view, &request)?;
     let settings = policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
-    let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
+    let active = view.policy_settings();
+    let is_active = policy == view.active_policy().policy
+        && settings.config == active.config
+        && settings.on_failure == active.on_failure;
+    let settings = match scope {
+        // Validating the active policy again would delay every change of a node.
+        Scope::Drain(_) | Scope::Change(_) if is_active => active.clone(),
+        _ => policy_settings::prepare(&state, &view, policy, settings).await?,
+    };
     let rehearsal = match query.step {
-        Some(from) => step(&state, policy, &settings, options, from).await?,
-        None => rehearse(&state, policy, &settings, options).await?,
+        Some(from) => step(&state, policy, &settings, &scope, from).await?,
+        None => rehearse(&state, policy, &settings, &scope).await?,
     };
     Ok(Json(rehearsal))
 }
@@ -68,9 +101,8 @@ pub async fn check(
     settings: &Settings,
     survive: Option<Survive>,
 ) -> Result<(), Problem> {
-    let options = OutageOptions { survive, drain: None };
     let Rehearsal { summary, active, regressions, causes, .. } =
-        rehearse(state, policy, settings, options).await?;
+        rehearse(state, policy, settings, &Scope::Policy(survive)).await?;
     let Some(first) = regressions.first().and_then(|it| it.examples.first()) else { return Ok(()) };
     let cause = causes.first().map(|cause| format!(" Likely cause: {cause}.")).unwrap_or_default();
     Err(Problem::conflict(format!(
@@ -84,11 +116,11 @@ async fn rehearse(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
-    options: OutageOptions,
+    scope: &Scope,
 ) -> Result<Rehearsal, Problem> {
-    let mut rehearsal = step(state, policy, settings, options, RehearsalStep::default()).await?;
+    let mut rehearsal = step(state, policy, settings, scope, RehearsalStep::default()).await?;
     while let Some(from) = rehearsal.next_step.take() {
-        let mut next = step(state, policy, settings, options, from.parse().map_err(Problem::bad)?).await?;
+        let mut next = step(state, policy, settings, scope, from.parse().map_err(Problem::bad)?).await?;
         next.include(rehearsal);
         rehearsal = next;
     }
@@ -100,15 +132,17 @@ pub async fn step(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
-    options: OutageOptions,
+    scope: &Scope,
     from: RehearsalStep,
 ) -> Result<Rehearsal, Problem> {
     let active = View::clone(&state.metadata.view());
     let next = active.with_policy(policy, settings.clone());
-    check_possible(&next, options)?;
-    let streams = try_streams(state, &active, &next, options, from.streams);
+    let streams = try_streams(state, &active, &next, scope, from.streams);
     let samples = async {
-        if options.drain.is_some() { Default::default() } else { state.peers.sampled_requests().await }
+        match scope {
+            Scope::Policy(_) => state.peers.sampled_requests().await,
+            Scope::Drain(_) | Scope::Change(_) => Default::default(),
+        }
     };
     let (streams, samples) = tokio::join!(biased; streams, samples);
     let streams = streams?;
@@ -120,7 +154,9 @@ pub async fn step(
     let remaining = streams.remaining + requests.remaining;
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor };
     let mut verdict = format!("{} {}", policy_label(&active, policy), summary(&streams, &requests));
-    verdict.extend(options.survive.and_then(|survive| quorum_warning(&streams.outages, survive)));
+    if let Scope::Policy(Some(survive)) = scope {
+        verdict.extend(quorum_warning(&streams.outages, *survive));
+    }
     Ok(Rehearsal {
         digest: policy.to_string(),
         passed: is_clean && remaining == 0,
@@ -141,7 +177,7 @@ pub async fn step(
 
 /// The outages of the active policy, as far as one step gets.
 pub async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
-    let streams = try_streams(state, view, view, OutageOptions::default(), SampleCursor::default()).await?;
+    let streams = try_streams(state, view, view, &Scope::Policy(None), SampleCursor::default()).await?;
     Ok(streams.outages)
 }
 
@@ -149,9 +185,23 @@ async fn try_streams(
     state: &AdminState,
     active: &View,
     next: &View,
-    options: OutageOptions,
+    scope: &Scope,
     from: SampleCursor,
 ) -> Result<Findings, Problem> {
+    let options = match scope {
+        Scope::Policy(survive) => OutageOptions { survive: *survive, drain: None },
+        Scope::Drain(node) => OutageOptions { survive: None, drain: Some(*node) },
+        Scope::Change(node) => {
+            let id = node.id;
+            let changed = next.with_node(Node::clone(node));
+            let streams =
+                compare(state, next, &changed, PLACEMENT_TIME, move |policies, before, after, has_time| {
+                    rehearsal::node_change(policies, before, after, id, from, has_time)
+                });
+            return streams.await;
+        }
+    };
+    check_possible(next, options)?;
     let streams = compare(state, active, next, PLACEMENT_TIME, move |policies, active, next, has_time| {
         rehearsal::placements(policies, active, next, options, from, has_time)
     });

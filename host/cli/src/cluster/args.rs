@@ -67,6 +67,9 @@ pub enum ClusterCommand {
         id: u64,
         /// Capacity weight. A node with 0 slots is assigned no new streams.
         slots: u32,
+        /// Change nothing, and report the streams that the active policy would leave without a node.
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         admin: AdminFlags,
     },
@@ -82,6 +85,9 @@ pub enum ClusterCommand {
         /// Comma-separated labels to remove. Can be repeated.
         #[arg(long, value_name = "K")]
         remove: Vec<String>,
+        /// Change nothing, and report the streams that the active policy would leave without a node.
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         admin: AdminFlags,
     },
@@ -127,6 +133,9 @@ pub enum ClusterCommand {
         /// no acknowledged data is lost.
         #[arg(long)]
         force: bool,
+        /// Change nothing, and report the streams that the active policy would leave without a node.
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         admin: AdminFlags,
     },

@@ -2,7 +2,7 @@
 
 mod args;
 mod balance;
-mod drain;
+mod change;
 mod explain;
 mod nodes;
 mod rebalance;
@@ -17,6 +17,7 @@ pub use args::ClusterCommand;
 
 use crate::client::AdminFlags;
 use crate::output::show;
+use change::Change;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::balance::AutoRebalanceRequest;
@@ -33,24 +34,14 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
         ClusterCommand::Subscriptions { admin } => {
             status::subscriptions(&client(&admin)?, admin.json()).await?
         }
-        ClusterCommand::Slots { id, slots, admin } => {
-            let node = nodes::set_slots(&client(&admin)?, id, slots).await?;
-            summary::print(&node, admin.json(), summary::node)?;
+        ClusterCommand::Slots { id, slots, dry_run, admin } => {
+            change::run(&admin, &env, id, Change::Slots(slots), dry_run).await?;
         }
-        ClusterCommand::Label { id, labels, remove, admin } => {
-            let node = nodes::update_labels(&client(&admin)?, id, labels.concat(), &remove).await?;
-            summary::print(&node, admin.json(), summary::node)?;
+        ClusterCommand::Label { id, labels, remove, dry_run, admin } => {
+            change::run(&admin, &env, id, Change::Labels { set: labels.concat(), remove }, dry_run).await?;
         }
-        ClusterCommand::Drain { id, dry_run: true, admin, .. } => {
-            drain::dry_run(&client(&admin)?, &env, id, admin.json()).await?;
-        }
-        ClusterCommand::Drain { id, wait, admin, dry_run: false } => {
-            let client = client(&admin)?;
-            let mut node = nodes::set_draining(&client, id, true).await?;
-            if wait {
-                node = wait::for_drain(&client, &env, id).await?;
-            }
-            summary::print(&node, admin.json(), summary::node)?;
+        ClusterCommand::Drain { id, wait, dry_run, admin } => {
+            change::run(&admin, &env, id, Change::Drain { wait }, dry_run).await?;
         }
         ClusterCommand::Undrain { id, admin } => {
             let node = nodes::set_draining(&client(&admin)?, id, false).await?;
@@ -59,8 +50,8 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
         ClusterCommand::Evict { id, force, admin } => {
             show(&nodes::evict(&client(&admin)?, id, force).await?, admin.json());
         }
-        ClusterCommand::Remove { id, force, admin } => {
-            show(&removal::remove(&client(&admin)?, &env, id, force).await?, admin.json());
+        ClusterCommand::Remove { id, force, dry_run, admin } => {
+            change::run(&admin, &env, id, Change::Remove { force }, dry_run).await?;
         }
         ClusterCommand::Readmit { id, admin } => {
             show(&removal::readmit(&client(&admin)?, id).await?, admin.json());

@@ -7,6 +7,7 @@ use crate::paths;
 use headwater_node_api::cluster::{KeepStateRequest, KeepStateResponse};
 use headwater_node_api::nodes::{EvictQuery, Node, UpdateNodeRequest};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 pub async fn set_slots(client: &AdminClient, id: u64, slots: u32) -> anyhow::Result<Value> {
     let request = UpdateNodeRequest { slots: Some(slots), ..Default::default() };
@@ -19,22 +20,30 @@ pub async fn set_draining(client: &AdminClient, id: u64, draining: bool) -> anyh
 }
 
 /// Merges the changes into the current labels, because the API replaces the whole set.
-pub async fn update_labels(
+pub async fn merge_labels(
     client: &AdminClient,
     id: u64,
-    set: Vec<(String, String)>,
+    set: &[(String, String)],
     remove: &[String],
-) -> anyhow::Result<Value> {
-    let path = paths::admin_node(id);
-    let Node { mut labels, .. } = decode(&client.get(&path).await?)?;
-    labels.extend(set);
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let Node { mut labels, .. } = decode(&client.get(&paths::admin_node(id)).await?)?;
+    labels.extend(set.iter().cloned());
     for keys in remove {
         // A key may itself contain a comma.
         if labels.remove(keys).is_none() {
             labels.retain(|key, _| !keys.split(',').any(|removed| removed.trim() == key));
         }
     }
-    client.submit(&path, &UpdateNodeRequest { labels: Some(labels), ..Default::default() }).await
+    Ok(labels)
+}
+
+pub async fn set_labels(
+    client: &AdminClient,
+    id: u64,
+    labels: BTreeMap<String, String>,
+) -> anyhow::Result<Value> {
+    let request = UpdateNodeRequest { labels: Some(labels), ..Default::default() };
+    client.submit(&paths::admin_node(id), &request).await
 }
 
 pub async fn evict(client: &AdminClient, id: u64, force: bool) -> anyhow::Result<Value> {

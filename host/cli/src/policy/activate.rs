@@ -116,7 +116,8 @@ pub async fn rehearse_and_activate(
     let ActivationFlags { on_failure, rollback_after, survive, force, dry_run, .. } = *flags;
     let check = check || survive.is_some();
     let probation = flags.probation.map(show_duration);
-    let trial = RehearsalRequest { config: config.clone(), on_failure, survive, drain: None };
+    let trial =
+        RehearsalRequest { config: config.clone(), on_failure, survive, ..RehearsalRequest::default() };
     let mut request = ActivateRequest {
         digest: policy,
         rollback_after,

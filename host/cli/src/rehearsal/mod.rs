@@ -1,12 +1,14 @@
-//! Runs a rehearsal in steps and formats its result, for `policy activate`, `policy deploy` and `drain --dry-run`.
+//! Runs a rehearsal in steps and formats its result, for activations, changes of nodes and `doctor --survive`.
 
 pub mod outages;
+pub mod survival;
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::{compat, paths};
 use anyhow::{Result, ensure};
 use headwater_env::Env;
+use headwater_node_api::policies::PolicyList;
 use headwater_node_api::rehearsal::{FIRST_STEP, RegressionKind, Rehearsal, RehearsalRequest};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -32,7 +34,7 @@ pub async fn run(
     all_steps: bool,
 ) -> Result<Attempt> {
     let path = format!("{}/rehearse", paths::admin_policy(policy));
-    let needs_outages = request.survive.is_some() || request.drain.is_some();
+    let needs_outages = request.survive.is_some() || request.drain.is_some() || request.change.is_some();
     // The path exists if it rejects the method. After a POST, 404 could also mean an unknown policy.
     if client.request(Method::GET, &path, Default::default()).await?.status == StatusCode::NOT_FOUND {
         // Explains a wrong URL.
@@ -72,6 +74,20 @@ pub async fn run(
         // The name may select another upload by now.
         path = format!("{}/rehearse?step={step}", paths::admin_policy(&rehearsal.digest));
         previous = Some(rehearsal);
+    }
+}
+
+/// Like [`run`] for the active policy, and fails without a result.
+pub async fn run_active(
+    client: &AdminClient,
+    env: &Env,
+    request: &RehearsalRequest,
+    all_steps: bool,
+) -> Result<Rehearsal> {
+    let PolicyList { active, .. } = decode(&client.get("/admin/policies").await?)?;
+    match run(client, env, &active, request, all_steps).await? {
+        Attempt::Done(_, rehearsal) => Ok(*rehearsal),
+        Attempt::Unsupported(error) | Attempt::Failed(error) => Err(error),
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod causes;
 mod layout;
+mod node_change;
 mod outages;
 mod placements;
 mod requests;
@@ -13,6 +14,7 @@ mod sample;
 mod situation;
 
 pub use causes::likely_causes;
+pub use node_change::node_change;
 pub use outages::{OutageOptions, has_zones};
 pub use placements::placements;
 pub use requests::requests;

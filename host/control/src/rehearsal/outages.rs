@@ -263,19 +263,27 @@ impl Loss {
 
     fn record(&mut self, view: &View, case: &Case, group: Option<&Arc<str>>, decision: &Decision) {
         if let Some(node) = decision.node {
-            self.place(node, group);
-            self.report.fallbacks += u64::from(decision.failed);
-            return;
+            self.layout.add(node, group);
         }
-        let remark = if case.exists(view) { "" } else { " (if created)" };
-        let input = format!("{}{remark}", case.stream.name);
-        self.report.stranded += 1;
-        self.report.add_example(RegressionExample { input, reason: decision.reason.to_string() });
+        report_decision(&mut self.report, view, case, decision);
     }
 
     fn is_required(&self, survive: Option<Survive>) -> bool {
         survive.is_some_and(|survive| self.report.is_among(survive))
     }
+}
+
+/// Counts a stream for its new node, or as stranded.
+pub(super) fn report_decision(report: &mut Outage, view: &View, case: &Case, decision: &Decision) {
+    if let Some(node) = decision.node {
+        report.add_streams(node.0, 1);
+        report.fallbacks += u64::from(decision.failed);
+        return;
+    }
+    let remark = if case.exists(view) { "" } else { " (if created)" };
+    let input = format!("{}{remark}", case.stream.name);
+    report.stranded += 1;
+    report.add_example(RegressionExample { input, reason: decision.reason.to_string() });
 }
 
 /// Each node, then each zone. As for voters, the nodes without a zone count as one, unless no node has a zone.

@@ -1,7 +1,8 @@
-//! Hypothetical views, for planning with a policy that is not active.
+//! Hypothetical views, for planning with a policy or a node that differs from the cluster's.
 
 use super::Settings;
 use crate::model::{Digest, StreamId};
+use crate::records::Node;
 use crate::state::State;
 use crate::view::View;
 use imbl::{OrdMap, OrdSet};
@@ -12,6 +13,13 @@ impl State {
     pub fn with_policy(&self, policy: Digest, settings: Settings) -> View {
         let mut state = self.clone();
         state.set_active(self.index, policy, settings);
+        state.view()
+    }
+
+    /// A view in which a node has other slots or labels. It must only be used for planning.
+    pub fn with_node(&self, node: Node) -> View {
+        let mut state = self.clone();
+        state.put_node(node);
         state.view()
     }
 
