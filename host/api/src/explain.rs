@@ -25,6 +25,34 @@ pub struct Explanation {
     /// The group that the active policy keeps it with, if any.
     #[serde(default)]
     pub group: Option<StreamGroup>,
+    /// Whether the stream could be on the node that the query names. Null if it names none.
+    #[serde(default)]
+    pub node: Option<NodeExplanation>,
+}
+
+/// Why a stream could or could not be on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeExplanation {
+    /// Node id.
+    pub id: u64,
+    /// The answer.
+    pub verdict: NodeVerdict,
+    /// Why the node is no candidate, or else the policy's reason, if it gave one.
+    pub reason: Option<String>,
+}
+
+string_enum! {
+    /// What happens when a stream is offered one node alone.
+    NodeVerdict {
+        /// The node accepts no streams, so the policy is not asked.
+        NoCandidate = "no-candidate",
+        /// The policy accepts the node.
+        Permitted = "permitted",
+        /// The policy refuses the node.
+        Refused = "refused",
+        /// The policy fails, so its failure mode decides.
+        Failed = "failed",
+    }
 }
 
 /// Streams that a policy keeps on one node.
@@ -119,6 +147,31 @@ pub struct DecisionScenario {
     pub exact: bool,
 }
 
+/// Selects a stream to explain.
+#[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ExplainQuery {
+    /// Stream name, with its leading slash.
+    pub stream: String,
+    /// Also explain whether the stream could be on this node.
+    pub node: Option<u64>,
+}
+
+impl FromStr for ExplainQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (stream, node) = parse_query(text, "node", "a node id")?;
+        Ok(Self { stream, node })
+    }
+}
+
+impl fmt::Display for ExplainQuery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format_query(&self.stream, "node", self.node))
+    }
+}
+
 /// Selects a decision.
 #[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -133,23 +186,36 @@ impl FromStr for DecisionQuery {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut stream, mut index) = (None, None);
-        for (key, value) in form_urlencoded::parse(text.as_bytes()) {
-            match &*key {
-                "stream" => stream = Some(value.into_owned()),
-                "index" => index = Some(value.parse().map_err(|_| "invalid `index`: expected a log index")?),
-                other => return Err(unknown_parameter(other)),
-            }
-        }
-        Ok(Self { stream: stream.ok_or("missing query parameter: add ?stream=/NAME")?, index })
+        let (stream, index) = parse_query(text, "index", "a log index")?;
+        Ok(Self { stream, index })
     }
 }
 
 impl fmt::Display for DecisionQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        query.append_pair("stream", &self.stream);
-        query.extend_pairs(self.index.map(|index| ("index", index.to_string())));
-        f.write_str(&query.finish())
+        f.write_str(&format_query(&self.stream, "index", self.index))
     }
+}
+
+/// Parses `stream` and the optional number `name`.
+fn parse_query(text: &str, name: &str, expected: &str) -> Result<(String, Option<u64>), String> {
+    let mut stream = None;
+    let mut number = None;
+    for (key, value) in form_urlencoded::parse(text.as_bytes()) {
+        if key == "stream" {
+            stream = Some(value.into_owned());
+        } else if key == name {
+            number = Some(value.parse().map_err(|_| format!("invalid `{name}`: expected {expected}"))?);
+        } else {
+            return Err(unknown_parameter(&key));
+        }
+    }
+    Ok((stream.ok_or("missing query parameter: add ?stream=/NAME")?, number))
+}
+
+fn format_query(stream: &str, name: &str, number: Option<u64>) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.append_pair("stream", stream);
+    query.extend_pairs(number.map(|number| (name, number.to_string())));
+    query.finish()
 }

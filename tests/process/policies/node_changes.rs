@@ -81,3 +81,20 @@ fn doctor_fails_for_a_rule_that_has_shrunk_and_for_a_lost_quorum() {
         Ok(())
     });
 }
+
+#[test]
+fn explain_says_why_a_stream_is_not_on_a_node() {
+    run(async {
+        let cluster = start(["land=fr", "land=de", "land=de"]).await?;
+        let refusal = ["node 1    is refused by the policy", "requires land=de: node 1 does not match"];
+        expect_on(&cluster, "explain /de/a --node 1", 0, &refusal).await?;
+        expect_on(&cluster, "explain /de/a --node 3", 0, &["node 3    is permitted", "prefers node 2"])
+            .await?;
+        expect_on(&cluster, "explain /de/a --node 9", 1, &["node 9 not found"]).await?;
+        expect_on(&cluster, "slots 3 0", 0, &[]).await?;
+        expect_on(&cluster, "drain 3", 0, &[]).await?;
+        let excluded = ["\"no-candidate\"", "it is draining and has no slots"];
+        expect_on(&cluster, "explain /de/a --node 3 --json", 0, &excluded).await?;
+        Ok(())
+    });
+}

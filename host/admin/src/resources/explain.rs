@@ -1,22 +1,22 @@
 //! Explains a stream's owner from the replicated history and a fresh policy call.
 
-use super::streams;
-use crate::Problem;
+use super::{nodes, streams};
 use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::latest_view;
 use crate::openapi::{BadRequest, NotFound};
 use crate::policy_status::policy_name;
+use crate::{AdminState, Problem};
 use headwater_metadata::decision::{Decision, Event, Group, OPENED_BY_RECEIVER, Trigger};
-use headwater_metadata::{Digest, NodeId, Ownership, Placement, Stream, View};
+use headwater_metadata::{Digest, Node, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::explain::{
-    Decider, DecisionQuery, DecisionScenario, Explanation, PlacementDecision, PlacementEvent,
-    PlacementTrigger, StreamGroup,
+    Decider, DecisionQuery, DecisionScenario, ExplainQuery, Explanation, NodeExplanation, NodeVerdict,
+    PlacementDecision, PlacementEvent, PlacementTrigger, StreamGroup,
 };
-use headwater_node_api::transfers::StreamQuery;
 use headwater_node_control::planner;
 use headwater_node_peer::ClusterTraffic;
 use headwater_policy::{ExportedDecision, Purpose};
+use std::sync::Arc;
 
 /// Explain a stream's owner
 ///
@@ -25,15 +25,19 @@ use headwater_policy::{ExportedDecision, Purpose};
     get,
     path = "/admin/explain",
     operation_id = "explain",
-    params(StreamQuery),
+    params(ExplainQuery),
     responses((status = 200, body = Explanation, description = "The explanation."), BadRequest, NotFound),
 )]
 pub async fn get(
     LocalNode(state): LocalNode,
-    Query(query): Query<StreamQuery>,
+    Query(query): Query<ExplainQuery>,
 ) -> Result<Json<Explanation>, Problem> {
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;
+    let node = match query.node {
+        Some(id) => Some(explain_node(&state, &view, Stream::clone(stream), NodeId(id)).await?),
+        None => None,
+    };
     let (subject, here) = (stream.clone(), state.node);
     let traffic = state.controller.traffic(&view).await.unwrap_or_default();
     let evaluation = state.controller.evaluate_for(Purpose::DryRun, &view, move |view, placement| {
@@ -50,6 +54,7 @@ pub async fn get(
         now,
         violation: violation.flatten(),
         group: group.flatten(),
+        node,
     }))
 }
 
@@ -85,6 +90,45 @@ pub async fn scenario(
     })?;
     let event = describe_event(&view, event);
     Ok(Json(DecisionScenario { event, scenario: exported.scenario, exact: exported.is_exact }))
+}
+
+async fn explain_node(
+    state: &AdminState,
+    view: &Arc<View>,
+    stream: Stream,
+    id: NodeId,
+) -> Result<NodeExplanation, Problem> {
+    let obstacles = obstacles(view, nodes::find(view, id)?);
+    if !obstacles.is_empty() {
+        let reason = Some(format!("it {}", obstacles.join(" and ")));
+        return Ok(NodeExplanation { id: id.0, verdict: NodeVerdict::NoCandidate, reason });
+    }
+    let offer = state
+        .controller
+        .evaluate_for(Purpose::DryRun, view, move |view, placement| view.offer(placement, &stream, id));
+    let decision = offer.await.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let verdict = match decision.node {
+        _ if decision.failed => NodeVerdict::Failed,
+        Some(_) => NodeVerdict::Permitted,
+        None => NodeVerdict::Refused,
+    };
+    let reason = (!decision.reason.is_empty()).then(|| decision.reason.to_string());
+    Ok(NodeExplanation { id: id.0, verdict, reason })
+}
+
+/// What keeps a node from being a candidate.
+fn obstacles(view: &View, node: &Node) -> Vec<String> {
+    if view.is_removed(node.id) {
+        return vec!["was removed".to_owned()];
+    }
+    let conditions = [
+        (node.live.is_none(), "is down or evicted"),
+        (node.live.as_ref().is_some_and(|live| live.leaving), "is stopping"),
+        (node.draining, "is draining"),
+        (node.slots == 0, "has no slots"),
+    ];
+    let met = conditions.into_iter().filter(|(is_met, _)| *is_met).map(|(_, text)| text.to_owned());
+    met.chain(view.set_aside(node.id).map(|health| format!("is set aside ({})", health.evidence))).collect()
 }
 
 /// Returns the policy's decision, and its objection to the current owner.

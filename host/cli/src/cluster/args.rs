@@ -47,6 +47,10 @@ pub enum ClusterCommand {
         /// Stream name (its URL path).
         #[arg(value_parser = stream_path)]
         name: String,
+        /// Also show why the stream could not be on this node: why it is no candidate, or what the policy says when
+        /// it is offered that node alone.
+        #[arg(long, value_name = "ID", conflicts_with = "export")]
+        node: Option<u64>,
         /// Print the latest decision as a scenario for `headwater policy test`.
         #[arg(long)]
         export: bool,

@@ -5,18 +5,19 @@ use crate::output::format::{cell, sanitize, short_digest};
 use crate::output::{out, print_file, print_json, print_table};
 use crate::paths;
 use headwater_node_api::explain::{
-    Decider, DecisionQuery, DecisionScenario, Explanation, PlacementDecision, PlacementEvent,
+    Decider, DecisionQuery, DecisionScenario, ExplainQuery, Explanation, NodeExplanation, NodeVerdict,
+    PlacementDecision, PlacementEvent,
 };
-use headwater_node_api::transfers::StreamQuery;
 use headwater_node_protocol::time;
 
-pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Result<()> {
-    let body = client.get(&format!("/admin/explain?{}", StreamQuery { stream: paths::stream(name) })).await?;
+pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: bool) -> anyhow::Result<()> {
+    let query = ExplainQuery { stream: paths::stream(name), node };
+    let body = client.get(&format!("/admin/explain?{query}")).await?;
     if as_json {
         print_json(&body);
         return Ok(());
     }
-    let Explanation { stream, chosen, history, now, violation, group } = decode(&body)?;
+    let Explanation { stream, chosen, history, now, violation, group, node } = decode(&body)?;
     out!("stream    {}", sanitize(&stream.name));
     match (stream.owner, stream.last_owner) {
         (Some(node), _) => out!("owner     node {node} ({})", cell(stream.ownership)),
@@ -34,7 +35,11 @@ pub async fn run(client: &AdminClient, name: &str, as_json: bool) -> anyhow::Res
         out!("violation {}", sanitize(&reason));
     }
     print_decision("decided", chosen.map(|event| event.decision), "no decision is recorded");
+    let preferred = now.as_ref().and_then(|decision| decision.node);
     print_decision("now", now, "unknown: this node cannot run the policy yet");
+    if let Some(node) = node {
+        print_node(node, preferred);
+    }
     if !history.is_empty() {
         out!("");
         let rows: Vec<_> = history.iter().map(row).collect();
@@ -86,6 +91,23 @@ fn print_decision(label: &str, decision: Option<PlacementDecision>, otherwise: &
         _ => out!("{label:<9} {result}, by {policy}"),
     }
     if let Some(reason) = decision.reason {
+        out!("          {}", sanitize(&reason));
+    }
+}
+
+/// `preferred` is the node that the policy would choose among all candidates.
+fn print_node(NodeExplanation { id, verdict, reason }: NodeExplanation, preferred: Option<u64>) {
+    let answer = match (verdict, preferred) {
+        (NodeVerdict::NoCandidate, _) => "is no candidate".to_owned(),
+        (NodeVerdict::Refused, _) => "is refused by the policy".to_owned(),
+        (NodeVerdict::Failed, _) => "makes the policy fail when it is offered alone".to_owned(),
+        (NodeVerdict::Permitted, Some(other)) if other != id => {
+            format!("is permitted when it is offered alone, but the policy prefers node {other}")
+        }
+        (other, _) => format!("is {other}"),
+    };
+    out!("{:<9} {answer}", format!("node {id}"));
+    if let Some(reason) = reason {
         out!("          {}", sanitize(&reason));
     }
 }

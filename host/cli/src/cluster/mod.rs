@@ -89,11 +89,11 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
             let stream = streams::trim(&client(&admin)?, &name, &request).await?;
             summary::print(&stream, admin.json(), summary::stream)?;
         }
-        ClusterCommand::Explain { name, export: true, index, admin } => {
+        ClusterCommand::Explain { name, export: true, index, admin, .. } => {
             explain::export(&client(&admin)?, &name, index, admin.json()).await?
         }
-        ClusterCommand::Explain { name, admin, .. } => {
-            explain::run(&client(&admin)?, &name, admin.json()).await?
+        ClusterCommand::Explain { name, node, admin, .. } => {
+            explain::run(&client(&admin)?, &name, node, admin.json()).await?
         }
         ClusterCommand::Rebalance { auto: Some(mode), budget, cooldown, admin, .. } => {
             let enabled = mode == args::Switch::On;

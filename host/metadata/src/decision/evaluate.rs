@@ -170,11 +170,16 @@ impl State {
         if !self.is_enforced() {
             return Ok(());
         }
-        let decision = match self.context(placement, stream) {
+        let decision = self.offer(placement, stream, node);
+        decision.node.map(drop).ok_or(decision.reason)
+    }
+
+    /// What the policy decides if `node` is the only candidate.
+    pub fn offer(&self, placement: &dyn Placement, stream: &Stream, node: NodeId) -> Decision {
+        match self.context(placement, stream) {
             Ok(context) => self.check(placement, stream, node, &context),
             Err(verdict) => self.interpret(placement, verdict, self.only(stream, node).as_slice()),
-        };
-        decision.node.map(drop).ok_or(decision.reason)
+        }
     }
 
     fn check(&self, placement: &dyn Placement, stream: &Stream, node: NodeId, context: &Context) -> Decision {
