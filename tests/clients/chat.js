@@ -39,8 +39,8 @@ await inChromium(async (open) => {
     await shows(texts(page), conversation)
   })
 
-  await check("a stop", async () => {
-    await send(page, "second")
+  await check("a stop of another tab's turn", async () => {
+    await send(await open(page.url()), "second")
     await grows(reply(page, 1), script)
     await press(page, "Stop")
     await shows(notes(page), ["Stopped."])

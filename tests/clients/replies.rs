@@ -33,8 +33,18 @@ async fn check_both_clients(script: &str, extra: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn the_client_and_its_adapter_write_read_and_stop() {
+fn the_client_writes_reads_and_stops() {
     run(check("replies/library.js", &[]));
+}
+
+#[test]
+fn the_adapter_works_with_ai_sdk_6() {
+    run(check("replies/adapter.js", &["6"]));
+}
+
+#[test]
+fn the_adapter_works_with_ai_sdk_7() {
+    run(check("replies/adapter.js", &["7"]));
 }
 
 #[test]

@@ -5,7 +5,8 @@ import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from
 import { delimiter, dirname, join } from "node:path"
 import { promisify } from "node:util"
 import { check, eventually, Headwater, inRepository, range } from "./common.js"
-import { esbuild, EXAMPLE, grows, inChromium, press, send, shows } from "./pages.js"
+import { checkNextChat } from "./next.js"
+import { EXAMPLE, grows, inChromium, press, send, shows } from "./pages.js"
 import { appPort, binary, directory, firstLine, kill, serverPort, start } from "./servers.js"
 
 const original = readFileSync(inRepository("docs/guide/replies.md"), "utf8")
@@ -66,7 +67,7 @@ writeFileSync("server.mjs", block("new Hono"))
 writeFileSync("page.mjs", block("readUrl("))
 writeFileSync("public/index.html", block("<!doctype"))
 const startBackend = await prepare("npx esbuild")
-let backend = startBackend()
+const backend = startBackend()
 const options = { url: SERVER, token: readFileSync("token", "utf8") }
 const streams = new Headwater(options)
 const CLIENT = `import { Headwater } from "headwater-client"\nconst streams = new Headwater(${JSON.stringify(options)})\n`
@@ -118,35 +119,6 @@ await inChromium(async (open) => {
     await shows(replies, [stopped, `${whole("second")}[completed]`])
   })
 
-  await check("the route and the component for the AI SDK", async () => {
-    await kill(backend)
-    writeFileSync("package.json", '{ "type": "module" }')
-    writeFileSync("route.js", block("createChatHandler({"))
-    writeFileSync("chat.jsx", block("useChat({"))
-    writeFileSync("app.js", `${CLIENT}export { streams }\nexport * from "${import.meta.resolve("./application.js")}"`)
-    const contents = `import { createRoot } from "react-dom/client"
-      import { Chat } from "./chat.jsx"
-      createRoot(document.body).render(<Chat id="guide" />)`
-    const stdin = { contents, loader: "jsx", resolveDir: directory }
-    esbuild.buildSync({
-      stdin,
-      bundle: true,
-      format: "esm",
-      jsx: "automatic",
-      outfile: join(directory, "public/page.js"),
-    })
-    const routes = 'import * as route from "./route.js"\napp.all("/api/chat", (c) => route[c.req.method](c.req.raw))\n'
-    writeFileSync("server.mjs", block("new Hono").replace("app.use(", `${routes}app.use(`))
-    backend = startBackend()
-    await firstLine(backend)
-
-    const chat = await open(APP)
-    await send(chat, "Hello")
-    await shows(chat.locator("p"), ["Hello", "Let me look that up"])
-    await chat.reload()
-    await shows(chat.locator("p"), ["Let me look that up"])
-    await press(chat, "Stop")
-    await eventually(async () => assert.ok(readdirSync(".").includes("aborted")))
-    assert.equal(await chat.getByRole("alert").textContent(), "")
-  })
+  await kill(backend)
+  for (const version of [6, 7]) await checkNextChat(version, block, open)
 })

@@ -1,5 +1,4 @@
 // The client against one container that requires tokens.
-import { checkAdapter } from "./adapter.js"
 import { pass } from "./common.js"
 import { checkFailures, checkSilentRead } from "./failures.js"
 import { checkOperations } from "./operations.js"
@@ -10,6 +9,6 @@ import { checkWriting } from "./writing.js"
 const { url } = await startContainer(["--max-catch-up", "1MiB"])
 const options = { url, token: TOKEN }
 // The groups wait more than they compute, so they run side by side.
-const groups = [checkOperations, checkReading, checkFailures, checkSilentRead, checkWriting, checkAdapter]
+const groups = [checkOperations, checkReading, checkFailures, checkSilentRead, checkWriting]
 await Promise.all(groups.map((checks) => checks(options)))
 await pass()

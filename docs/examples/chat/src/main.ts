@@ -25,6 +25,8 @@ const streams = new Headwater(options)
 const chat = createChatHandler<UIMessage>({
   streams,
   closeAfter: 15,
+  stopPrevious: true,
+  follow: true,
   // A real application checks here, and in /api/history, that the chat belongs to the user.
   authorize: (_request, chatId) => chatPrefix(chatId),
   async reply({ chatId, messages, name, signal }) {

@@ -2,8 +2,8 @@
 
 import { useChat } from "@ai-sdk/react"
 import { generateId } from "ai"
-import { HeadwaterChatTransport } from "headwater-client/ai-sdk"
-import { useState } from "react"
+import { followChat, HeadwaterChatTransport } from "headwater-client/ai-sdk"
+import { useEffect, useState } from "react"
 import { createRoot } from "react-dom/client"
 import type { Chat } from "./history"
 
@@ -12,7 +12,7 @@ const NOTES = { completed: "", stopped: "Stopped.", failed: "Interrupted.", aban
 function Page({ id, past, transport }: { id: string; past: Chat; transport: HeadwaterChatTransport }) {
   const [endings, setEndings] = useState(past.endings)
   const [stopError, setStopError] = useState<unknown>()
-  const { messages, sendMessage, status, error } = useChat({
+  const chat = useChat({
     id,
     transport,
     messages: past.messages,
@@ -21,6 +21,8 @@ function Page({ id, past, transport }: { id: string; past: Chat; transport: Head
       if (isAbort || isError) setEndings((others) => ({ ...others, [message.id]: isAbort ? "stopped" : "failed" }))
     },
   })
+  useEffect(() => followChat(transport, chat), [transport])
+  const { messages, sendMessage, status, error } = chat
   const busy = status === "submitted" || status === "streaming"
 
   function send(form: FormData) {

@@ -69,6 +69,11 @@ export class Headwater {
     this.#hasToken = Boolean(options.token)
   }
 
+  /** @internal For the requests of the AI SDK adapter that have no public method. */
+  get http(): Http {
+    return this.#http
+  }
+
   /**
    * Creates the stream, stores each message of the source exactly once, and closes the stream. `closeAfter` defaults to
    * 30 seconds, and null leaves it to the server. A stream takes only one write.

@@ -88,7 +88,8 @@ async function sendExtended(http: Sender, call: Call, extension: Record<string, 
   }
 }
 
-export async function create(http: Http, path: string, { closeAfter, ttl, expiresAt }: StreamOptions): Promise<void> {
+export async function create(http: Http, path: string, options: StreamOptions, body?: string): Promise<void> {
+  const { closeAfter, ttl, expiresAt } = options
   const action = `create ${path}`
   const headers: Record<string, string> = { ...JSON_TYPE }
   const extension: Record<string, string> = {}
@@ -102,7 +103,7 @@ export async function create(http: Http, path: string, { closeAfter, ttl, expire
     if (!Number.isInteger(closeAfter) || closeAfter < 1) throw invalidArgument("closeAfter must be a positive integer")
     extension["headwater-close-after"] = String(closeAfter)
   }
-  const response = await sendExtended(http, { action, method: "PUT", path, headers }, extension)
+  const response = await sendExtended(http, { action, method: "PUT", path, headers, body }, extension)
   if (!response.headers.has("stream-next-offset")) throw badResponse(action)
 }
 

@@ -19,7 +19,7 @@ export interface Writing extends Promise<Ending> {
   readonly created: Promise<void>
 }
 
-const CLOSE_AFTER = 30
+export const CLOSE_AFTER = 30
 const RENEW_INTERVAL = 1
 /** After these errors, the name may belong to another reply. */
 const STREAM_IS_LOST = ["already-written", "deleted", "not-found", "producer-gap"]

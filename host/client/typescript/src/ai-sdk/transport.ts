@@ -1,156 +1,128 @@
 // The browser's half of the adapter. It asks the backend for signed URLs, and reads the replies from Headwater.
 
-import { HeadwaterError, parseJson } from "../errors.js"
-import { readUrl, type Reader } from "../reader.js"
-import type { RequestOptions } from "../retry.js"
 import { abortable } from "../time.js"
-import type { Chunk, ReplyLink } from "./route.js"
+import { Backend, type BackendOptions, type ChatCall, type SendCall } from "./backend.js"
+import { readReply } from "./reading.js"
+import { asOpening } from "./replay.js"
+import type { Message, Part, ReplyLink } from "./route.js"
+import { Session, toStream } from "./session.js"
+import { findLast, lacksReply, savedAnswer } from "./subject.js"
 
-export interface ChatTransportOptions extends RequestOptions {
-  /** The route of `createChatHandler`. Default: "/api/chat". */
-  api?: string
-  /** Headers for the backend. Headwater does not get them. */
-  headers?: HeadersInit | (() => HeadersInit | Promise<HeadersInit>)
-  credentials?: RequestCredentials
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- The default must fit any application's `UIMessage`.
+type AnyMessage = any
+
+export interface ChatTransportOptions<M = AnyMessage> extends BackendOptions<M> {
   /**
-   * The messages that the page has loaded. With these, a resume also replays a latest reply that has ended and is not
-   * among them. Without them, it finds only a reply in progress.
+   * The messages that the page has loaded for the first chat that uses this transport. With these, a resume also
+   * replays an ended reply to their last question, if they lack it. Without them, it finds only a reply in progress.
    */
   initialMessages?: readonly { id: string }[]
+  /** The `turn` that saved those messages, or 0. `followChat` shows all later turns. Default: the latest turn. */
+  initialTurn?: number | string | bigint
 }
-
-interface ChatCall {
-  chatId: string
-  abortSignal?: AbortSignal
-  headers?: HeadersInit
-  body?: object
-}
-
-interface SendCall extends ChatCall {
-  messages: unknown[]
-  trigger: string
-  messageId?: string
-}
-
-/** Its chunks are untyped, so that it fits the `UIMessageChunk` of any version of the SDK. */
-type ChunkStream = ReadableStream
 
 /** A `ChatTransport` for `useChat`. */
-export class HeadwaterChatTransport {
+export class HeadwaterChatTransport<M = AnyMessage> {
   /** Tells the SDK that a resumed reply starts at its beginning. */
   readonly resumeStreamIsReplay = true
   readonly #options: ChatTransportOptions
-  /** The reply that each chat shows. A promise, so that a stop can wait for one that is still being started. */
-  readonly #current = new Map<string, Promise<ReplyLink | undefined>>()
+  /** @internal */
+  readonly backend: Backend
+  readonly #sessions = new Map<string, Session>()
 
-  constructor(options: ChatTransportOptions = {}) {
+  constructor(options: ChatTransportOptions<M> = {}) {
     this.#options = options
+    this.backend = new Backend(this.#options)
   }
 
-  async sendMessages(call: SendCall): Promise<ChunkStream> {
-    const { chatId, messages, trigger, messageId } = call
-    const body = JSON.stringify({ ...call.body, id: chatId, messages, trigger, messageId })
-    const link = await this.#track(call, this.#ask("POST", call, undefined, body))
-    if (!link) throw this.#unexpected()
-    const cancel = new AbortController()
-    return toStream(this.#read(call, link, cancel), cancel)
+  async sendMessages(call: SendCall): Promise<ReadableStream> {
+    const session = this.session(call.chatId)
+    const messages = session.replayer.complete(call.messages as Message[])
+    // An earlier reply would bring back a message that was removed, or grow beyond what other pages are sent.
+    if (session.followed || call.trigger === "regenerate-message" || call.messageId) session.disconnect()
+    session.sends += 1
+    session.messages &&= messages
+    const delivery = session.begin(call.abortSignal)
+    try {
+      const link = await abortable(session.track(this.backend.send({ ...call, messages })), delivery.signal)
+      return toStream(this.#readOwn(session, { ...call, abortSignal: delivery.signal }, link), delivery)
+    } catch (error) {
+      delivery.abort()
+      throw error
+    }
   }
 
-  async reconnectToStream(call: ChatCall): Promise<ChunkStream | null> {
-    const link = await this.#track(call, this.#ask("GET", call))
-    if (!link || (link.ended && (await this.#isLoaded(call, link)))) return null
-    const cancel = new AbortController()
-    return toStream(this.#read(call, link, cancel), cancel)
+  async reconnectToStream(call: ChatCall): Promise<ReadableStream | null> {
+    if (call.metadata instanceof ReadableStream) return call.metadata
+    const session = this.session(call.chatId)
+    const delivery = session.begin(call.abortSignal)
+    let chunks
+    try {
+      chunks = await this.#resume(session, { ...call, abortSignal: delivery.signal })
+      return chunks ? toStream(chunks, delivery) : null
+    } finally {
+      if (!chunks) delivery.abort()
+    }
   }
 
   /**
-   * Stops the chat's reply for every reader, and aborts the model. The SDK's own `stop` only disconnects this page,
-   * because `useChat` also calls it when the user navigates away.
+   * Stops the chat's running replies for every reader, and aborts their models. The SDK's own `stop` only disconnects
+   * this page, because `useChat` also calls it when the user navigates away.
    */
   async stop(chatId: string): Promise<void> {
-    const link = await this.#current.get(chatId)?.catch(() => undefined)
-    await this.#ask("DELETE", { chatId }, link?.reply)
+    const link = await this.#sessions.get(chatId)?.started
+    await this.backend.ask("DELETE", { chatId }, link && { reply: link.reply })
   }
 
-  #track({ chatId, abortSignal }: ChatCall, link: Promise<ReplyLink | undefined>): Promise<ReplyLink | undefined> {
-    this.#current.set(chatId, link)
-    return abortable(link, abortSignal)
+  /** @internal */
+  session(chatId: string): Session {
+    let session = this.#sessions.get(chatId)
+    if (session) return session
+    session = new Session()
+    if (this.#sessions.size === 0) {
+      session.messages = this.#options.initialMessages
+      if (this.#options.initialTurn !== undefined) session.loaded = Number(this.#options.initialTurn)
+    }
+    // A page that returns to a chat loads its messages again.
+    for (const other of this.#sessions.values()) other.messages = undefined
+    this.#sessions.set(chatId, session)
+    return session
   }
 
-  async #isLoaded(call: ChatCall, link: ReplyLink): Promise<boolean> {
-    const { initialMessages } = this.#options
-    if (!initialMessages) return true
-    const cancel = new AbortController()
-    try {
-      for await (const { type, messageId } of this.#read(call, link, cancel)) {
-        if (type === "start") return initialMessages.some(({ id }) => id === messageId)
-      }
-      return false
-    } finally {
-      cancel.abort()
+  async *#readOwn(session: Session, call: ChatCall, link: ReplyLink): AsyncGenerator<Part, void> {
+    for await (const chunk of readReply(this.backend, call, link)) {
+      if (!asOpening(chunk)) yield chunk
+      // A repeated turn is left to the follower, because the first request may have had other results of tools.
+      else if (link.turn && !link.repeated) session.shown = link.turn.number
     }
   }
 
-  #read(call: ChatCall, link: ReplyLink, cancel: AbortController): Reader<Chunk> {
-    const { abortSignal } = call
-    abortSignal?.throwIfAborted()
-    abortSignal?.addEventListener("abort", () => cancel.abort(abortSignal.reason), { signal: cancel.signal })
-    const unused = [link.url]
-    return readUrl(async () => unused.pop() ?? (await this.#ask("GET", call, link.reply))?.url ?? link.url, {
-      ...this.#options,
-      signal: cancel.signal,
-    })
-  }
-
-  /** Calls the backend once. A POST that is repeated would start a second reply. */
-  async #ask(method: string, call: ChatCall, reply?: string, body?: string): Promise<ReplyLink | undefined> {
-    const { api = "/api/chat", headers: shared, credentials, fetch: send = fetch } = this.#options
-    const headers = new Headers(typeof shared === "function" ? await shared() : shared)
-    new Headers(call.headers).forEach((value, name) => headers.set(name, value))
-    let url = api
-    if (body === undefined) {
-      const query = new URLSearchParams(reply === undefined ? { id: call.chatId } : { id: call.chatId, reply })
-      url += (api.includes("?") ? "&" : "?") + query.toString()
-    } else {
-      headers.set("content-type", "application/json")
+  async #resume(session: Session, call: ChatCall): Promise<AsyncIterator<Part> | undefined> {
+    const { sends } = session
+    const link = await abortable(session.track(this.backend.ask("GET", call)), call.abortSignal)
+    // A page that has sent a message meanwhile is reading its reply already.
+    if (!link || session.sends !== sends) return undefined
+    const { turn, ended } = link
+    const messages = session.followed?.() ?? session.messages
+    // The follower shows a turn with its question. A reply without a turn may be about to get one.
+    const isFollowed = turn ? turn.number > session.shown : messages?.at(-1)?.role !== "user"
+    if (session.followed && isFollowed) return undefined
+    let id
+    if (turn && messages?.every(({ role }) => role)) {
+      if (!lacksReply(messages, turn, ended)) return undefined
+      id = savedAnswer(messages, turn)
+    } else if (ended && (await this.#isLoaded(messages, call, link))) {
+      return undefined
     }
+    return session.replayer.replay(readReply(this.backend, call, link), turn, id, true)
+  }
 
-    const response = await send(url, { method, headers, body, credentials })
-    const { status } = response
-    const text = await response.text()
-    if (!response.ok) {
-      const message = `${method} ${api} failed with status ${String(status)}: ${text.slice(0, 200)}`
-      throw new HeadwaterError(`http-${String(status)}`, message, { status })
+  /** Decides by the id of the answer, if the reply has no turn or the messages have no roles. */
+  async #isLoaded(messages: readonly Message[] | undefined, call: ChatCall, link: ReplyLink): Promise<boolean> {
+    if (!messages || messages.at(-1)?.role === "assistant") return true
+    for await (const { type, messageId } of readReply(this.backend, call, link)) {
+      if (type === "start") return findLast(messages, messageId) !== undefined
     }
-    if (status === 204) return undefined
-    const link = parseJson(text) as ReplyLink | undefined
-    if (typeof link?.url !== "string") throw this.#unexpected()
-    return link
+    return false
   }
-
-  #unexpected(): HeadwaterError {
-    return new HeadwaterError("bad-response", "the chat's route did not return a reply. It must use createChatHandler")
-  }
-}
-
-function toStream(reader: Reader<Chunk>, cancel: AbortController): ChunkStream {
-  const chunks = reader[Symbol.asyncIterator]()
-  const source: UnderlyingDefaultSource<Chunk> = {
-    async pull(controller) {
-      const next = await chunks.next()
-      if (!next.done) {
-        controller.enqueue(next.value)
-      } else if (reader.reason === "stopped") {
-        // The SDK then reports `isAbort` instead of an error, and sends no automatic follow-up.
-        throw new DOMException("The reply was stopped.", "AbortError")
-      } else if (reader.reason === "completed") {
-        controller.close()
-      } else {
-        throw new HeadwaterError(String(reader.reason), `The reply ended early: ${String(reader.reason)}.`)
-      }
-    },
-    cancel: () => cancel.abort(),
-  }
-  // An error discards the chunks that a stream has queued, so it must not read ahead.
-  return new ReadableStream(source, { highWaterMark: 0 })
 }

@@ -1,0 +1,94 @@
+// Random actions in two tabs, with two backends. A seed fixes the actions and their pauses, but not the network's timing.
+import assert from "node:assert/strict"
+import { createHash } from "node:crypto"
+import { setTimeout as sleep } from "node:timers/promises"
+import { check, eventually, range } from "../common.js"
+import { textOf } from "./sdk.js"
+import { Site } from "./site.js"
+
+const { HEADWATER_CHAT_SEED, HEADWATER_TEST_LONG } = process.env
+const SEEDS = HEADWATER_CHAT_SEED ? [HEADWATER_CHAT_SEED] : range(HEADWATER_TEST_LONG ? 100 : 4)
+const ACTIONS = [
+  "send",
+  "send",
+  "send",
+  "regenerate",
+  "approve",
+  "approve",
+  "approve",
+  "stop",
+  "reload",
+  "reload",
+  "kill",
+]
+
+/** Returns a function that picks one of its arguments. */
+function picker(seed) {
+  let count = 0
+  return (...choices) =>
+    choices[createHash("sha256").update(`${seed} ${count++}`).digest().readUInt32BE() % choices.length]
+}
+
+async function speak(run, pick) {
+  for (let words = pick(1, 3, 12); words > 0; words--) run.say(await sleep(10, pick("a", "b", "c")))
+  run.end(pick(undefined, "pay", "pay", "locate"))
+}
+
+const view = (tab) => tab.messages.map((message) => `${message.id} ${textOf(message)}`)
+
+async function play(options, prefix, seed) {
+  const pick = picker(seed)
+  const onRun = (run) => void speak(run, picker(`${seed} ${site.runs.length}`))
+  const site = new Site(options, prefix, { follow: true, stopPrevious: true, closeAfter: 2, onRun })
+  const tabs = [site.open(), site.open()]
+  const log = []
+  const actions = {
+    send: (index) => tabs[index].ask(`question ${log.length}`),
+    regenerate: (index) => void (tabs[index].lastMessage && tabs[index].regenerate()),
+    approve: (index) => tabs[index].approve(pick(true, true, false)),
+    stop: (index) => tabs[index].stopReply(),
+    kill: (index) => site.kill(index),
+    async reload(index) {
+      await tabs[index].close()
+      tabs[index] = site.open()
+    },
+  }
+
+  function assertRest() {
+    assert.ok(site.isIdle && tabs.every(({ status }) => status === "ready" || status === "error"), "not at rest")
+    // A message that a killed backend has lost is only in its own tab, whose user sees the error and tries again.
+    const failed = tabs.find(({ error, lastMessage }) => lastMessage && error?.message.match(/killed|abandoned/))
+    if (failed && String(view(tabs[0])) !== String(view(tabs[1]))) {
+      log.push("retry")
+      void failed.regenerate()
+      assert.fail("a tab has tried again")
+    }
+    assert.deepEqual(view(tabs[0]), view(tabs[1]))
+    const { messages } = tabs[0]
+    assert.equal(new Set(messages.map(({ id }) => id)).size, messages.length)
+    assert.doesNotMatch(messages.map(({ role }) => role).join(" "), /(^|assistant )assistant/)
+    for (const { error } of tabs) assert.doesNotMatch(String(error), /UIMessageStreamError|TypeError/)
+  }
+
+  try {
+    for (let step = 1; step <= 18; step++) {
+      const [action, index] = [pick(...ACTIONS), pick(0, 1)]
+      log.push(`${action} ${index}`)
+      await actions[action](index)
+      await sleep(pick(0, 5, 30, 100, 200))
+      if (step % 6 === 0) await eventually(assertRest)
+    }
+  } catch (cause) {
+    const states = JSON.stringify(tabs.map(({ status, error }) => [status, error?.message]))
+    throw new Error(`HEADWATER_CHAT_SEED=${seed} failed after ${log.join(", ")}. The tabs are ${states}`, { cause })
+  }
+  await Promise.all(tabs.map((tab) => tab.close()))
+}
+
+export async function checkSeeds(options) {
+  const seeds = SEEDS.values()
+  async function playRemaining() {
+    for (const seed of seeds) await check(`seed ${seed}`, (prefix) => play(options, prefix, seed))
+  }
+  await Promise.all(range(4).map(playRemaining))
+}
