@@ -8,19 +8,8 @@ import { Site } from "./site.js"
 
 const { HEADWATER_CHAT_SEED, HEADWATER_TEST_LONG } = process.env
 const SEEDS = HEADWATER_CHAT_SEED ? [HEADWATER_CHAT_SEED] : range(HEADWATER_TEST_LONG ? 100 : 4)
-const ACTIONS = [
-  "send",
-  "send",
-  "send",
-  "regenerate",
-  "approve",
-  "approve",
-  "approve",
-  "stop",
-  "reload",
-  "reload",
-  "kill",
-]
+const WEIGHTS = { send: 3, regenerate: 1, approve: 3, stop: 1, reload: 2, kill: 1 }
+const ACTIONS = Object.entries(WEIGHTS).flatMap(([action, weight]) => Array(weight).fill(action))
 
 /** Returns a function that picks one of its arguments. */
 function picker(seed) {
@@ -35,6 +24,12 @@ async function speak(run, pick) {
 }
 
 const view = (tab) => tab.messages.map((message) => `${message.id} ${textOf(message)}`)
+
+async function isLastTurnAccepted({ streams, prefix }) {
+  const turns = (await streams.history(`${prefix}@headwater-turns-0`)).messages
+  const last = turns.toSorted((a, b) => a.number - b.number).at(-1)
+  return last && (last.opening !== undefined || (await streams.history(prefix + last.reply)).messages.length > 0)
+}
 
 async function play(options, prefix, seed) {
   const pick = picker(seed)
@@ -54,13 +49,19 @@ async function play(options, prefix, seed) {
     },
   }
 
-  function assertRest() {
+  /** Returns a tab that may have a message which a killed backend has not stored. No other tab can show that. */
+  async function findUnstored() {
+    if (!log.some((entry) => entry.startsWith("kill"))) return undefined
+    const isStored = await isLastTurnAccepted(site)
+    return tabs.find(({ error, lastMessage }) => lastMessage && (!isStored || error?.message === "killed"))
+  }
+
+  async function assertRest() {
+    const unstored = await findUnstored()
     assert.ok(site.isIdle && tabs.every(({ status }) => status === "ready" || status === "error"), "not at rest")
-    // A message that a killed backend has lost is only in its own tab, whose user sees the error and tries again.
-    const failed = tabs.find(({ error, lastMessage }) => lastMessage && error?.message.match(/killed|abandoned/))
-    if (failed && String(view(tabs[0])) !== String(view(tabs[1]))) {
+    if (unstored && String(view(tabs[0])) !== String(view(tabs[1]))) {
       log.push("retry")
-      void failed.regenerate()
+      await unstored.regenerate()
       assert.fail("a tab has tried again")
     }
     assert.deepEqual(view(tabs[0]), view(tabs[1]))
