@@ -18,6 +18,7 @@ mod ecosystem;
 mod events;
 mod examples;
 mod history;
+mod jobs;
 mod library;
 mod moves;
 mod nginx;

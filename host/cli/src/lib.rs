@@ -174,7 +174,7 @@ pub fn main() -> ExitCode {
     // A thread stuck in disk I/O must not prevent exit.
     runtime.shutdown_background();
     headwater_env::stderr::flush();
-    exit.into()
+    exit
 }
 
 fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
@@ -184,12 +184,14 @@ fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, cla
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut Cli::command()))
 }
 
-async fn run(command: Command) -> Exit {
+async fn run(command: Command) -> ExitCode {
     let env = Env::real();
     let running = match command {
         Command::Dev(args) => dev::run(args, env).boxed_local(),
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
-        Command::Stream(command) => stream::run(command, env).boxed_local(),
+        Command::Stream(command) => {
+            return stream::run(command, env).boxed_local().await.unwrap_or_else(fail);
+        }
         Command::Copy(args) => copy::run(*args, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
         Command::Doctor { survive, admin } => doctor::run(admin, survive, env).boxed_local(),
@@ -205,15 +207,17 @@ async fn run(command: Command) -> Exit {
         Command::Verify(args) => verify::run(args, env).boxed_local(),
         Command::Policy(args) => policy::run(args, env).boxed_local(),
         Command::Bench(args) => bench::run(*args, env).boxed_local(),
-        Command::Completions(args) => return completions::run(&args, Cli::command()),
+        Command::Completions(args) => return completions::run(&args, Cli::command()).into(),
     };
-    running.await.unwrap_or_else(|e| {
-        report(&e);
-        match e.downcast_ref::<headwater_node_server::config::ConfigError>() {
-            Some(_) => Exit::Usage,
-            None => Exit::Error,
-        }
-    })
+    running.await.map_or_else(fail, ExitCode::from)
+}
+
+fn fail(error: anyhow::Error) -> ExitCode {
+    report(&error);
+    match error.downcast_ref::<headwater_node_server::config::ConfigError>() {
+        Some(_) => Exit::Usage.into(),
+        None => Exit::Error.into(),
+    }
 }
 
 /// Prints clap's error or help, which quote arguments and variables. Only clap can print them in colour.

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// `timeout`, `sudo` and other wrappers can deliver one signal twice. That is not a request to skip the shutdown.
-const DUPLICATE_WINDOW: Duration = Duration::from_millis(250);
+pub const DUPLICATE_WINDOW: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 enum Effect {
@@ -69,7 +69,7 @@ fn signals() -> impl Stream<Item = (&'static str, Effect)> + Unpin {
 }
 
 /// False under `nohup`, which redirects stdout and stderr, and on Linux also stdin.
-fn has_terminal() -> bool {
+pub fn has_terminal() -> bool {
     std::io::stdout().is_terminal()
         || std::io::stderr().is_terminal()
         || (cfg!(target_os = "linux") && std::io::stdin().is_terminal())

@@ -5,6 +5,12 @@ use crate::request::Request;
 use crate::{Error, ErrorKind, Result, Stream};
 use http::Method;
 use std::fmt;
+use std::time::Duration;
+
+/// The first timeout of a periodic renewal is short, so that a node that hangs does not use up the close timer.
+const MIN_RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_RENEWAL_TIMEOUT: Duration = Duration::from_secs(16);
+const RENEWAL_RETRY: Duration = Duration::from_secs(1);
 
 /// Why a stream was closed. An ordinary close has no reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,9 +94,46 @@ impl Stream {
     /// Fails with [`Closed`](ErrorKind::Closed) if the stream has ended, and [`Error::close_reason`] says why.
     /// That also works on a stream without a timer.
     pub async fn renew(&self) -> Result<()> {
-        let path = format!("{}/__ds/renew", self.path);
+        self.send_renewal(false).await
+    }
+
+    /// Renews the stream now and after each `interval`, through any outage, until it is closed or deleted.
+    #[doc(hidden)]
+    pub async fn keep_alive(&self, interval: Duration) -> Error {
+        let env = &self.session.env;
+        let path = self.renewal_path();
+        let mut timeout = MIN_RENEWAL_TIMEOUT;
+        loop {
+            let route = self.session.owners.route(&path);
+            let result = env.timeout(timeout, self.send_renewal(true)).await;
+            match result {
+                Some(Ok(())) => {
+                    timeout = MIN_RENEWAL_TIMEOUT;
+                    env.clock.sleep(interval).await;
+                }
+                Some(Err(error)) => {
+                    if matches!(error.kind, ErrorKind::Closed | ErrorKind::NotFound | ErrorKind::Gone) {
+                        return error;
+                    }
+                    env.clock.sleep(interval.min(RENEWAL_RETRY)).await;
+                }
+                None => {
+                    self.session.owners.avoid(&path, &route);
+                    timeout = MAX_RENEWAL_TIMEOUT.min(timeout * 2);
+                }
+            }
+        }
+    }
+
+    fn renewal_path(&self) -> String {
+        format!("{}/__ds/renew", self.path)
+    }
+
+    async fn send_renewal(&self, periodic: bool) -> Result<()> {
+        let path = self.renewal_path();
         let mut request = Request::new(Method::POST, &path);
         request.idempotent = true;
+        request.periodic = periodic;
         match self.session.send(&request).await {
             Ok(_) => Ok(()),
             // Otherwise a writer would conclude that its stream was deleted.
@@ -108,7 +151,7 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mock::{BREAK, Network, STORED, stream};
+    use crate::mock::{BREAK, HANG, Network, STORED, stream};
     use crate::{AppendOptions, CreateOptions};
 
     fn problem(status: &str, code: &str) -> String {
@@ -133,6 +176,20 @@ mod tests {
         for expected in [ErrorKind::Unsupported, ErrorKind::Unsupported, ErrorKind::NotFound] {
             assert_eq!(stream.renew().await.unwrap_err().kind(), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewals_outlast_failures_and_end_with_the_stream() {
+        let network = Network::new();
+        let closed = "409 Conflict\r\nstream-closed: true\r\nheadwater-close-reason: stopped";
+        network.serve("a", &[STORED, HANG, BREAK, "500 Error", "404 Not Found", STORED, closed]).await;
+        let stream = stream(network.client().on_retry(|error, _| panic!("reported {error}")));
+        let env = network.env();
+        let started = env.clock.monotonic();
+        let error = stream.keep_alive(Duration::from_secs(100)).await;
+        assert_eq!(error.close_reason(), Some(&CloseReason::Stopped));
+        // Only the two successes are followed by a whole interval.
+        assert_eq!((env.clock.monotonic() - started).as_secs(), 205);
     }
 
     #[tokio::test(start_paused = true)]

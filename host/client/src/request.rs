@@ -19,6 +19,8 @@ pub struct Request<'a> {
     pub idempotent: bool,
     /// Whether it belongs to a tail or a producer, which outlast long outages.
     pub unattended: bool,
+    /// Whether the caller repeats it anyway, so that a failure is neither retried nor reported.
+    pub periodic: bool,
     /// Whether the server may hold it until there is data.
     pub live: bool,
     /// Whether the caller reads the stream data in the response by itself.
@@ -36,6 +38,7 @@ impl<'a> Request<'a> {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             unattended: false,
+            periodic: false,
             live: false,
             defers_body: false,
         }

@@ -80,7 +80,7 @@ impl Session {
                 failure => failure,
             };
             rejected_since = None;
-            let retryable = is_retryable(request, &result);
+            let retryable = !request.periodic && is_retryable(request, &result);
             let (error, retry_after) = match (result, &attempt.no_quorum) {
                 (Ok(response), _) => (response.to_error(attempt.token.is_some()), response.retry_after()),
                 (Err(error), Some(cause)) => (error.hint(cause), None),

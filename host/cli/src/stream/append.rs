@@ -1,13 +1,12 @@
-//! `headwater append`.
+//! `headwater append` of one record.
 
 use super::lifecycle;
-use super::lines::{Lines, json_text};
+use super::lines::json_text;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use headwater_client::{AppendOptions, CloseReason, ErrorKind, Producer, Stream};
+use headwater_client::{AppendOptions, CloseReason, ErrorKind, Stream};
 use headwater_node_protocol::limits::MAX_BODY;
 use headwater_node_protocol::media::is_json;
-use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -33,64 +32,10 @@ pub async fn read_record(data: Option<String>, file: Option<PathBuf>, close: boo
 
 /// Opens a file, or stdin.
 #[allow(clippy::disallowed_methods, reason = "`Disk` cannot stream from a pipe or a read-only file")]
-async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin>> {
+pub async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin>> {
     let Some(file) = file else { return Ok(Box::new(tokio::io::stdin())) };
     let opened = tokio::fs::File::open(&file).await;
     Ok(Box::new(opened.with_context(|| format!("cannot read {}", file.display()))?))
-}
-
-/// Appends each line exactly once. A pipe cannot be reread, so this retries as an idempotent producer.
-pub async fn append_lines(
-    stream: Stream,
-    file: Option<PathBuf>,
-    content_type: Option<String>,
-) -> anyhow::Result<()> {
-    let input = open(file).await?;
-    let content_type = resolve_content_type(&stream, content_type).await?;
-    let lines = Lines::new(input, is_json(&content_type));
-    let producer = stream.with_content_type(content_type).producer().await?;
-    let mut pending = PendingLines::default();
-    let sent = tokio::select! {
-        sent = send_lines(lines, &producer, &mut pending) => sent,
-        _ = producer.failed() => Ok(()),
-    };
-    // The lines before an invalid one are still stored.
-    let flushed = producer.flush().await;
-    flushed.with_context(|| format!("cannot append from line {}", pending.first(&producer)))?;
-    sent
-}
-
-/// The numbers of the lines that a producer has accepted but not stored. Skipped lines leave gaps.
-#[derive(Default)]
-struct PendingLines {
-    numbers: VecDeque<u64>,
-    stored: u64,
-}
-
-impl PendingLines {
-    /// Forgets the stored lines, and returns the number of the next.
-    fn first(&mut self, producer: &Producer) -> u64 {
-        let stored = producer.stored();
-        self.numbers.drain(..(stored - self.stored) as usize);
-        self.stored = stored;
-        self.numbers.front().copied().unwrap_or_default()
-    }
-}
-
-async fn send_lines(
-    mut lines: Lines<impl AsyncRead + Unpin>,
-    producer: &Producer,
-    pending: &mut PendingLines,
-) -> anyhow::Result<()> {
-    while let Some((number, record)) = lines.next().await? {
-        if let Err(error) = producer.send(record).await {
-            // A position refers to the record, which has only one line.
-            bail!("stopped before line {number}: {}", error.to_string().replace("at line 1 ", "at "));
-        }
-        pending.numbers.push_back(number);
-        pending.first(producer);
-    }
-    Ok(())
 }
 
 /// Appends one record. Uses no producer, because a script that calls this in a loop would reach their limit.
@@ -126,7 +71,7 @@ pub async fn append(
     Ok(())
 }
 
-async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow::Result<String> {
+pub async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow::Result<String> {
     if let Some(content_type) = given {
         return Ok(content_type);
     }

@@ -57,8 +57,8 @@ pub enum StreamCommand {
         #[arg(long, value_name = "FILE", conflicts_with = "data")]
         file: Option<PathBuf>,
         /// Append lines from stdin or --file as they arrive, exactly once. On a JSON stream each line is one
-        /// message, even if it is an array.
-        #[arg(long, conflicts_with_all = ["data", "seq", "close"])]
+        /// message, even if it is an array. Renews the stream's close timer until the input ends.
+        #[arg(long, conflicts_with_all = ["data", "seq"])]
         lines: bool,
         /// Content type of the record. Defaults to the stream's, which takes an extra request.
         #[arg(long, value_name = "TYPE")]
@@ -66,11 +66,12 @@ pub enum StreamCommand {
         /// Stream-Seq value. Must sort after that of the previous append.
         #[arg(long, value_name = "TEXT")]
         seq: Option<String>,
-        /// Close the stream after appending the record, if there is one.
+        /// Close the stream after appending the record, if there is one. With --lines, close it at the end of the
+        /// input, or as stopped after a signal.
         #[arg(long)]
         close: bool,
         /// With --close, tell readers why the stream ends. Requires cluster version 20.
-        #[arg(long, requires = "close", conflicts_with = "lines")]
+        #[arg(long, requires = "close")]
         reason: Option<Reason>,
         #[command(flatten)]
         node: UrlArgs,

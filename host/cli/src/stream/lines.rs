@@ -1,36 +1,64 @@
 //! Splits input into one record per line.
 
 use anyhow::{Context, Result, ensure};
+use headwater_env::Env;
 use headwater_node_protocol::json::strip_bom;
 use headwater_node_protocol::limits::MAX_BODY;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio_util::sync::CancellationToken;
 
 const BUFFER_BYTES: usize = 512 << 10;
+/// How long a cutoff waits for the rest of a line.
+const LINE_GRACE: Duration = Duration::from_millis(200);
 
 pub struct Lines<R> {
+    env: Env,
     input: BufReader<R>,
     json: bool,
+    cutoff: CancellationToken,
     number: u64,
     line: Vec<u8>,
 }
 
 impl<R: AsyncRead + Unpin> Lines<R> {
-    pub fn new(input: R, json: bool) -> Self {
-        Lines { input: BufReader::with_capacity(BUFFER_BYTES, input), json, number: 0, line: Vec::new() }
+    /// `cutoff` ends the input early, after the line that is being read.
+    pub fn new(env: Env, input: R, json: bool, cutoff: CancellationToken) -> Self {
+        let input = BufReader::with_capacity(BUFFER_BYTES, input);
+        Lines { env, input, json, cutoff, number: 0, line: Vec::new() }
     }
 
     /// The next record and its line number. For JSON, blank lines are skipped.
     pub async fn next(&mut self) -> Result<Option<(u64, &[u8])>> {
         loop {
             self.line.clear();
-            let mut input = (&mut self.input).take(MAX_BODY as u64 + 1);
-            if input.read_until(b'\n', &mut self.line).await.context("cannot read the input")? == 0 {
+            if !self.cutoff.is_cancelled() {
+                self.read_line().await?;
+            }
+            if self.line.is_empty() {
+                if self.cutoff.is_cancelled() {
+                    note!("warning: stopped after line {}, before the end of the input", self.number);
+                }
                 return Ok(None);
             }
             self.number += 1;
             if !self.record().with_context(|| format!("stopped before line {}", self.number))?.is_empty() {
                 return Ok(Some((self.number, self.record()?)));
             }
+        }
+    }
+
+    async fn read_line(&mut self) -> Result<()> {
+        let mut input = (&mut self.input).take(MAX_BODY as u64 + 1);
+        let deadline = async {
+            self.cutoff.cancelled().await;
+            self.env.clock.sleep(LINE_GRACE).await;
+        };
+        // A cancelled read leaves the unfinished line in the buffer.
+        tokio::select! {
+            biased;
+            read = input.read_until(b'\n', &mut self.line) => read.map(drop).context("cannot read the input"),
+            () = deadline => Ok(()),
         }
     }
 
@@ -51,7 +79,8 @@ mod tests {
     use super::*;
 
     async fn records(input: &[u8], json: bool) -> Result<Vec<String>> {
-        let (mut lines, mut records) = (Lines::new(input, json), Vec::new());
+        let mut lines = Lines::new(Env::real(), input, json, CancellationToken::new());
+        let mut records = Vec::new();
         while let Some((number, record)) = lines.next().await? {
             records.push(format!("{number}:{}", str::from_utf8(record)?));
         }

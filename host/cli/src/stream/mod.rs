@@ -1,6 +1,7 @@
 //! Stream commands: `create`, `append`, `renew`, `close`, `read`, `tail`, `head`, `ls` and `delete`.
 
 mod append;
+mod append_lines;
 mod args;
 pub mod connect;
 mod delete_prefix;
@@ -11,6 +12,7 @@ mod lifecycle;
 mod lines;
 mod list;
 mod read;
+mod signals;
 
 pub use args::StreamCommand;
 
@@ -18,25 +20,27 @@ use crate::address::locate_stream;
 use crate::{paths, remedy};
 use args::UrlArgs;
 use headwater_env::Env;
-use headwater_node_api::Exit;
+use std::process::ExitCode;
 
 /// Runs a stream command.
-pub async fn run(command: StreamCommand, env: Env) -> anyhow::Result<Exit> {
-    dispatch(command, env).await.map(|()| Exit::Done).map_err(remedy::stream)
+pub async fn run(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> {
+    dispatch(command, env).await.map_err(remedy::stream)
 }
 
-async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
+async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> {
     let open = |name: &str, node: &UrlArgs| {
         let (url, name) = locate_stream(name, &node.url)?;
         anyhow::Ok(connect::connect(&env, url, &node.credentials)?.stream_at(paths::stream(name)))
     };
-    match command {
+    let result = match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, close_after, node } => {
             let (stream, (_, name)) = (open(&name, &node)?, locate_stream(&name, &node.url)?);
             lifecycle::create(&stream, &env, name, &content_type, ttl, expires_at, close_after).await
         }
-        StreamCommand::Append { name, file, lines: true, content_type, node, .. } => {
-            append::append_lines(open(&name, &node)?, file, content_type).await
+        StreamCommand::Append { name, file, lines: true, content_type, close, reason, node, .. } => {
+            let stream = open(&name, &node)?;
+            let reason = reason.map(Into::into);
+            return append_lines::append_lines(&env, stream, file, content_type, close, reason).await;
         }
         StreamCommand::Append { name, data, file, lines: false, content_type, seq, close, reason, node } => {
             let stream = open(&name, &node)?;
@@ -59,5 +63,6 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<()> {
         StreamCommand::Delete { name: None, prefix, yes, leftovers, node } => {
             delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node, leftovers).await
         }
-    }
+    };
+    result.map(|()| ExitCode::SUCCESS)
 }
