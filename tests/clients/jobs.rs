@@ -1,5 +1,6 @@
 //! The log of a job, from the command line: `run`, `append --lines` and the flags of `tail`.
 
+mod following;
 mod lines;
 
 use anyhow::{Context, Result, ensure};

@@ -84,8 +84,13 @@ fn summarize_flag(flag: Arg) -> Arg {
     flag.hide_short_help(true)
 }
 
-/// Replaces clap's suggestion if the unknown command in `arguments` is a synonym of one of ours.
+/// Replaces clap's suggestion if the unknown command or flag in `arguments` stands for one of our commands.
 pub fn suggest_synonym(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    if error.kind() == ErrorKind::UnknownArgument && is_read_with_follow(arguments) {
+        let tip = "to follow a stream from its start, use 'headwater tail NAME --offset -1'";
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error;
     }
@@ -95,6 +100,11 @@ pub fn suggest_synonym(mut error: clap::Error, arguments: &[OsString]) -> clap::
         }
     }
     error
+}
+
+fn is_read_with_follow(arguments: &[OsString]) -> bool {
+    arguments.get(1).is_some_and(|command| command == "read")
+        && arguments.iter().any(|argument| argument == "--follow" || argument == "-f")
 }
 
 /// Replaces the lists of commands in the help of `cli`.
@@ -197,6 +207,8 @@ mod tests {
         for (line, expected) in [
             ("headwater status", "exists: 'cluster'"),
             ("headwater start", "exists: 'serve'"),
+            ("headwater read /log --follow", "use 'headwater tail "),
+            ("headwater read -f /log", "use 'headwater tail "),
             ("headwater rebalanse", "'rebalance'"),
         ] {
             let error = printed(line);

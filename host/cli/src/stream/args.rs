@@ -113,10 +113,22 @@ pub enum StreamCommand {
         /// Stream name, or its full URL.
         name: String,
         /// Start offset: now, -1 for the beginning, or an offset from an earlier response.
-        #[arg(long, default_value = "now", allow_hyphen_values = true)]
+        #[arg(
+            long,
+            default_value = "now",
+            default_value_if("wait", "true", "-1"),
+            allow_hyphen_values = true
+        )]
         offset: String,
         #[command(flatten)]
         history: HistoryArgs,
+        /// If the stream does not exist, wait for it and print all of it. Also changes the default offset to -1.
+        #[arg(long)]
+        wait: bool,
+        /// Exit with 0 only if the stream completed: with 3 if it failed, 4 if it was stopped, 5 if it was abandoned,
+        /// 6 for any other reason, and 141 if stdout was closed first.
+        #[arg(long)]
+        exit_status: bool,
         #[command(flatten)]
         node: UrlArgs,
     },

@@ -54,8 +54,9 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
         StreamCommand::Read { name, offset, history, before, node } => {
             read::read(&open(&name, &node)?, history.start(offset, &env), before).await
         }
-        StreamCommand::Tail { name, offset, history, node } => {
-            read::tail(&open(&name, &node)?, history.start(offset, &env)).await
+        StreamCommand::Tail { name, offset, history, wait, exit_status, node } => {
+            let ending = read::tail(&env, &open(&name, &node)?, history.start(offset, &env), wait).await?;
+            return Ok(ExitCode::from(if exit_status { ending.exit_status() } else { 0 }));
         }
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
