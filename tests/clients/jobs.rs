@@ -2,6 +2,9 @@
 
 mod following;
 mod lines;
+mod outages;
+mod running;
+mod stopping;
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;

@@ -7,10 +7,13 @@ use headwater_env::Env;
 use headwater_node_server::input::read_text;
 use headwater_node_server::secret;
 use http::HeaderValue;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// Holds the token itself, so it has no flag: command lines are visible to other users.
 const TOKEN_VARIABLE: &str = "HEADWATER_TOKEN";
+/// A shorter token is a placeholder such as `test`, which an unrelated variable may equal.
+const MIN_TOKEN_LENGTH: usize = 16;
 
 /// The CAs to trust.
 #[derive(Args, Clone, Debug)]
@@ -88,6 +91,19 @@ fn read_token(env: &Env, file: &Path, parse: fn(&str) -> Result<HeaderValue>) ->
 /// The value of `HEADWATER_TOKEN`, unless it is empty.
 pub fn token_variable() -> Option<String> {
     read_variable(TOKEN_VARIABLE)
+}
+
+/// The names of the variables whose value is `token`.
+pub fn variables_with_token(token: &Token) -> Vec<OsString> {
+    let mut names = Vec::new();
+    let Some(token) = token.current() else { return names };
+    for (name, value) in std::env::vars_os() {
+        let is_token = bearer(&value.to_string_lossy()).is_ok_and(|header| header == token);
+        if is_token && (name == TOKEN_VARIABLE || value.len() >= MIN_TOKEN_LENGTH) {
+            names.push(name);
+        }
+    }
+    names
 }
 
 fn read_variable(name: &str) -> Option<String> {

@@ -9,7 +9,10 @@ type Groups = &'static [(&'static str, &'static [&'static str])];
 
 pub const GROUPS: Groups = &[
     ("Run a server", &["dev", "serve"]),
-    ("Use streams", &["create", "append", "renew", "close", "read", "tail", "head", "ls", "delete", "copy"]),
+    (
+        "Use streams",
+        &["create", "append", "run", "renew", "close", "read", "tail", "head", "ls", "delete", "copy"],
+    ),
     ("Inspect a cluster", &["cluster", "doctor", "nodes", "top", "stream", "explain", "subscriptions"]),
     ("Manage nodes", &["slots", "label", "drain", "undrain", "evict", "remove", "readmit", "upgrade"]),
     ("Place streams on nodes", &["transfer", "rebalance", "policy"]),
@@ -55,7 +58,7 @@ const SERVE_FOOTER: &str = "Flags can also be set as variables, such as HEADWATE
     `headwater serve --help` lists all flags, including those for TLS, tokens, failover and limits.";
 
 /// Commands that other programs have, and ours for the same purpose. clap compares only spellings.
-const SYNONYMS: &[(&str, &str)] = &[("status", "cluster"), ("start", "serve"), ("run", "serve")];
+const SYNONYMS: &[(&str, &str)] = &[("status", "cluster"), ("start", "serve")];
 
 /// Reduces the help of `serve` to the common case if the command line asks for it with `-h`.
 pub fn summarize_serve(cli: Command, arguments: &[OsString]) -> Command {

@@ -6,7 +6,7 @@ use crate::{Error, Result};
 use serde_json::value::RawValue;
 
 /// Below the 1 MiB that proxies commonly allow in a body. A larger record is sent alone.
-const BATCH_BYTES: usize = 512 << 10;
+pub const BATCH_BYTES: usize = 512 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Framing {

@@ -1,6 +1,6 @@
 //! The batching, idempotent producer.
 
-use crate::batch::{Batch, Record};
+use crate::batch::{BATCH_BYTES, Batch, Record};
 use crate::protocol::{PRODUCER_EPOCH, PRODUCER_ID, PRODUCER_SEQ, is_json};
 use crate::request::Request;
 use crate::{Error, ErrorKind, Result, Stream};
@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use tokio::sync::watch;
 
-/// Batches that wait behind the one in flight.
+/// Batches that wait behind the one in flight, by default.
 const MAX_QUEUED: usize = 4;
 
 /// Appends records in order and exactly once, across retries and failovers.
@@ -24,6 +24,7 @@ const MAX_QUEUED: usize = 4;
 pub struct Producer {
     state: watch::Sender<State>,
     json: bool,
+    max_queued: usize,
 }
 
 #[derive(Default)]
@@ -38,7 +39,11 @@ struct State {
 
 impl Producer {
     pub(crate) fn start(stream: Stream, content_type: String, name: Option<(String, u64)>) -> Producer {
-        let producer = Producer { state: watch::Sender::new(State::default()), json: is_json(&content_type) };
+        let producer = Producer {
+            state: watch::Sender::new(State::default()),
+            json: is_json(&content_type),
+            max_queued: MAX_QUEUED,
+        };
         let is_named = name.is_some();
         let (id, epoch) =
             name.unwrap_or_else(|| (format!("headwater-{:032x}", stream.session.env.entropy.u128()), 0));
@@ -46,6 +51,14 @@ impl Producer {
             Sender { state: producer.state.clone(), stream, content_type, id, epoch, is_named }.run(),
         );
         producer
+    }
+
+    /// Sets the approximate size of the queue.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_buffer(mut self, bytes: usize) -> Producer {
+        self.max_queued = (bytes / BATCH_BYTES).max(1);
+        self
     }
 
     /// Queues a record of up to 32 MiB. Waits only while the queue is full. This is cancel safe.
@@ -58,14 +71,14 @@ impl Producer {
             let mut outcome = Ok(false);
             self.state.send_if_modified(|state| {
                 let was_empty = state.queue.is_empty();
-                outcome = state.try_push(&record);
+                outcome = state.try_push(&record, self.max_queued);
                 // Only an idle sender waits for a record.
                 was_empty
             });
             if outcome? {
                 return Ok(());
             }
-            wait(&self.state, |state| state.queue.len() < MAX_QUEUED || state.error.is_some()).await;
+            wait(&self.state, |state| state.queue.len() < self.max_queued || state.error.is_some()).await;
         }
     }
 
@@ -107,12 +120,12 @@ impl fmt::Debug for Producer {
 
 impl State {
     /// Returns `false` if the queue is full.
-    fn try_push(&mut self, record: &Record<'_>) -> Result<bool> {
+    fn try_push(&mut self, record: &Record<'_>, max_queued: usize) -> Result<bool> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
         if !self.queue.back_mut().is_some_and(|batch| batch.try_add(record)) {
-            if self.queue.len() >= MAX_QUEUED {
+            if self.queue.len() >= max_queued {
                 return Ok(false);
             }
             self.queue.push_back(Batch::new(record));

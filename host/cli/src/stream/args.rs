@@ -3,6 +3,7 @@
 use super::history::HistoryArgs;
 use super::leftovers::LeftoverArgs;
 use super::list::ListArgs;
+use super::run::RunArgs;
 use crate::credentials::Credentials;
 use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::CloseReason;
@@ -76,6 +77,12 @@ pub enum StreamCommand {
         #[command(flatten)]
         node: UrlArgs,
     },
+    /// Run a command, and store its output in a new text stream.
+    ///
+    /// The command's stdout and stderr go to stdout, and exactly once to the stream. The stream ends as completed,
+    /// failed, stopped or abandoned. Closing it from elsewhere ends the command, but an outage does not. Exits with
+    /// the command's status, and reports an incomplete log on stderr. Requires cluster version 20.
+    Run(RunArgs),
     /// Restart a stream's close timer without appending. Fails if the stream is closed.
     Renew {
         /// Stream name, or its full URL.
@@ -179,11 +186,11 @@ impl From<Reason> for CloseReason {
     }
 }
 
-fn parse_ttl(text: &str) -> Result<u64, String> {
+pub fn parse_ttl(text: &str) -> Result<u64, String> {
     parse_seconds("TTL", text)
 }
 
-fn parse_close_after(text: &str) -> Result<u64, String> {
+pub fn parse_close_after(text: &str) -> Result<u64, String> {
     let seconds = parse_seconds("the limit", text)?;
     if seconds > MAX_CLOSE_AFTER {
         return Err("the limit must be at most 365 days".to_owned());

@@ -15,9 +15,7 @@ pub async fn create(
     expires_at: Option<String>,
     close_after: Option<u64>,
 ) -> anyhow::Result<()> {
-    if name.split('/').any(|part| matches!(part, "." | "..")) {
-        bail!("invalid stream name `{name}`: most HTTP clients remove `.` and `..` segments");
-    }
+    check_name(name)?;
     if let Some(at) = &expires_at
         && time::parse(at).is_some_and(|at_ms| at_ms <= env.now_ms())
     {
@@ -31,6 +29,14 @@ pub async fn create(
     let is_new = stream.create_with_options(content_type, options).await?;
     let outcome = if is_new { "created" } else { "already exists:" };
     note!("{outcome} {}", paths::display(&stream.url()));
+    Ok(())
+}
+
+/// Checks the name of a new stream.
+pub fn check_name(name: &str) -> anyhow::Result<()> {
+    if name.split('/').any(|part| matches!(part, "." | "..")) {
+        bail!("invalid stream name `{name}`: most HTTP clients remove `.` and `..` segments");
+    }
     Ok(())
 }
 

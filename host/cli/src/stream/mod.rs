@@ -1,4 +1,4 @@
-//! Stream commands: `create`, `append`, `renew`, `close`, `read`, `tail`, `head`, `ls` and `delete`.
+//! Stream commands: `create`, `append`, `run`, `renew`, `close`, `read`, `tail`, `head`, `ls` and `delete`.
 
 mod append;
 mod append_lines;
@@ -12,6 +12,7 @@ mod lifecycle;
 mod lines;
 mod list;
 mod read;
+mod run;
 mod signals;
 
 pub use args::StreamCommand;
@@ -47,6 +48,7 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
             let record = append::read_record(data, file, close).await?;
             append::append(stream, record, content_type, seq, close, reason.map(Into::into)).await
         }
+        StreamCommand::Run(args) => return run::run(args, &env).await,
         StreamCommand::Renew { name, node } => lifecycle::renew(&open(&name, &node)?).await,
         StreamCommand::Close { name, reason, node } => {
             lifecycle::close(&open(&name, &node)?, reason.map(Into::into)).await
