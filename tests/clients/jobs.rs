@@ -1,6 +1,7 @@
 //! The log of a job, from the command line: `run`, `append --lines` and the flags of `tail`.
 
 mod following;
+mod guide;
 mod lines;
 mod outages;
 mod running;
