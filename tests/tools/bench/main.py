@@ -20,6 +20,7 @@ import failover
 import footprint
 import forwarding
 import history
+import jobs
 import lifetime
 import monitoring
 import replicated
@@ -98,6 +99,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "backend-cpu": backends.beside_redis,
     "backend-capacity": backends.capacity,
     "backend-latency": replies.with_and_without_batches,
+    "job-memory": jobs.memory,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),
     "failover-database": partial(failover.rounds, failover.kill, "database"),
     "failover-bucket": partial(failover.rounds, failover.kill, "s3"),
