@@ -12,6 +12,7 @@ use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 use tempfile::NamedTempFile;
@@ -76,14 +77,15 @@ impl Process {
         .await
     }
 
-    /// Waits for an exit status, and leaves stdin open.
+    /// Waits for an exit status, or for the negated number of a fatal signal. Leaves stdin open.
     async fn exits(&mut self, expected: i32) -> Result<()> {
         let input = self.child.stdin.take();
         let status = timeout(WAIT_TIMEOUT, self.child.wait()).await;
         self.child.stdin = input;
         let stderr = fs::read_to_string(&self.stderr)?;
         let status = status.with_context(|| format!("no exit: {stderr}"))??;
-        ensure!(status.code() == Some(expected), "{status} instead of {expected}: {stderr}");
+        let found = status.code().or(status.signal().map(|signal| -signal));
+        ensure!(found == Some(expected), "{status} instead of {expected}: {stderr}");
         Ok(())
     }
 

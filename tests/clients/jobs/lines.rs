@@ -46,7 +46,7 @@ fn a_signal_loses_no_input() {
                 drop(writer.child.stdin.take());
             }
             cluster.node(1).resume()?;
-            writer.exits(128 + signal.as_raw()).await?;
+            writer.exits(-signal.as_raw()).await?;
             expect_log(&cluster, name, "stored\npending\nlate\nunfinished", state).await?;
         }
         Ok(())
@@ -64,7 +64,7 @@ fn a_second_signal_does_not_wait_for_the_server() {
         cluster.node(1).kill().await?;
         writer.write("two\n").await?;
         writer.terminate_repeatedly().await?;
-        writer.exits(143).await?;
+        writer.exits(-Signal::TERM.as_raw()).await?;
         writer.prints("second signal received; the last lines may not be stored").await
     });
 }

@@ -64,6 +64,20 @@ fn the_command_reads_the_terminal_and_gets_one_ctrl_c() {
 }
 
 #[test]
+fn ctrl_c_also_ends_the_calling_script() {
+    run(async {
+        let cluster = one_node().await?;
+        let mut script = Process::shell(&cluster, r#"exec bash -c '"$HW" run /log -- cat; echo next'"#)?;
+        script.write("one\n").await?;
+        script.prints("one\n").await?;
+        kill_process_group(script.pid, Signal::INT)?;
+        script.exits(-Signal::INT.as_raw()).await?;
+        assert_eq!(script.stdout(), "one\n");
+        expect_log(&cluster, "/log", "one\n", "stopped").await
+    });
+}
+
+#[test]
 fn nohup_protects_the_command() {
     run(async {
         let cluster = one_node().await?;

@@ -59,7 +59,7 @@ pub async fn append_lines(
             stop.signal().await
         }
     };
-    Ok(ExitCode::from(signal.map_or(0, |signal| signals::exit_status(signal.as_raw()))))
+    Ok(signal.map_or(ExitCode::SUCCESS, signals::exit_by))
 }
 
 /// Ends the input some time after a signal, and resolves when the time for storing it has passed too.

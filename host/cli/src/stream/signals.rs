@@ -5,6 +5,8 @@ use anyhow::{Context, Result};
 use futures_util::{Stream, StreamExt, stream};
 use headwater_env::Env;
 use rustix::process::Signal;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::{mpsc, watch};
@@ -86,6 +88,19 @@ impl Stop {
 /// The exit status by which shells report a signal.
 pub fn exit_status(signal: i32) -> u8 {
     128 + signal as u8
+}
+
+/// Ends this process by a signal that it has handled. After an ordinary exit, Ctrl-C would not end a calling script.
+///
+/// tokio cannot remove a handler, but an exec does. Returns the equivalent status if there is no shell.
+pub fn exit_by(signal: Signal) -> ExitCode {
+    let number = signal.as_raw();
+    let status = exit_status(number);
+    headwater_env::stderr::flush();
+    // The first process of a container survives its own signal.
+    let script = format!("kill -{number} $$; exit {status}");
+    let _ = Command::new("/bin/sh").env_clear().arg("-c").arg(script).exec();
+    ExitCode::from(status)
 }
 
 /// Whether this process was started with `signal` ignored, as by `nohup`. A handler would undo that.

@@ -59,6 +59,10 @@ pub async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
     let outcome = job.wait(&stop, received, &cancellation, args.kill_after).await;
     let closing = async { output.finish(outcome.is_stopped).await?.close(outcome.close_reason()).await };
     wait_for_log(env, &stop, closing).await;
+    let was_interrupted = outcome.status == signals::exit_status(Signal::INT.as_raw());
+    if was_interrupted && stop.signal().await == Some(Signal::INT) {
+        return Ok(signals::exit_by(Signal::INT));
+    }
     Ok(ExitCode::from(outcome.status))
 }
 
