@@ -163,6 +163,10 @@ pub fn main() -> ExitCode {
         }
     };
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if matches!(cli.command, Command::Stream(stream::StreamCommand::Run(_))) {
+        // Each worker's heap keeps the buffers that it has freed, so memory would grow with the number of cores.
+        runtime.worker_threads(1);
+    }
     let runtime = match runtime.thread_keep_alive(memory::THREAD_KEEP_ALIVE).enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
