@@ -53,6 +53,8 @@ pub use losses::LostData;
 #[doc(hidden)]
 pub use maintenance::planner::Planner as CompactionPlanner;
 pub use maintenance::{erase, relocate};
+#[doc(hidden)]
+pub use read::attached::{Attachment, NewBytes};
 pub use read::freshness::Lease;
 #[doc(hidden)]
 pub use read::history::{HistoryError, Selection};
@@ -266,6 +268,12 @@ impl Streams {
         wait: Duration,
     ) -> Result<Read, StreamError> {
         self.inner.follow(stream, from, limit, wait).await
+    }
+
+    /// A cheaper way to follow a stream, if it is open on this node.
+    #[doc(hidden)]
+    pub fn attach(&self, stream: StreamId) -> Option<Attachment> {
+        Attachment::new(&self.inner, stream)
     }
 
     /// Deletes the data before `start`, a position in the offset lineage `lineage`. Returns the first retained

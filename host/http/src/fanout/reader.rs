@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use headwater_env::count;
 use headwater_metadata::{CloseReason, NodeId, Position, StreamId};
-use headwater_node_stream::{Body, CountedReader, Read, ReadFrom};
+use headwater_node_stream::{Attachment, Body, CountedReader, NewBytes, Read, ReadFrom};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -24,6 +24,8 @@ use tokio::sync::{Notify, watch};
 
 /// How long a feed outlives its last reader. All long-polls of a stream end at the same moment.
 const LINGER: Duration = Duration::from_secs(1);
+/// The owner takes a read without any wait for that of a new reader.
+const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// The audiences of a node, and what they have in common.
 #[derive(Default)]
@@ -124,6 +126,7 @@ impl Drop for Audience {
 pub struct Reader {
     audience: Arc<Audience>,
     feed: Option<watch::Receiver<Window>>,
+    attachment: Option<Attachment>,
     /// Whether it has reached a tail that was confirmed after it arrived.
     pub is_confirmed: bool,
     _counted: Option<CountedReader>,
@@ -132,6 +135,8 @@ pub struct Reader {
 /// What follows a reader's position.
 pub enum Next {
     Append(Arc<Append>),
+    /// Like `Append`, but shared with no other reader.
+    Own(Extent, Bytes),
     /// Empty if nothing was appended for a while.
     Read(Read),
 }
@@ -157,7 +162,7 @@ impl Reader {
             audience
         });
         audience.readers.fetch_add(1, SeqCst);
-        Reader { audience, feed: None, is_confirmed: false, _counted: counted }
+        Reader { audience, feed: None, attachment: None, is_confirmed: false, _counted: counted }
     }
 
     /// Reads what the stream has now, without waiting. `owner` is the node that routing chose.
@@ -208,7 +213,13 @@ impl Reader {
             self.count_shared();
             return next;
         }
-        let read = self.read_alone(ReadFrom::At(position), limit, KEEPALIVE_INTERVAL, None).await?;
+        let end = self.now() + KEEPALIVE_INTERVAL;
+        if let Some(next) = self.next_attached(position, limit, end).await {
+            return Ok(next);
+        }
+        self.attachment = None;
+        let wait = end.saturating_sub(self.now()).max(MIN_WAIT);
+        let read = self.read_alone(ReadFrom::At(position), limit, wait, None).await?;
         self.is_confirmed |= read.up_to_date;
         Ok(Next::Read(read))
     }
@@ -218,6 +229,7 @@ impl Reader {
         loop {
             match self.next(position, limit).await? {
                 Next::Append(append) => return Ok(self.buffered(append.extent, append.bytes.clone())),
+                Next::Own(extent, bytes) => return Ok(self.buffered(extent, bytes)),
                 Next::Read(read) if read.is_empty() && !read.eof => {}
                 Next::Read(read) => return Ok(read),
             }
@@ -254,6 +266,27 @@ impl Reader {
             has_waited = true;
         };
         Some(Ok(Next::Read(self.buffered(extent, bytes))))
+    }
+
+    /// Takes the next append straight from a stream that is open on this node. Returns `None` for anything unusual.
+    async fn next_attached(&mut self, start: Position, limit: u64, end: Duration) -> Option<Next> {
+        let source = &self.audience.source;
+        if self.attachment.is_none() && self.is_confirmed {
+            self.attachment = source.shared.streams.load().as_deref()?.attach(source.id);
+        }
+        let NewBytes { bytes, earliest, offsets, expires_ms } =
+            self.attachment.as_mut()?.next(start, limit.min(MAX_PIECE as u64), end).await?;
+        if offsets != source.offsets || source.shared.is_ahead_of_archive(Some(source.id), false) {
+            return None;
+        }
+        let next = Position(start.0 + bytes.len() as u64);
+        let extent =
+            Extent { earliest, start, next, up_to_date: true, eof: false, expires_ms, close_reason: None };
+        Some(Next::Own(extent, bytes))
+    }
+
+    fn now(&self) -> Duration {
+        self.audience.source.shared.env.clock.monotonic()
     }
 
     async fn read_alone(

@@ -198,6 +198,12 @@ impl Follower {
                 self.look_back(&append.bytes).await.ok()?;
                 Some(append.events(&mut self.encoder, self.cursor))
             }
+            Ok(Next::Own(extent, bytes)) => {
+                (self.position, self.up_to_date) = (extent.next, true);
+                self.look_back(&bytes).await.ok()?;
+                let state = State { up_to_date: true, closed: false, cursor: self.cursor };
+                Some(self.encoder.piece(&bytes, Some(state), self.cursor).into())
+            }
             Ok(Next::Read(read)) if !is_news(&read) => Some(Bytes::from_static(b":\n\n")),
             Ok(Next::Read(read)) => {
                 (self.position, self.up_to_date) = (read.next, read.up_to_date);

@@ -15,10 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A live reader's wait. It renews the TTL when it ends, also if the reader cancels it in order to reconnect.
-struct Waiting<'a> {
+pub(super) struct Waiting<'a> {
     inner: &'a Inner,
     stream: &'a OpenStream,
     _live: LiveReader,
+}
+
+impl<'a> Waiting<'a> {
+    pub(super) fn new(inner: &'a Inner, stream: &'a Arc<OpenStream>) -> Waiting<'a> {
+        inner.renew_ttl(stream);
+        Waiting { inner, stream, _live: LiveReader::new(stream.clone()) }
+    }
 }
 
 impl Drop for Waiting<'_> {
@@ -76,8 +83,7 @@ impl Inner {
                 opened => opened?,
             };
             let stream = in_use.stream().clone();
-            self.renew_ttl(&stream);
-            let waiting = Waiting { inner: self, stream: &stream, _live: LiveReader::new(stream.clone()) };
+            let waiting = Waiting::new(self, &stream);
             let mut watch = stream.watch();
             let ready = watch.wait_for(|p| {
                 p.durable != from || p.eof || !matches!(p.phase, Phase::Serving | Phase::Flushing)

@@ -37,8 +37,7 @@ impl Inner {
     /// `Close` or delete is proposed.
     pub(crate) async fn confirm_ownership(&self, stream: &OpenStream) -> Result<(), StreamError> {
         self.check_session()?;
-        if !self.lease.as_ref().is_some_and(|lease| lease.holds()) && !self.confirm_by_barrier(stream).await?
-        {
+        if !self.has_lease() && !self.confirm_by_barrier(stream).await? {
             self.confirm_by_store().await?;
         }
         match stream.published().phase {
@@ -47,6 +46,10 @@ impl Inner {
                 Err(StreamError::unavailable("the stream is being released"))
             }
         }
+    }
+
+    pub(super) fn has_lease(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.holds())
     }
 
     /// Confirms ownership with a read barrier. Returns false if no barrier is available.

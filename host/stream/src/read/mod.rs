@@ -3,6 +3,7 @@
 //! Bytes are not parsed or copied. A read ends at an append or run boundary, or where its caller asks.
 //! Any node serves a stream that is not open from its objects, after a read barrier.
 
+pub(crate) mod attached;
 pub(crate) mod chain;
 mod follow;
 pub(crate) mod freshness;

@@ -2,6 +2,7 @@
 //! clock and injected crashes.
 
 mod ages;
+mod attached;
 mod attacks;
 mod batches;
 mod clocks;

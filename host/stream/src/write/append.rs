@@ -138,10 +138,12 @@ impl Inner {
     /// Returns the stream if it is already serving and unexpired.
     pub(crate) fn try_open(&self, id: StreamId) -> Option<InUse> {
         let in_use = InUse::new(self.registry.get(id)?, self.env.clock.clone());
-        let stream = in_use.stream();
-        let ready = stream.published().phase == Phase::Serving
-            && (stream.expiry == Expiry::Never || !self.is_expired(stream));
-        ready.then_some(in_use)
+        self.is_ready(in_use.stream()).then_some(in_use)
+    }
+
+    pub(crate) fn is_ready(&self, stream: &OpenStream) -> bool {
+        stream.published().phase == Phase::Serving
+            && (stream.expiry == Expiry::Never || !self.is_expired(stream))
     }
 
     /// Waits for the predecessors of an out-of-order append. Returns true if it should be resubmitted.
