@@ -1,4 +1,4 @@
-"""Appends in batches, beside the best rate of single appends to ElectricSQL's server."""
+"""Appends in batches, beside single appends to ElectricSQL's server. Each side has its best of three loads."""
 
 import json
 from collections.abc import AsyncIterator
@@ -10,11 +10,11 @@ from settings import Row, Settings, medians, show
 
 ENTRIES = 64
 STREAMS = 64
-BATCH_CONNECTIONS = 8
+BATCH_CONNECTIONS = 4, 16, 64
 SINGLE_CONNECTIONS = 16, 64, 256
 
 
-async def batch_rate(settings: Settings) -> Row:
+async def batch_rate(settings: Settings, connections: int) -> Row:
     with Testbed() as testbed:
         [server] = await testbed.cluster(settings.binary, 1)
         report = await load.output(
@@ -23,8 +23,8 @@ async def batch_rate(settings: Settings) -> Row:
             f"--url={server.url}",
             f"--batch={ENTRIES}",
             f"--streams={STREAMS}",
-            f"--connections={BATCH_CONNECTIONS}",
-            f"--duration={settings.seconds or 5}s",
+            f"--connections={connections}",
+            f"--duration={settings.seconds or 3}s",
             "--no-baseline",
             "--json",
         )
@@ -34,22 +34,23 @@ async def batch_rate(settings: Settings) -> Row:
     return {"rate": row["per_second"], "p99_ms": row["p99_ms"]}
 
 
-async def best_single_rate(settings: Settings) -> Row:
-    rows = []
-    for connections in SINGLE_CONNECTIONS:
-        with Testbed() as testbed:
-            server = await testbed.electric()
-            row = await disk.append_load(settings, connections, STREAMS, 1, server)
-        rows.append(row)
-    return max(rows, key=lambda row: row["rate"])
+async def single_rate(settings: Settings, connections: int) -> Row:
+    with Testbed() as testbed:
+        server = await testbed.electric()
+        return await disk.append_load(settings, connections, STREAMS, 1, server)
 
 
 async def appends(settings: Settings) -> AsyncIterator[Row]:
-    workloads = {"headwater": batch_rate, "electric": best_single_rate}
+    workloads = {
+        "headwater": (batch_rate, BATCH_CONNECTIONS),
+        "electric": (single_rate, SINGLE_CONNECTIONS),
+    }
     runs: dict[str, list[Row]] = {name: [] for name in workloads}
-    for number in range(settings.repetitions(3)):
+    for number in range(settings.repetitions(5)):
         for name in sorted(workloads, reverse=number % 2 == 1):
-            runs[name].append(await workloads[name](settings))
+            measure, loads = workloads[name]
+            rows = [await measure(settings, connections) for connections in loads]
+            runs[name].append(max(rows, key=lambda row: row["rate"]))
             show(f"  {name}", runs[name][-1])
     row = medians(runs)
     yield {"ratio": row["headwater_rate"] / row["electric_rate"]} | row
