@@ -72,9 +72,14 @@ impl From<Fault> for ConfigError {
 
 impl From<ConfigError> for Fault {
     fn from(error: ConfigError) -> Fault {
-        match error {
-            ConfigError::Host(missing) => Fault::host(missing),
-            _ => Fault::of(Cause::Broken, error.to_string().replace('\n', " ")),
+        let broken = |error: &ConfigError| Fault::of(Cause::Broken, error.to_string().replace('\n', " "));
+        match &error {
+            ConfigError::Host(missing) => Fault::host(missing.clone()),
+            ConfigError::Guest(fault) => {
+                let stable = ConfigError::Guest(Fault::of(fault.cause, fault.replicated.clone()));
+                Fault { replicated: broken(&stable).replicated, ..broken(&error) }
+            }
+            _ => broken(&error),
         }
     }
 }

@@ -18,8 +18,10 @@ struct Exception(String);
 #[error("{message}")]
 pub(crate) struct Fault {
     pub cause: Cause,
-    /// One line. It may enter the replicated state, so it is deterministic unless the cause is `Host`.
+    /// One line, for logs and tools.
     pub message: Arc<str>,
+    /// The same for the replicated state. Every release must give the same text, unless the cause is `Host`.
+    pub replicated: Arc<str>,
     /// The call ran out of fuel, and a larger budget would give it more.
     pub needs_budget: bool,
 }
@@ -35,11 +37,16 @@ impl Fault {
         }
         let cause = cause_of(error);
         let needs_budget = cause == Cause::Fuel && store.data().allowance.raisable_budget().is_some();
-        Fault { needs_budget, ..Fault::of(cause, describe(store, error)) }
+        let mut fault = Fault { needs_budget, ..Fault::of(cause, describe(store, error)) };
+        if let Some(message) = describe_memory_limit(store, error).filter(|_| cause != Cause::Fuel) {
+            fault.message = message.into();
+        }
+        fault
     }
 
     pub(crate) fn of(cause: Cause, message: impl Into<Arc<str>>) -> Fault {
-        Fault { cause, message: message.into(), needs_budget: false }
+        let message = message.into();
+        Fault { cause, replicated: message.clone(), message, needs_budget: false }
     }
 
     /// The host lacks a resource.
@@ -87,17 +94,24 @@ pub(crate) fn check_exception(store: &mut Store<Guest>) -> wasmtime::Result<()> 
 }
 
 fn describe(store: &Store<Guest>, error: &wasmtime::Error) -> String {
-    let guest = store.data();
-    let own = panic_message(store).or_else(|| error.downcast_ref::<Exception>().map(Exception::to_string));
-    match (guest.memory_exceeded(), own, error.downcast_ref::<Trap>()) {
-        (Some(limit), Some(own), _) => format!("{limit}; {own}"),
-        (None, Some(own), _) => own,
-        (_, None, Some(Trap::OutOfFuel)) => guest.allowance.exceeded(),
+    guest_message(store, error).unwrap_or_else(|| match error.downcast_ref::<Trap>() {
+        Some(Trap::OutOfFuel) => store.data().allowance.exceeded(),
+        Some(trap) => trap.to_string(),
+        None => "invalid result or size limit exceeded".to_owned(),
+    })
+}
+
+fn describe_memory_limit(store: &Store<Guest>, error: &wasmtime::Error) -> Option<String> {
+    let limit = store.data().memory_exceeded()?;
+    Some(match guest_message(store, error) {
+        Some(message) => format!("{limit}; {message}"),
         // An allocator aborts without a message.
-        (Some(limit), None, _) => limit,
-        (None, None, Some(trap)) => trap.to_string(),
-        (None, None, None) => "invalid result or size limit exceeded".to_owned(),
-    }
+        None => limit,
+    })
+}
+
+fn guest_message(store: &Store<Guest>, error: &wasmtime::Error) -> Option<String> {
+    panic_message(store).or_else(|| error.downcast_ref::<Exception>().map(Exception::to_string))
 }
 
 fn panic_message(store: &Store<Guest>) -> Option<String> {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Clock};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
+use headwater_metadata::decision::{Config, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject};
 use headwater_policy::{
     Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner, Policies,
@@ -389,6 +390,17 @@ fn memory_cannot_exceed_the_limit() {
         let failure = &trial.problems()[0];
         assert_eq!(failure.ends_with("out of memory: the memory limit is 64 MiB"), names_limit, "{failure}");
     }
+    // Nodes of earlier releases must record the same reason.
+    let verdict = policies.decide(&PlaceRequest {
+        policy: with(&policies, component(&world().expect("world"), &grow("1100")).expect("made")),
+        config: &Config::default(),
+        subject: &subject("/a"),
+        candidates: &candidates(),
+        previous: None,
+        trigger: Trigger::FirstUse,
+        context: None,
+    });
+    assert_eq!(verdict, Verdict::Fault("wasm trap: wasm `unreachable` instruction executed".into()));
     // A component whose initial memory is too large is rejected.
     let large =
         module(Entry::Place, Deed::NoAnswer, When::Always).replace("\"memory\") 1)", "\"memory\") 2000)");

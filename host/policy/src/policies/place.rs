@@ -102,12 +102,12 @@ impl Policies {
     }
 
     /// Counts a failure.
-    fn failed(&self, policy: Digest, Fault { cause, message, .. }: Fault) -> Verdict {
+    fn failed(&self, policy: Digest, Fault { cause, replicated, .. }: Fault) -> Verdict {
         if let Some(entry) = self.find(policy) {
             entry.fault(cause);
         }
         self.fell_back(policy, cause);
-        Verdict::Fault(message)
+        Verdict::Fault(replicated)
     }
 
     fn timed_place(
