@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// Resident memory includes the executable, whose pages the kernel drops from an idle process. Each report costs
+/// writes to the store.
+const MIN_MEMORY_CHANGE: u64 = 64 << 20;
 
 /// Sends a session's first report. On timeout, the periodic report takes over.
 pub async fn first(controller: &Controller) {
@@ -64,8 +67,9 @@ fn process_status(env: &headwater_env::Env, fields: &[&str]) -> u64 {
 /// Whether a value changed by more than an eighth, or streams were placed here since the last report.
 fn has_changed(reported: &Reported, now: &Load) -> bool {
     let Reported { load: old, placed_since } = reported;
+    let memory = if old.memory.abs_diff(now.memory) < MIN_MEMORY_CHANGE { old.memory } else { now.memory };
     let pairs =
-        [(old.appends, now.appends), (old.bytes, now.bytes), (old.open, now.open), (old.memory, now.memory)];
+        [(old.appends, now.appends), (old.bytes, now.bytes), (old.open, now.open), (old.memory, memory)];
     *placed_since > 0 || pairs.iter().any(|(old, new)| old.abs_diff(*new) > old.max(new) / 8)
 }
 
@@ -94,6 +98,8 @@ mod tests {
         assert!(!has_changed(&reported, &load));
         assert!(!has_changed(&reported, &Load { appends: 890, memory: 1 << 27 | 1 << 20, ..load }));
         assert!(has_changed(&reported, &Load { appends: 1000, ..load }));
+        assert!(!has_changed(&reported, &Load { memory: 70 << 20, ..load }));
+        assert!(has_changed(&reported, &Load { memory: 200 << 20, ..load }));
         assert!(has_changed(&reported, &Load { bytes: 1, ..load }));
         assert!(has_changed(&Reported { placed_since: 1, ..reported }, &load));
     }
