@@ -128,6 +128,8 @@ fn a_first_start_serves_public_urls_and_logs_no_warning() {
         node.call(READ_TOKEN, "GET", "/a", "").await?.expect(401)?;
 
         let mut second = Container::spawn(dir.path(), &secrets)?;
+        // `wait` would close it, and the node could then stop cleanly before it fails.
+        let _stdin = second.child.stdin.take();
         ensure!(timeout(WAIT_TIMEOUT, second.child.wait()).await??.code() == Some(1));
         ensure!(second.log().contains("headwater-data is in use by another process"), "{}", second.log());
         let log = node.log();
