@@ -4,6 +4,7 @@
 
 use crate::body::Body;
 use bytes::Bytes;
+use headwater_env::boxed;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::hex;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -52,7 +53,11 @@ pub fn empty(status: StatusCode) -> Response<Body> {
 /// Buffers the response to an append, which has a problem or no body.
 pub async fn collect(response: Response<Body>) -> Response<Bytes> {
     let (head, body) = response.into_parts();
-    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = match body {
+        Body::Empty => Bytes::new(),
+        Body::Full(bytes) => bytes,
+        Body::Stream(body) => boxed(|| body.collect()).await.map(|body| body.to_bytes()).unwrap_or_default(),
+    };
     Response::from_parts(head, body)
 }
 

@@ -4,7 +4,9 @@
 //! and further fields: the request target or the status, the body, and the name and value of each header. Numbers
 //! are little-endian.
 
+use crate::route::CLIENT;
 use bytes::{Buf, Bytes, BytesMut};
+use headwater_node_protocol::headers::names;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 
@@ -14,6 +16,8 @@ const LENGTH: usize = size_of::<u32>();
 const ID: usize = size_of::<u64>();
 /// Room for the usual headers of an append or of its response.
 const USUAL_HEADERS: usize = 12;
+/// Every append or response has these non-standard names, and parsing one would allocate.
+static USUAL_NAMES: [HeaderName; 4] = [names::REQUEST_ID, CLIENT, names::TIME_LEFT, names::NEXT_OFFSET];
 
 /// Bytes that [`put`] did not write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +63,13 @@ fn take_field<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let (field, rest) = input[LENGTH..].split_at_checked(length).ok_or(Malformed)?;
     *input = rest;
     Ok(field)
+}
+
+fn decode_name(bytes: &[u8]) -> Result<HeaderName, Malformed> {
+    match USUAL_NAMES.iter().find(|name| name.as_str().as_bytes() == bytes) {
+        Some(name) => Ok(name.clone()),
+        None => HeaderName::from_bytes(bytes).map_err(|_| Malformed),
+    }
 }
 
 /// Splits a body into frames, wherever its chunks end.
@@ -124,7 +135,7 @@ impl Frame {
         let (start, body) = (take_field(&mut input)?, take_field(&mut input)?);
         let mut headers = HeaderMap::with_capacity(USUAL_HEADERS);
         while !input.is_empty() {
-            let name = HeaderName::from_bytes(take_field(&mut input)?).map_err(|_| Malformed)?;
+            let name = decode_name(take_field(&mut input)?)?;
             let value = HeaderValue::from_bytes(take_field(&mut input)?).map_err(|_| Malformed)?;
             headers.try_append(name, value).map_err(|_| Malformed)?;
         }
@@ -139,9 +150,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn headers() -> impl Strategy<Value = HeaderMap> {
-        let header = ("[a-c]|content-type", "[ -~\té]{0,20}").prop_map(|(name, value)| {
-            (HeaderName::try_from(name).unwrap(), HeaderValue::from_bytes(value.as_bytes()).unwrap())
-        });
+        let header = ("[a-c]|content-type|x-request-id|headwater-client", "[ -~\té]{0,20}").prop_map(
+            |(name, value)| {
+                (HeaderName::try_from(name).unwrap(), HeaderValue::from_bytes(value.as_bytes()).unwrap())
+            },
+        );
         vec(header, 0..20).prop_map(HeaderMap::from_iter)
     }
 

@@ -78,10 +78,10 @@ impl Source {
         let shared = &*self.shared;
         let remote = {
             let view = shared.log.view();
-            let node = node.or_else(|| owner_of(&view, self.id));
-            let stream = view.stream(self.id);
+            let node = node.or_else(|| owner_of(&view, self.id)).filter(|node| *node != shared.node);
+            let stream = node.and_then(|_| view.stream(self.id));
             let stands_in = stream.is_some_and(|stream| stands_in(&*shared.log, &view, stream, shared.node));
-            node.filter(|node| *node != shared.node && !stands_in).map(|node| view.session_of(node))
+            node.filter(|_| !stands_in).map(|node| view.session_of(node))
         };
         let session = match remote {
             None => return query.run(shared).await,

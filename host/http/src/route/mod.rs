@@ -14,6 +14,7 @@ mod remote;
 mod resend;
 mod step;
 
+pub use client::CLIENT;
 pub use forward::forward;
 pub use input::PolicyInput;
 pub use policy::owner_of;

@@ -76,7 +76,11 @@ impl Router<'_> {
         if let Some((feature, since)) = self.newest_feature() {
             self.shared.require_release(owner, since, feature)?;
         }
-        self.announce(index, stream, owner).await;
+        match self.announcement(stream, owner) {
+            Announcement::Unnecessary => {}
+            Announcement::InBackground => drop(tokio::spawn(self.announce(owner, index))),
+            Announcement::BeforeRequest => self.announce(owner, index).await,
+        }
         if self.revives && !self.has_responded(owner, index).await {
             return Err(Problem::no_owner(OWNER_UNREACHABLE));
         }
@@ -133,29 +137,20 @@ impl Router<'_> {
         }
     }
 
-    /// Keeps a stale view on `owner` from sending the request back.
-    fn announce(
-        &self,
-        index: u64,
-        stream: Option<StreamId>,
-        owner: NodeId,
-    ) -> impl Future<Output = ()> + use<> {
+    fn announcement(&self, stream: Option<StreamId>, owner: NodeId) -> Announcement {
         let needs_owner = matches!(self.request.operation, Operation::Append | Operation::Tail);
-        let announcement = match stream {
+        match stream {
             Some(id) if needs_owner => Announcement::for_stream(&self.shared.log.view(), id, owner),
             _ => Announcement::BeforeRequest,
-        };
+        }
+    }
+
+    /// Keeps a stale view on `owner` from sending the request back.
+    fn announce(&self, owner: NodeId, index: u64) -> impl Future<Output = ()> + use<> {
         let shared = self.shared.clone();
-        let tell = async move {
+        async move {
             let announced = shared.watermarks.tell(&shared.env, shared.peers.as_ref(), owner, index).await;
             add(&shared.counters.told_first, u64::from(announced));
-        };
-        async move {
-            match announcement {
-                Announcement::Unnecessary => {}
-                Announcement::InBackground => drop(tokio::spawn(tell)),
-                Announcement::BeforeRequest => tell.await,
-            }
         }
     }
 
