@@ -16,7 +16,7 @@ declare -A TOOL_GROUPS=(
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
     [long]="build tests network kubernetes arm dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
     [backends]="bench-packages npm client-packages curl minio redis-server redis-packages"
-    [bench]="network backends wrk openssl postgresql electric"
+    [bench]="network backends wrk openssl postgresql electric valgrind"
 )
 # The directory below $TOOLS, and the requirements file.
 declare -A VENVS=(

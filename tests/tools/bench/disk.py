@@ -6,7 +6,7 @@ from functools import partial
 
 import load
 from servers import Server, Testbed
-from settings import Row, Settings, medians, show
+from settings import MIB, Row, Settings, medians, show
 
 
 async def compare(
@@ -35,7 +35,8 @@ async def compare(
                     [server] = await testbed.cluster(builds[name], 1)
                     if opens_on_create:
                         await server.set_open_on_create(True)
-                runs[name].append(await workload(server))
+                measured = await workload(server)
+                runs[name].append(measured | {"peak_mib": server.memory("VmHWM") / MIB})
                 show(f"  {name}", runs[name][-1])
     row = medians(runs)
     ratios = {"ratio": row[f"headwater_{key}"] / row[f"electric_{key}"]}

@@ -20,6 +20,7 @@ import failover
 import footprint
 import forwarding
 import history
+import instructions
 import jobs
 import lifetime
 import monitoring
@@ -44,6 +45,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "catch-up": disk.catch_up,
     "delivery": disk.delivery,
     "forwarded-appends": forwarding.appends,
+    "instructions": instructions.appends,
     "remote-readers": forwarding.readers,
     "idle-readers": footprint.idle_readers,
     "streams": footprint.streams,

@@ -1,0 +1,67 @@
+"""Counts the instructions of an append with callgrind. Unlike times, the counts repeat on a noisy machine."""
+
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import load
+from compare import CONNECTIONS, STREAMS
+from servers import Server, Testbed
+from settings import RESULTS, LabelledRow, Settings
+
+PROFILES = RESULTS / "callgrind"
+# The tasks of client connections and of channels. Heartbeats and commits follow the clock, so they would add noise.
+TASKS = [
+    "headwater_node_http::conn::listener::serve::{{closure}}",
+    "headwater_node_http::batch::receiver::serve::{{closure}}",
+]
+
+
+async def restart_under_callgrind(binary: Path, nodes: list[Server]) -> None:
+    # A node compiles policies by running /proc/self/exe, which would be valgrind.
+    await load.output(binary, "policy", "activate", "native", f"--admin={nodes[0].admin}")
+    options = ["--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", f"--callgrind-out-file={PROFILES}/%p"]
+    options += [f"--toggle-collect={task}" for task in TASKS]
+    for node in nodes:
+        node.kill()
+        node.command = ["valgrind", *options, *node.command]
+        node.start()
+    for node in nodes:
+        await node.ready()
+
+
+def take_count(node: Server, name: str) -> int:
+    """Returns the total of a node's latest dump, and keeps the dump under this name."""
+    [dump] = PROFILES.glob(f"{node.process.pid}.*")
+    profile = dump.rename(PROFILES / name).read_text()
+    return int(profile.rpartition("\ntotals:")[2])
+
+
+async def control(nodes: list[Server], *command: str) -> None:
+    for node in nodes:
+        await load.output("vgdb", f"--pid={node.process.pid}", *command)
+
+
+async def appends(settings: Settings) -> AsyncIterator[LabelledRow]:
+    """Instructions in user space for each 1 KiB append, in the tasks that serve it."""
+    shutil.rmtree(PROFILES, ignore_errors=True)
+    PROFILES.mkdir()
+    with Testbed() as testbed:
+        flags = ["--routing=forward", "--evict-after=60s"]
+        nodes = await testbed.cluster(settings.binary, 2, *flags, joining=["--slots=0"])
+        await restart_under_callgrind(settings.binary, nodes)
+        owner, other = nodes
+        await load.create(owner.url, STREAMS)
+        await load.wrk(owner.url, CONNECTIONS, STREAMS, 2)
+        await control(nodes, "instrumentation", "on")
+        await load.wrk(other.url, CONNECTIONS, STREAMS, 5)
+        for _ in range(settings.rounds or 2):
+            for route, entry in ("direct", owner), ("forwarded", other):
+                await control(nodes, "zero")
+                row = await load.wrk(entry.url, CONNECTIONS, STREAMS, settings.seconds or 5)
+                await control(nodes, "dump")
+                on_owner = take_count(owner, f"{route}-owner") / row["requests"]
+                on_other = take_count(other, f"{route}-other") / row["requests"]
+                if on_owner == 0:
+                    raise RuntimeError("callgrind counted nothing: use a binary with symbols, or update TASKS")
+                yield {"route": route, "appends": row["requests"], "owner": on_owner, "other": on_other}
