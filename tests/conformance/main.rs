@@ -13,6 +13,7 @@ mod suite;
 
 use anyhow::{Result, ensure};
 use headwater_harness::postgres::Postgres;
+use headwater_harness::tools::release_binary;
 use headwater_harness::{Builder, Cluster, run};
 
 /// A node without slots, so that every stream is on another node.
@@ -26,6 +27,7 @@ async fn through(node: u64, cluster: Builder, is_right: fn(f64, f64) -> bool) ->
 async fn start(cluster: Builder) -> Result<Cluster> {
     // The suite's webhook receivers are on loopback.
     let cluster = cluster.arg("--long-poll", "2s").env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "1");
+    let cluster = cluster.each(|node| node.binary = node.binary.take().or_else(release_binary));
     cluster.slow_eviction().start().await
 }
 

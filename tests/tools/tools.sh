@@ -14,9 +14,11 @@ declare -A TOOL_GROUPS=(
     [network]="ip nft bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
-    [long]="build tests network kubernetes arm dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
+    [long]="build tests network kubernetes arm pgo dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
     [backends]="bench-packages npm client-packages curl minio redis-server redis-packages"
     [bench]="network backends wrk openssl postgresql electric valgrind"
+    [training]="bench-packages npm client-packages curl wrk openssl minio postgresql"
+    [pgo]="training llvm-profdata"
 )
 # The directory below $TOOLS, and the requirements file.
 declare -A VENVS=(
@@ -37,6 +39,7 @@ declare -A NPM_PROJECTS=(
 # Programs that Debian lacks.
 declare -A CONDA_PACKAGES=(
     [minio]=minio-server=2025.01.20.14.49.07
+    [llvm-profdata]=llvm-tools=22.1.2
     [helm]=kubernetes-helm=4.2.0
     [etcd]=etcd=3.4.16
     [kubectl]=kubernetes-client=1.34.3

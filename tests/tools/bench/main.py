@@ -32,6 +32,7 @@ import security
 import single
 import tenants
 import traffic
+import training
 import wal_store
 from settings import RESULTS, TARGET, LabelledRow, Settings, show
 
@@ -111,6 +112,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "alarms-network": partial(detector.false_alarms, detector.poor_network, 600),
     "alarms-stopped": partial(detector.false_alarms, detector.all_stopped, 10),
     "idle-cpu": detector.idle_cpu,
+    "training": training.everything,
 }
 
 
