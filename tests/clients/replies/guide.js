@@ -74,7 +74,9 @@ const CLIENT = `import { Headwater } from "headwater-client"\nconst streams = ne
 await check("the servers start", () => Promise.all([ready(), firstLine(backend)]))
 
 await check("the lines of the README", async () => {
-  assert.equal(block('"Hello"', readFileSync(inRepository("README.md"), "utf8")), block('"Hello"', original))
+  for (const readme of ["README.md", "host/client/typescript/README.md"]) {
+    assert.equal(block('"Hello"', readFileSync(inRepository(readme), "utf8")), block('"Hello"', original))
+  }
   const code = block('"Hello"').replace(`{ url: "${SERVER}" }`, JSON.stringify(options))
   assert.equal(await run(code), "Hello\n, \nworld\n{ reason: 'completed' }\n")
 })
