@@ -92,7 +92,8 @@ fn dev_serves_and_exits_cleanly() {
         let printed = String::from_utf8(Command::new(binary()).arg("-V").output()?.stdout)?;
         let version = printed.trim_end().strip_prefix("headwater").context("no version")?;
         ensure!(nodes.lines().filter(|row| row.ends_with(version)).count() >= 2, "{printed}{nodes}");
-        headwater(&dev, &["cluster"], None)?;
+        let status = headwater(&dev, &["cluster"], None)?;
+        ensure!(status.contains(" released)"), "{status}");
         // These need the policies and the SDK that the binary embeds.
         headwater(&dev, &["policy", "push", "builtin:highest-id", "--name", "highest-id"], None)?;
         headwater(&dev, &["policy", "activate", "highest-id"], None)?;

@@ -56,8 +56,10 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     out!("voters    {}", members(&cluster.voters, &problems));
     out!("learners  {}", members(&cluster.learners, &problems));
     out!("nodes     {}{stale}", cluster.nodes);
-    let StreamCounts { total, unplaced, placed, opened, closed } = cluster.streams;
-    out!("streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {closed} closed){stale}");
+    let StreamCounts { total, unplaced, placed, opened, closed: released } = cluster.streams;
+    out!(
+        "streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {released} released){stale}"
+    );
     out!("transfers {}", cluster.transfers);
     let policy = cluster.policy;
     let mut label = sanitize(&policy.name);

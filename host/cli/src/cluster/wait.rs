@@ -1,7 +1,7 @@
 //! `--wait`: polls a transfer or drain and reports its progress on stderr.
 
 use crate::client::{AdminClient, decode};
-use crate::output::format::{cell, sanitize};
+use crate::output::format::sanitize;
 use crate::paths;
 use anyhow::{Context, bail, ensure};
 use headwater_env::Env;
@@ -23,9 +23,8 @@ pub async fn for_transfer(client: &AdminClient, env: &Env, name: &str, to: u64) 
         let Some(transfer) = stream.transfer else {
             ensure!(
                 stream.owner == Some(to),
-                "transfer to node {to} did not complete: the stream is {} on node {}",
-                stream.ownership,
-                cell(stream.owner)
+                "transfer to node {to} did not complete: {}",
+                super::summary::location(&stream)
             );
             return Ok(body);
         };
