@@ -4,6 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::eventually;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -17,16 +18,35 @@ pub struct Shell {
 
 impl Shell {
     pub fn start(script: &str, directory: &Path, variables: &[(&str, String)]) -> Result<Shell> {
+        Shell::spawn(Command::new("sh").args(["-ec", script]).stdin(Stdio::null()), directory, variables)
+    }
+
+    /// Starts a shell that keeps its variables, functions and jobs from one [`enter`](Shell::enter) to the next.
+    pub async fn open(directory: &Path, variables: &[(&str, String)]) -> Result<Shell> {
+        let shell = Shell::spawn(Command::new("bash").stdin(Stdio::piped()), directory, variables)?;
+        // The shell leads its own process group, and exits if the test is killed.
+        shell.enter("trap 'outcome=failed' ERR; trap 'kill -9 -$$' EXIT").await?;
+        Ok(shell)
+    }
+
+    /// Clears the output, runs the commands, and returns whether all of them succeeded.
+    pub async fn enter(&self, commands: &str) -> Result<bool> {
+        self.output.as_file().set_len(0)?;
+        let mut stdin = self.child.stdin.as_ref().context("the shell runs a script")?;
+        writeln!(stdin, "outcome=ok; {{ {commands}\n}} </dev/null; echo \" [finished: $outcome]\"")?;
+        self.prints("[finished: ").await.with_context(|| commands.to_owned())?;
+        Ok(self.output().contains("[finished: ok]"))
+    }
+
+    fn spawn(command: &mut Command, directory: &Path, variables: &[(&str, String)]) -> Result<Shell> {
         let binaries = Path::new(env!("CARGO_BIN_EXE_headwater")).parent().context("no directory")?;
         let output = NamedTempFile::new()?;
         let log = File::options().append(true).open(output.path())?;
-        let child = Command::new("sh")
-            .args(["-ec", script])
+        let child = command
             .current_dir(directory)
             .env("PATH", format!("{}:{}", binaries.display(), std::env::var("PATH")?))
             .env("no_proxy", "*")
             .envs(variables.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0)
