@@ -10,7 +10,8 @@ declare -A TOOL_GROUPS=(
     [build]="cc clippy cargo-nextest"
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
         node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm"
-    [linters]="python-linters bench-packages npm dashboard-packages client-packages"
+    [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
+        typescript-packages"
     [network]="ip nft bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
@@ -28,6 +29,7 @@ declare -A VENVS=(
     [schemathesis]="schemathesis tests/conformance/requirements.txt"
 )
 declare -A NPM_PROJECTS=(
+    [javascript-linters]=.ci
     [node-packages]=tests
     [client-packages]=host/client/typescript
     [chat-packages]=docs/examples/chat
