@@ -1,33 +1,84 @@
 //! Write placement and routing policies for Headwater in Rust.
 //!
-//! A policy implements [`Policy`]. On native targets it is an ordinary library that can be unit tested
-//! without WebAssembly. On `wasm32`, [`export_policy!`] adds the exports of the world in `wit/policy.wit`. It
-//! adds no imports, because the host rejects a policy that has any.
+//! A policy chooses the node that owns each stream, and routes the requests that reach other nodes. It runs in
+//! the cluster as a WebAssembly component. `headwater policy new NAME` creates a project for one.
+//!
+//! # Writing a policy
+//!
+//! The current interface, 0.3.0, is in the [`v3`] module. Enable its feature:
+//!
+//! ```toml
+//! [dependencies]
+//! headwater-policy-sdk = { version = "0.1", features = ["v3"] }
+//! ```
+//!
+//! Then implement [`v3::Policy`], and export the type with [`v3::export_policy!`]:
 //!
 //! ```
-//! use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+//! # #[cfg(feature = "v3")] {
+//! use headwater_policy_sdk::v3::*;
 //!
-//! /// Places every stream on the node with the lowest id.
-//! pub struct Lowest;
+//! /// Prefers fast nodes for the streams under a configured prefix.
+//! pub struct Tiers {
+//!     prefix: String,
+//! }
 //!
-//! impl Policy for Lowest {
+//! impl Policy for Tiers {
 //!     fn describe() -> Description {
-//!         Description::new("lowest", "1.0.0", "The lowest node id takes everything.")
+//!         Description::new("tiers", "1.0.0", "Fast nodes for one prefix.").with_labels()
 //!     }
 //!
-//!     fn place(_: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-//!         candidates.iter().map(|candidate| candidate.id).min()
+//!     fn configure(text: &str) -> Result<Self, String> {
+//!         let prefix = text.trim();
+//!         if !prefix.starts_with('/') {
+//!             return Err("expected a prefix, such as /paid/".into());
+//!         }
+//!         Ok(Tiers { prefix: prefix.into() })
+//!     }
+//!
+//!     fn place(&self, stream: &Subject, nodes: &[Candidate]) -> Verdict {
+//!         if !stream.name.starts_with(&self.prefix) {
+//!             return Verdict::no_preference("outside the prefix");
+//!         }
+//!         let fast = nodes.iter().filter(|node| node.label("tier") == Some("fast"));
+//!         match least_ratio(fast) {
+//!             Some(node) => Verdict::node(node, "the emptiest fast node"),
+//!             None => Verdict::no_preference("no fast node is available"),
+//!         }
 //!     }
 //! }
 //!
-//! export_policy!(Lowest);
+//! export_policy!(Tiers);
+//! # }
 //! ```
 //!
-//! The shipped policies share two helpers. [`least_ratio`] selects the node with the fewest streams per slot,
-//! and [`draw`] provides hashing that moves few streams when nodes join or leave.
+//! Every result must depend only on the configuration and the arguments. A component has no imports, so it has
+//! no clock, randomness or I/O. This policy keeps the default [`route`](v3::Policy::route), which redirects each
+//! request to the owner.
 //!
-//! The crate root implements interface 0.2.0. The `v3` feature and module implement 0.3.0, which adds
-//! configuration, refusals and request-aware routing. The `console` feature adds `log!`, for debugging.
+//! Two helpers cover the usual choices. [`least_ratio`] selects the node with the fewest streams per slot, and
+//! [`draw`] provides hashing that moves few streams when nodes join or leave.
+//!
+//! # Testing and deploying
+//!
+//! On native targets a policy is an ordinary library, so `cargo test` needs no WebAssembly.
+//! `headwater policy test` builds the component and runs the project's scenarios without a cluster.
+//! `headwater policy deploy` also activates it in a running cluster.
+//!
+//! # Features
+//!
+//! Both are off by default.
+//!
+//! - `v3`: the [`v3`] module.
+//! - `console`: the `log!` macro, for debugging.
+//!
+//! # Interface 0.2.0
+//!
+//! [`Policy`] and [`export_policy!`] in the crate root implement the earlier interface, which clusters still run.
+//! It has no configuration, refusals or request-aware routing. Use [`v3`] for new policies.
+
+// The links to `v3` resolve only with its feature.
+#![cfg_attr(not(feature = "v3"), allow(rustdoc::broken_intra_doc_links))]
 
 mod choose;
 #[cfg(feature = "console")]
@@ -43,8 +94,29 @@ pub mod v3;
 pub use choose::{by_ratio, least_ratio};
 pub use types::*;
 
-/// A placement and routing policy. Every result must depend only on the arguments: there is no clock, no
-/// randomness and no state between calls. Each placement runs on a fresh instance.
+/// A policy of the earlier interface, 0.2.0. New policies implement [`v3::Policy`].
+///
+/// Every result must depend only on the arguments: there is no clock, no randomness and no state between calls.
+/// Each placement runs on a fresh instance.
+///
+/// ```
+/// use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+///
+/// /// Places every stream on the node with the lowest id.
+/// pub struct Lowest;
+///
+/// impl Policy for Lowest {
+///     fn describe() -> Description {
+///         Description::new("lowest", "1.0.0", "The lowest node id takes everything.")
+///     }
+///
+///     fn place(_: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
+///         candidates.iter().map(|candidate| candidate.id).min()
+///     }
+/// }
+///
+/// export_policy!(Lowest);
+/// ```
 pub trait Policy {
     /// Returns the policy's name and the inputs it needs.
     fn describe() -> Description;
