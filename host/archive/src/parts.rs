@@ -47,7 +47,7 @@ impl Manifest {
     }
 }
 
-/// The result of [`write`].
+/// The result of [`write()`].
 pub struct Written {
     /// The size of the snapshot.
     pub bytes: u64,
