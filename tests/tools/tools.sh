@@ -11,7 +11,7 @@ declare -A TOOL_GROUPS=(
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
         node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm"
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
-        typescript-packages actionlint"
+        typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
@@ -44,6 +44,7 @@ declare -A CONDA_PACKAGES=(
     [llvm-profdata]=llvm-tools=22.1.2
     [helm]=kubernetes-helm=4.2.0
     [actionlint]=actionlint=1.7.12
+    [lychee]=lychee=0.23.0
     [etcd]=etcd=3.4.16
     [kubectl]=kubernetes-client=1.34.3
     [kube-apiserver]=kubernetes-server=1.34.3
