@@ -11,13 +11,16 @@ use headwater_env::boxed;
 use http::{Method, Request, Response};
 
 impl Frontend {
+    /// `is_open` is the state of the stream, whose name is not always the request's path.
+    ///
     /// The request's large future is created in its box, because each wrapper would copy it.
     pub(crate) fn respond_in_batch(
         &self,
         sender: Sender,
         request: Request<Source>,
+        is_open: bool,
     ) -> impl Future<Output = Response<Bytes>> + Send {
-        let response = if self.shared.log.view().is_open_name(request.uri().path()) {
+        let response = if is_open {
             boxed(|| self.shared.env.with_shared_timer(self.clone().respond(sender, request)))
         } else {
             // It may have to wait for the disk, which would hold up the others.

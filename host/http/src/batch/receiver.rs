@@ -78,7 +78,10 @@ async fn respond(
     count(&frontend.shared.counters.relayed_here);
     headwater_env::fail_point_blocking!("http.batch.received");
     let response = match request {
-        Ok(request) => frontend.respond_in_batch(Sender::Peer, request.map(Source::Received)).await,
+        Ok(request) => {
+            let is_open = frontend.shared.log.view().is_open_name(request.uri().path());
+            frontend.respond_in_batch(Sender::Peer, request.map(Source::Received), is_open).await
+        }
         Err(error) => response::collect(Problem::bad("head", error).into_response(&Method::POST)).await,
     };
     (id, response)

@@ -160,7 +160,8 @@ impl Batch {
     /// Runs the entries of different streams concurrently, and those of one stream in order.
     async fn run(self, entries: Vec<Entry>, output: mpsc::Sender<Results>) {
         let start = |index: usize, entry: Entry| {
-            let response = self.frontend.respond_in_batch(self.sender, self.request(entry));
+            let is_open = self.frontend.shared.log.view().is_open_name(&entry.name);
+            let response = self.frontend.respond_in_batch(self.sender, self.request(entry), is_open);
             response.map(move |response| (index, response))
         };
         let mut running = FuturesUnordered::new();
