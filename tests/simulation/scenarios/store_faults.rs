@@ -17,6 +17,8 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+const AUDIT_INTERVAL: Duration = Duration::from_secs(180);
+
 /// The stream epochs, which change when a stream moves.
 fn epochs(cluster: &Cluster, paths: &[String]) -> Vec<StreamEpoch> {
     let view = cluster.parts(1).metadata.view();
@@ -62,18 +64,29 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
 }
 
 /// Returns the result of `work` and the peak store requests per second. Skips seconds with a compaction, which
-/// reads all runs of a stream whether or not the store has failed.
+/// reads all runs of a stream whether or not the store has failed. For the same reason, it leaves out one read of the
+/// whole archive in each interval of the audit.
 async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
     // Counted at the nodes, because each fault layer splits a bulk delete into single ones.
     let requests = || cluster.node_faults.values().map(Faults::requests).sum::<u64>();
     let compactions =
         || [1, 2, 3].map(|n| cluster.parts(n).streams.load_full().unwrap().counters().compactions);
+    let mut next_audit = tokio::time::Instant::now();
     let (mut work, mut most) = (pin!(work), 0);
     loop {
         let (before, compacted) = (requests(), compactions());
+        let reads_before = cluster.faults.asked(Op::Get);
+        let second = tokio::time::Instant::now();
         let done = tokio::time::timeout(Duration::from_secs(1), work.as_mut()).await;
         if compactions() == compacted {
-            most = most.max(requests() - before);
+            let mut count = requests() - before;
+            let reads = cluster.faults.asked(Op::Get) - reads_before;
+            let archived = cluster.objects.list(Some(&"meta".into())).count().await as u64;
+            if reads >= archived && second >= next_audit {
+                count -= archived;
+                next_audit = second + AUDIT_INTERVAL;
+            }
+            most = most.max(count);
         }
         if let Ok(done) = done {
             return (done, most);
