@@ -118,3 +118,11 @@ System packages need root. 'cargo test' needs only Rust and a C compiler.
 END
     exit 1
 }
+
+# Exits unless the git history has a release. Argument: its commit.
+require_release() {
+    if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
+        echo "cannot test against release $1: it is not in the git history. Run 'git fetch --unshallow'" >&2
+        exit 1
+    fi
+}
