@@ -37,6 +37,7 @@ pub mod receiver;
 mod run;
 pub mod s3;
 mod scale;
+mod sockets;
 pub mod sse;
 pub mod streams;
 pub mod tenant;

@@ -3,9 +3,9 @@
 //!
 //! All nodes share one address, so a cut of one node identifies callers through the kernel's socket table.
 
+use crate::sockets;
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,27 +30,11 @@ impl Sources {
 
     /// The node whose process connected from port `from` to port `to`.
     pub(crate) fn of_connection(&self, from: u16, to: u16) -> Option<u64> {
-        let inode = inode_of_connection(from, to)?;
-        let link = format!("socket:[{inode}]");
+        let inode =
+            sockets::inode_of_connection(from, to).expect("cutting off a node needs Linux's sock_diag")?;
         let pids = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        pids.into_iter().find(|(pid, _)| has_descriptor(*pid, &link)).map(|(_, node)| node)
+        pids.into_iter().find(|(pid, _)| sockets::is_open_in(*pid, inode)).map(|(_, node)| node)
     }
-}
-
-fn inode_of_connection(from: u16, to: u16) -> Option<u64> {
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let [local, remote] = [from, to].map(|port| format!(":{port:04X}"));
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        // Match both ends, because several processes may use one source port for different destinations.
-        let matches = fields.get(1)?.ends_with(&local) && fields.get(2)?.ends_with(&remote);
-        matches.then(|| fields.get(9)?.parse().ok()).flatten().filter(|inode| *inode != 0)
-    })
-}
-
-fn has_descriptor(pid: u32, link: &str) -> bool {
-    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    entries.flatten().any(|entry| fs::read_link(entry.path()).is_ok_and(|l| l.as_os_str() == link))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -209,8 +193,7 @@ impl Connection {
         loop {
             {
                 let now = self.rules.borrow_and_update();
-                // Reading the socket table is slow and can miss an entry, so it is read only when a rule
-                // needs it, and a miss is not cached.
+                // The search reads every descriptor of the nodes, so it waits until a rule needs it.
                 if self.source.is_none() && !now.cut_from.is_empty() {
                     self.source = self.sources.of_connection(self.ports.0, self.ports.1);
                 }
@@ -229,6 +212,6 @@ impl Connection {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 #[path = "proxy_test.rs"]
 mod tests;
