@@ -64,27 +64,25 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
 }
 
 /// Returns the result of `work` and the peak store requests per second. Skips seconds with a compaction, which
-/// reads all runs of a stream whether or not the store has failed. For the same reason, it leaves out one read of the
-/// whole archive in each interval of the audit.
-async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
+/// reads all runs of a stream whether or not the store has failed. For the same reason, it leaves out up to `audits` reads
+/// of the whole archive.
+async fn peak<T>(cluster: &Cluster, mut audits: u64, work: impl Future<Output = T>) -> (T, u64) {
     // Counted at the nodes, because each fault layer splits a bulk delete into single ones.
     let requests = || cluster.node_faults.values().map(Faults::requests).sum::<u64>();
     let compactions =
         || [1, 2, 3].map(|n| cluster.parts(n).streams.load_full().unwrap().counters().compactions);
-    let mut next_audit = tokio::time::Instant::now();
     let (mut work, mut most) = (pin!(work), 0);
     loop {
         let (before, compacted) = (requests(), compactions());
         let reads_before = cluster.faults.asked(Op::Get);
-        let second = tokio::time::Instant::now();
         let done = tokio::time::timeout(Duration::from_secs(1), work.as_mut()).await;
         if compactions() == compacted {
             let mut count = requests() - before;
             let reads = cluster.faults.asked(Op::Get) - reads_before;
             let archived = cluster.objects.list(Some(&"meta".into())).count().await as u64;
-            if reads >= archived && second >= next_audit {
+            if audits > 0 && reads >= archived {
                 count -= archived;
-                next_audit = second + AUDIT_INTERVAL;
+                audits -= 1;
             }
             most = most.max(count);
         }
@@ -99,7 +97,7 @@ async fn peak<T>(cluster: &Cluster, work: impl Future<Output = T>) -> (T, u64) {
 fn store_outage_moves_no_stream() {
     run(async {
         let (cluster, paths, mut writers) = start_with_writers().await;
-        let (refused, usual) = peak(&cluster, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        let (refused, usual) = peak(&cluster, 0, write(&cluster, &mut writers, Duration::from_secs(5))).await;
         assert_eq!(refused, 0);
         let before = epochs(&cluster, &paths);
         // Fail a third of all requests, then all requests of each kind in turn.
@@ -130,7 +128,9 @@ fn store_outage_moves_no_stream() {
         nodes.iter().for_each(|node| node.one_in(1, Op::Delete, "probe/", Fault::Late(gate.clone())));
         let collected = || nodes.iter().map(|node| node.asked(Op::Delete) - node.failed()).sum::<u64>();
         let deletes = collected();
-        let (refused, failing) = peak(&cluster, write(&cluster, &mut writers, seconds(20))).await;
+        let outage = seconds(20);
+        let audits = outage.as_secs() / AUDIT_INTERVAL.as_secs();
+        let (refused, failing) = peak(&cluster, audits, write(&cluster, &mut writers, outage)).await;
         assert!(refused > 0, "appends must fail while puts do");
         assert!(collected() - deletes < 10, "garbage collection ran during the outage");
         cluster.faults.clear();
@@ -144,9 +144,9 @@ fn store_outage_moves_no_stream() {
                 }
             }
         });
-        let (_, healing) = peak(&cluster, futures_util::future::join_all(healing)).await;
+        let (_, healing) = peak(&cluster, 0, futures_util::future::join_all(healing)).await;
         assert!(started_at.elapsed() < Duration::from_secs(10), "{:?}", started_at.elapsed());
-        let (_, after) = peak(&cluster, write(&cluster, &mut writers, Duration::from_secs(5))).await;
+        let (_, after) = peak(&cluster, 0, write(&cluster, &mut writers, Duration::from_secs(5))).await;
         let peaks = [failing, healing, after];
         println!("requests/s: {usual}; during, at the end of and after the outage: {peaks:?}");
         assert!(peaks.iter().all(|peak| *peak <= 2 * usual), "{usual} requests in a second became {peaks:?}");
