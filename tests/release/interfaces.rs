@@ -145,6 +145,10 @@ async fn diagnosis_tokens_backups_and_removal(release: Release) -> Result<()> {
     let volatile = &[VOLATILE, VOLATILE_IN_OPERATIONS].concat();
     let replay = Replay { sandbox: &sandbox, server: Some(&first), volatile };
     replay.run("operations").await?;
+    // The recorded `top` has traffic. An append counts for 30 s, and compiling the policy can take that long.
+    let client = Client::new();
+    let append = client.post(first.url("/s/a")).header("content-type", "text/plain");
+    append.body("third").send().await?.expect(204)?;
     Replay { volatile: &["body", "json"], ..replay }.run("shapes").await?;
     drop(second);
     Replay { volatile: VOLATILE, ..replay }.run("operations-node-down").await
