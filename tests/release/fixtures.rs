@@ -77,6 +77,14 @@ pub const RELEASE_7075317B: Release = Release {
     checksums: "259d2e2a5624f86dfc24fe34e9293576dd1efd7fb75bd876e77710039f350472",
 };
 
+pub const RELEASE_C0FCA0AA: Release = Release {
+    commit: "c0fca0aa",
+    version: "0.1.5",
+    cluster_version: V20,
+    database_started: None,
+    checksums: "e0991ea1101ad6206ebe58ded50e2d7aaee1688542ef718f958593bd99b6c42c",
+};
+
 /// The binary of the previous release, which only the long tests have.
 pub fn previous_binary() -> Result<PathBuf> {
     let path = std::env::var_os("HEADWATER_TEST_PREVIOUS_BINARY");
@@ -85,8 +93,8 @@ pub fn previous_binary() -> Result<PathBuf> {
 
 /// Turns functions of a [`Release`] into one test for each of the listed releases.
 ///
-/// `since_COMMIT` ends at `f6034de6`, the last release that recorded every scenario. A commit that begins with a digit
-/// gets the prefix `r`.
+/// `since_COMMIT` ends at `f6034de6`, the last release that recorded every scenario. `until_COMMIT` includes that release.
+/// A commit that begins with a digit gets the prefix `r`.
 macro_rules! test_releases {
     ($releases:tt: $($test:ident),+ $(,)?) => {
         $(mod $test {
@@ -97,6 +105,9 @@ macro_rules! test_releases {
         $($crate::fixtures::test_releases!(@$releases $test);)+
     };
     (@all $test:ident) => {
+        $crate::fixtures::test_releases!(@[until_7075317b, c0fca0aa] $test);
+    };
+    (@until_7075317b $test:ident) => {
         $crate::fixtures::test_releases!(@[since_089f542, da8f3764, e64c2242, r7075317b] $test);
     };
     (@since_089f542 $test:ident) => {
@@ -123,6 +134,9 @@ macro_rules! test_releases {
     (@r7075317b $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_7075317b, RELEASE_7075317B);
     };
+    (@c0fca0aa $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_c0fca0aa, RELEASE_C0FCA0AA);
+    };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]
         async fn $name() -> anyhow::Result<()> {
@@ -141,7 +155,7 @@ impl Release {
     pub fn policies(self) -> PathBuf {
         let source = match self.commit {
             "da8f3764" => RELEASE_F6034DE6,
-            "7075317b" => RELEASE_E64C2242,
+            "7075317b" | "c0fca0aa" => RELEASE_E64C2242,
             _ => self,
         };
         source.path("policy")

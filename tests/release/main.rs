@@ -15,8 +15,10 @@ mod rolling;
 mod sandbox;
 mod stages;
 mod standby;
+mod starts;
 mod storage;
 mod transcript;
+mod turns;
 mod upgrade;
 
 /// Code that was written against a release and must still compile.
@@ -50,3 +52,4 @@ released_code!(release_f6034de6, "f6034de6", policy);
 released_code!(release_da8f3764, "da8f3764");
 released_code!(release_e64c2242, "e64c2242", policy);
 released_code!(release_7075317b, "7075317b");
+released_code!(release_c0fca0aa, "c0fca0aa");

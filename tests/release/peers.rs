@@ -12,7 +12,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-test_releases!(all: leads_a_release_node, rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
+test_releases!(all: leads_a_release_node);
+test_releases!(until_7075317b: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]

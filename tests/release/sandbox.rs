@@ -139,7 +139,11 @@ impl Sandbox {
         let flags = flags.replace(ROOT, &self.root().to_string_lossy());
         let lock = config.data.join("lock");
         let wal_store = self.wal_store_flag();
-        let flags = Vec::from_iter(flags.split_whitespace().chain(wal_store.as_deref()));
+        let mut flags = Vec::from_iter(flags.split_whitespace().chain(wal_store.as_deref()));
+        // `ServeConfig` has a field for this one, so it is refused as a flag.
+        if let Some(at) = flags.iter().position(|flag| *flag == "--admin-token-file") {
+            config.admin_token_file = flags.drain(at..at + 2).nth(1).map(PathBuf::from);
+        }
         let settings = headwater_node_server::compat::settings(config, &flags)?;
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         match runtime.spawn(headwater_node_server::start(settings, self.env.clone(), None)).await? {

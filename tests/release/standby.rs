@@ -1,7 +1,7 @@
 //! The current build continues a container that a release ran with `--single`, and either can stand by for the other.
 
 use crate::compare::differences;
-use crate::fixtures::{RELEASE_7075317B, Release, previous_binary, test_releases};
+use crate::fixtures::{RELEASE_C0FCA0AA, Release, previous_binary, test_releases};
 use crate::restore::restore_from_archive;
 use crate::sandbox::Sandbox;
 use crate::storage::VOLATILE;
@@ -17,13 +17,13 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 
 test_releases!(
-    r7075317b: restarts_a_killed_container,
+    [r7075317b, c0fca0aa]: restarts_a_killed_container,
     replaces_a_killed_container,
     restores_a_killed_container_by_hand,
     answers_the_probe_of_a_released_standby,
 );
 
-const FIXTURE: &str = "wal-standby";
+pub const FIXTURE: &str = "wal-standby";
 /// Longer than a standby waits for an answer.
 const STANDBY_PATIENCE: Duration = Duration::from_secs(40);
 
@@ -48,7 +48,7 @@ async fn restores_a_killed_container_by_hand(release: Release) -> Result<()> {
     serve_and_replay(&sandbox).await
 }
 
-/// The release ignores new keys, so it sees a sign of life only if `count` changes.
+/// A release ignores new keys, so it sees a sign of life only if `count` changes.
 async fn answers_the_probe_of_a_released_standby(release: Release) -> Result<()> {
     let sandbox = Sandbox::restore(release, FIXTURE).await?;
     let directory = sandbox.root().join("store/standby");
@@ -62,11 +62,11 @@ async fn answers_the_probe_of_a_released_standby(release: Release) -> Result<()>
     fs::rename(&withheld, directory.join("probe"))?;
     let answer = eventually("an answer", || async {
         let answer = read_answer()?;
-        ensure!(answer["count"] != declared["count"], "{answer}");
+        ensure!(answer["count"] != declared["count"] && answer["probe"].is_object(), "{answer}");
         Ok(answer)
     })
     .await?;
-    let changes = differences(&recorded, &answer, &["count", "process", "after"]);
+    let changes = differences(&recorded, &answer, &["count", "process", "after", "round"]);
     ensure!(changes.is_empty(), "{changes:?}");
     Ok(())
 }
@@ -109,7 +109,7 @@ impl Container {
 }
 
 async fn stand_by_and_return(standby: &Path, successor: &Path, has_peer_port: bool) -> Result<()> {
-    let sandbox = Sandbox::restore(RELEASE_7075317B, FIXTURE).await?;
+    let sandbox = Sandbox::restore(RELEASE_C0FCA0AA, FIXTURE).await?;
     let client = Client::new().with_token(&fs::read_to_string(sandbox.root().join("app-token"))?)?;
     let standby = Container::start(standby, &sandbox, has_peer_port).await?;
     let mut successor = Container::start(successor, &sandbox, has_peer_port).await?;

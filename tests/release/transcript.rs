@@ -55,6 +55,13 @@ fn keep_positions(value: &mut Value) {
     }
 }
 
+/// The entries of a batch finish in any order, so their results are sorted.
+fn parse_batch_results(text: &str) -> Result<Value> {
+    let mut results = text.lines().map(str::parse).collect::<Result<Vec<Value>, _>>()?;
+    results.sort_by_key(|result| result["index"].as_u64());
+    Ok(results.into())
+}
+
 pub struct Replay<'a> {
     pub sandbox: &'a Sandbox,
     pub server: Option<&'a Server>,
@@ -124,7 +131,8 @@ impl Replay<'_> {
         let actual = actual.replace(concat!('"', env!("CARGO_PKG_VERSION"), '"'), &released_version);
         // With `--single`, later builds listen on IPv6 as well as IPv4.
         let is_single = step.expect["json"]["single"] == true;
-        let actual = if is_single { actual.replace("[::]:", "0.0.0.0:") } else { actual };
+        let was_ipv4_only = is_single && self.sandbox.release.commit == "7075317b";
+        let actual = if was_ipv4_only { actual.replace("[::]:", "0.0.0.0:") } else { actual };
         let mut actual = actual.replace(&self.root(), ROOT).parse()?;
         if step.is_new {
             keep_positions(&mut actual);
@@ -155,7 +163,10 @@ impl Replay<'_> {
         let response = request.send().await?;
         let headers: BTreeMap<_, _> =
             response.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok())).collect();
-        let body = response.json().unwrap_or_else(|_| response.text().into());
+        let body = match headers.get("content-type") {
+            Some(Some("application/x-ndjson")) => parse_batch_results(&response.text())?,
+            _ => response.json().unwrap_or_else(|_| response.text().into()),
+        };
         Ok(json!({ "status": response.status.as_u16(), "headers": headers, "body": body }))
     }
 

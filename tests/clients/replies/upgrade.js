@@ -33,7 +33,7 @@ async function replace(node, build) {
   await backends.progress()
 }
 
-await check("the previous release", backends.progress)
+await check("batches reach the previous release", backends.progressInBatches)
 await check("node 2 is upgraded", () => replace(nodes[1], binary))
 await check("node 1 is upgraded", () => replace(nodes[0], binary))
 await check("batches reach a mixed cluster", backends.progressInBatches)
@@ -41,6 +41,6 @@ await check("node 2 is rolled back", () => replace(nodes[1], previous))
 await check("node 2 is upgraded again", () => replace(nodes[1], binary))
 await check("node 3 is upgraded", () => replace(nodes[2], binary))
 await check("the upgrade is finalized", () => command("upgrade", "finalize", "--admin", `http://${nodes[0].admin}`))
-await check("batches resume", backends.progressInBatches)
+await check("batches reach the upgraded cluster", backends.progressInBatches)
 await check("all are exact", backends.verify)
 await pass()

@@ -120,6 +120,7 @@ async fn deploy_twice(
     new.expect_hello(directory).await?;
     old.expect("/__ds/ready", "503").await?;
     old.expect("/__ds/health", "200").await?;
+    old.expect("/__ds/started", "200").await?;
     Ok((old, new))
 }
 
@@ -170,7 +171,6 @@ fn a_deployment_on_postgresql_alone_can_be_rolled_back() {
         let url = postgres.url("headwater");
         let variables = variables(&["HEADWATER_SINGLE", "PGPASSWORD"], &url, postgres.environment())?;
         let (old, mut new) = deploy_twice(BINARY, directory.path(), &variables).await?;
-        old.expect("/__ds/started", "200").await?;
         // A rollback stops the new container.
         drop(new.child.stdin.take());
         old.expect_hello(directory.path()).await

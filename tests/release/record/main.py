@@ -20,6 +20,7 @@ import restored
 import rust_api
 import standby
 import storage
+import turns
 from node import Workspace
 
 SCENARIOS: dict[str, Callable[[Workspace], None]] = {
@@ -36,6 +37,7 @@ SCENARIOS: dict[str, Callable[[Workspace], None]] = {
     "wal-aged": aged.record,
     "wal-restored": restored.record,
     "wal-standby": standby.record,
+    "turns": turns.record,
     "backup": storage.record_backup,
     "set-aside": health.record,
     "peer-leader": peers.record_leader,
@@ -86,7 +88,7 @@ def main() -> None:
     if args.clients:
         shutil.copytree(args.clients, out, dirs_exist_ok=True)
     for name in args.scenarios:
-        with Workspace(binary, out) as workspace:
+        with Workspace(binary, args.source.resolve(), out) as workspace:
             SCENARIOS[name](workspace)
     earlier.remove_repeated(out)
     print(f"digest of SHA256SUMS: {write_checksums(out)}")

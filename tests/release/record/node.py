@@ -59,8 +59,9 @@ class Response:
 class Workspace:
     """The directory and processes of one scenario."""
 
-    def __init__(self, binary: Path, out: Path) -> None:
+    def __init__(self, binary: Path, source: Path, out: Path) -> None:
         self.binary = binary
+        self.source = source
         self.out = out
         self.root = Path(tempfile.mkdtemp())
         self.store = f"file://{self.root}/store"
@@ -123,6 +124,7 @@ class Node:
         self.data = f"data-{node_id}"
         self.flags = flags.split()
         self.token: str | None = None
+        self.admin_token: str | None = None
         self.sockets = {listener: reserve_port() for listener in ("listen", "admin", "peer")}
 
     def address(self, listener: str) -> str:
@@ -153,7 +155,10 @@ class Node:
         self.process.wait()
 
     def headers(self, request: str, headers: dict[str, str] | None) -> dict[str, str]:
-        """Adds the node's stream token to a request for a stream, unless it has other credentials."""
+        """Adds the node's token for streams or for the admin API, unless the request has other credentials."""
+        if self.admin_token and request.split()[1].startswith(("/admin", "/__ds/admin")):
+            return {"authorization": f"Bearer {self.admin_token}"} | (headers or {})
+
         needs_token = self.token and " /s/" in request and "signature=" not in request
         return ({"authorization": f"Bearer {self.token}"} if needs_token else {}) | (headers or {})
 

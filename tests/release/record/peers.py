@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 import aged
 from health import start_and_set_aside
-from node import Json, Node, Workspace, wait_until
+from node import Json, Node, Workspace, reserve_port, wait_until
 from storage import DAY, Workload
 from tap import Exchange, Tap
-from transcript import JSON, TEXT
+from transcript import JSON, NDJSON, TEXT
 
 # `Ok(Digests(..))` in MessagePack. It follows the byte for the protocol.
 DIGESTS = b"\x81\xa2Ok\x81\xa7Digests"
@@ -29,6 +29,23 @@ def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None
     workspace.write_jsonl(name, distinct.values())
 
 
+def announce_outage(workspace: Workspace, tap: Tap) -> Exchange:
+    """Starts a node that cannot load its JWKS, and so never gets ready, and sends it writes."""
+    with reserve_port() as closed:
+        jwks = f"http://127.0.0.1:{closed.getsockname()[1]}/jwks.json"
+        flags = f"--voters 1 --slots 0 --auth required --jwks {jwks} --jwt-issuer app --jwt-audience streams"
+        node = Node(workspace, 3, flags)
+        node.spawn()
+
+        def is_announced() -> bool:
+            node.send("POST /s/a", "refused;", TEXT | {"authorization": "Bearer unverified"})
+            return any(e.path == "/forward/outage" for e in tap.exchanges)
+
+        wait_until("the announcement", is_announced)
+
+    return next(e for e in tap.exchanges if e.path == "/forward/outage")
+
+
 def record_leader(workspace: Workspace) -> None:
     """A learner joins the only voter, proposes commands, forwards requests and makes node RPCs."""
     leader = Node(workspace, 1, "--voters 1 --evict-after 2s")
@@ -45,7 +62,8 @@ def record_leader(workspace: Workspace) -> None:
     learner.ok("POST /admin/policies/activate", {"digest": "native"})
     learner.ok("PUT /s/a", "", TEXT)
     # The only append: several would share one request, and get their responses in any order.
-    learner.ok("POST /s/a", "forwarded;", TEXT)
+    entry = learner.ok("POST /s/__ds/appends", {"stream": "a", "text": "forwarded;"}, NDJSON).json()
+    assert entry["status"] == 204, entry
     learner.ok("GET /s/a")
     learner.ok("GET /s/a?offset=-1&live=long-poll")
     learner.ok("PUT /s/__ds/subscriptions/pull", {"type": "pull-wake", "pattern": "a", "wake_stream": "wake"})
@@ -76,7 +94,8 @@ def record_leader(workspace: Workspace) -> None:
     exchanges = [e for e in list(tap.exchanges) if e.path != "/state"]
     # That log may also be shorter, so only the earliest index is sure to be archived, and only at the end.
     archive = next(e for e in exchanges if e.path == "/archive")
-    save(workspace, "peer-leader", [*(e for e in exchanges if e.path != "/archive"), archive])
+    outage = announce_outage(workspace, tap)
+    save(workspace, "peer-leader", [*(e for e in exchanges if e.path != "/archive"), outage, archive])
 
 
 def record_follower(workspace: Workspace) -> None:

@@ -8,9 +8,20 @@ from node import Json, Node, Response, Workspace
 
 TEXT = {"content-type": "text/plain"}
 JSON = {"content-type": "application/json"}
+NDJSON = {"content-type": "application/x-ndjson"}
 # Stands for the client URL of the node, in commands.
 URL = "{url}"
 PINNED_HEADERS = ("stream-", "producer-", "headwater-", "content-type", "cache-control", "allow", "etag")
+
+
+def parse_body(response: Response) -> Any:
+    content_type = response.headers.get("content-type", "")
+    if content_type == NDJSON["content-type"]:
+        # The entries of a batch finish in any order.
+        results = [json.loads(line) for line in response.text.splitlines()]
+        return sorted(results, key=lambda result: result["index"])
+
+    return response.json() if response.text and "json" in content_type else response.text
 
 
 class Transcript:
@@ -28,8 +39,7 @@ class Transcript:
         response = self.node.send(request, body, headers)
         assert response.status == status, f"{request}: {response}"
         pinned = {name: value for name, value in response.headers.items() if name.startswith(PINNED_HEADERS)}
-        is_json = response.text and "json" in response.headers.get("content-type", "")
-        expect = {"status": status, "headers": pinned, "body": response.json() if is_json else response.text}
+        expect = {"status": status, "headers": pinned, "body": parse_body(response)}
         sent = self.node.headers(request, headers) or None
         step = {"http": request, "headers": sent, "body": body, "expect": expect}
         self.steps.append({key: value for key, value in step.items() if value not in (None, "")})
