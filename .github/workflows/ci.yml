@@ -20,7 +20,8 @@ jobs:
     # .ci/run installs Debian packages, which needs root.
     container:
       image: rust:1.95.0-bookworm
-      options: --init
+      # The overload cases create network namespaces, and change their settings.
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v5
         with:

@@ -6,10 +6,10 @@ mark_tested() {
     touch "$STAGE_FILES/tested"
 }
 
-# Runs a command that is a test itself, unless it is asked for its usage.
+# Runs a command that is a test itself, unless it is asked for its usage or a list of its cases.
 check() {
     "$@"
-    [[ " $*" == *" -h"* || " $*" == *" --h"* ]] || mark_tested
+    [[ " $*" == *" -h"* || " $*" == *" --h"* || " $*" == *" --list"* ]] || mark_tested
 }
 
 # Runs a command that calls nextest, whose exit code is also 0 after --no-run, --help or --no-tests=pass.

@@ -9,10 +9,12 @@ PATH=$TOOLS/bin:$PATH:/usr/sbin
 declare -A TOOL_GROUPS=(
     [build]="cc clippy cargo-nextest"
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
-        node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm"
+        node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm
+        overload"
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
         typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
+    [overload]="ip bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
     [long]="build tests network kubernetes arm pgo dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"

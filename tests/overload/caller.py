@@ -1,0 +1,90 @@
+"""A well-behaved client. It blocks, and runs on a thread of its own so that it does not queue behind the load."""
+
+import http.client
+import threading
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from servers import LOOPBACK
+
+# For one request with its retries: twice the node's deadline, but less than the 30 s after which it drops a
+# stalled client.
+PATIENCE = 20
+RETRIED = (429, 502, 503)
+
+
+class Failure(Exception):
+    """The node broke a promise."""
+
+
+@dataclass(frozen=True)
+class Reply:
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def offset(self) -> str:
+        return self.headers["stream-next-offset"]
+
+    def __str__(self) -> str:
+        return f"{self.status} {self.body[:200].decode(errors='replace')}"
+
+
+class Caller:
+    """Keeps one connection open. It stops retrying once `is_over` is set."""
+
+    def __init__(self, port: int, is_over: threading.Event) -> None:
+        self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=PATIENCE)
+        self.is_over = is_over
+        self.retries = self.connects = 0
+
+    def close(self) -> None:
+        self.connection.close()
+
+    def attempt(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> Reply | str:
+        """Returns the cause if the connection breaks."""
+        if self.connection.sock is None:
+            self.connects += 1
+        try:
+            self.connection.request(method, target, body or None, headers)
+            response = self.connection.getresponse()
+            return Reply(response.status, response.headers, response.read())
+        except (OSError, http.client.HTTPException) as error:
+            self.connection.close()
+            return repr(error)
+
+    def call(self, method: str, target: str, headers: Mapping[str, str] | None = None, body: bytes = b"") -> Reply:
+        """Retries as docs/errors.md says, so the request must be safe to repeat."""
+        deadline = time.monotonic() + PATIENCE
+        while True:
+            reply = self.attempt(method, target, headers or {}, body)
+            if isinstance(reply, Reply) and reply.status < 300:
+                return reply
+
+            is_retried = isinstance(reply, str) or reply.status in RETRIED
+            delay = 0.2 if isinstance(reply, str) else float(reply.headers.get("retry-after", 0.2))
+            if not is_retried or time.monotonic() + delay > deadline or self.is_over.wait(delay):
+                raise Failure(f"{method} {target[:40]} failed with {reply}")
+            self.retries += 1
+
+
+class Producer:
+    """Creates a stream, and appends to it exactly once."""
+
+    def __init__(self, caller: Caller, name: str, content_type: str) -> None:
+        self.caller, self.name, self.content_type = caller, name, content_type
+        self.sequence = 0
+        self.tail = caller.call("PUT", name, {"content-type": content_type}).offset
+
+    def append(self, data: bytes) -> None:
+        headers = {
+            "content-type": self.content_type,
+            "producer-id": "overload",
+            "producer-epoch": "0",
+            "producer-seq": str(self.sequence),
+        }
+        reply = self.caller.call("POST", self.name, headers, data)
+        self.sequence += 1
+        self.tail = reply.headers.get("stream-next-offset", self.tail)

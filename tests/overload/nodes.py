@@ -1,0 +1,93 @@
+"""The nodes of one case, and their memory."""
+
+import secrets
+import threading
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
+
+from caller import Caller
+from servers import Server, Testbed
+from settings import MIB
+
+LIMIT = 256 * MIB
+# Protects the machine from a node that leaks.
+KILLED_ABOVE = 1536 * MIB
+SAMPLE_INTERVAL = 0.05
+ADMIN_TOKEN = secrets.token_hex()
+AS_ADMIN = ("authorization", f"Bearer {ADMIN_TOKEN}")
+
+
+def port_of(url: str) -> int:
+    return int(url.rpartition(":")[2])
+
+
+class Node:
+    def __init__(self, role: str, server: Server) -> None:
+        self.role, self.server = role, server
+        self.port = port_of(server.url)
+        # Resident bytes: the most so far, the part of them that maps files, and those that are anonymous now.
+        self.peak = self.file_backed = self.anonymous = 0
+        self.was_killed = False
+
+    def sample(self) -> None:
+        # A process that has exited has no such fields.
+        with suppress(OSError, IndexError):
+            self.peak = max(self.peak, self.server.memory("VmHWM"))
+            self.file_backed = max(self.file_backed, self.server.memory("RssFile"))
+            self.anonymous = self.server.memory("RssAnon")
+
+        if self.peak > KILLED_ABOVE and not self.was_killed:
+            self.was_killed = True
+            self.server.process.kill()
+
+    def metric(self, name: str) -> float:
+        with closing(Caller(port_of(self.server.admin), threading.Event())) as caller:
+            text = caller.call("GET", "/metrics", dict([AS_ADMIN])).body.decode()
+        return float(text.partition(f"\n{name} ")[2].split()[0])
+
+
+class Nodes:
+    """Clients connect to `entry`. If there are two nodes, the other one owns all streams."""
+
+    def __init__(self, servers: list[Server], stack: ExitStack) -> None:
+        roles = ["node"] if len(servers) == 1 else ["owner", "forwarder"]
+        self.all = [Node(role, server) for role, server in zip(roles, servers, strict=True)]
+        self.entry = self.all[-1]
+        self.stack = stack
+        self.is_over = threading.Event()
+
+    def caller(self) -> Caller:
+        return self.stack.enter_context(closing(Caller(self.entry.port, self.is_over)))
+
+    def watch(self) -> None:
+        """Runs on a thread, because a busy event loop would notice a leak too late."""
+        while not self.is_over.wait(SAMPLE_INTERVAL):
+            for node in self.all:
+                node.sample()
+
+
+@asynccontextmanager
+async def running_nodes(binary: Path, is_forwarded: bool, logs: Path) -> AsyncIterator[Nodes]:
+    with Testbed(logs=logs) as testbed:
+        token_file = testbed.path / "admin-token"
+        token_file.write_text(ADMIN_TOKEN)
+        flags = [
+            f"--memory-limit={LIMIT // MIB}MiB",
+            "--routing=forward",
+            "--allow-listing",
+            "--public-admin",
+            f"--admin-token-file={token_file}",
+        ]
+        servers = await testbed.cluster(binary, 2 if is_forwarded else 1, *flags, joining=["--slots=0"])
+
+        nodes = Nodes(servers, testbed)
+        watcher = threading.Thread(target=nodes.watch)
+        watcher.start()
+        try:
+            yield nodes
+        finally:
+            nodes.is_over.set()
+            watcher.join()
+            for node in nodes.all:
+                node.sample()
