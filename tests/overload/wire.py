@@ -3,6 +3,7 @@
 import asyncio
 import select
 import socket
+import struct
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Self
@@ -107,6 +108,8 @@ class Dialer:
     def __exit__(self, *_: object) -> None:
         asyncio.get_running_loop().remove_reader(self.epoll)
         for remaining in list(self.sockets.values()):
+            # Resets the connection. An ordinary close would queue behind data that the node has not read.
+            remaining.raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             self.close(remaining)
         self.epoll.close()
 
