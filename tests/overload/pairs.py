@@ -40,6 +40,8 @@ PATHS = ("direct", "forwarded")
 # Their heads alone exceed the limit.
 LONGEST_CLIENTS = LIMIT * 5 // 4 // LONGEST_HEAD
 HTTP2_SOCKET_BUFFER = 256 << 10
+# With smaller groups, the retries of the first clients would delay the start of the last.
+STARTED_TOGETHER = 1_000
 PROBED_VARIANTS = 9
 PROBED_BYTES = 512 << 10
 
@@ -126,7 +128,7 @@ class PairLoad(Load):
                 pool = self.pool(dialer, tasks, QUICK_READ if self.behaviour is quick else SLOW_READ)
                 for client in range(self.kind.clients):
                     tasks.start(run_client(pool, client, partial(self.request, client), self.behaviour, self.tally))
-                    if client % 200 == 0:
+                    if client % STARTED_TOGETHER == 0:
                         await asyncio.sleep(0)
                 await self.feed_during(hold)
 
