@@ -8,9 +8,6 @@ from dataclasses import dataclass
 
 from servers import LOOPBACK
 
-# For one request with its retries: twice the node's deadline, but less than the 30 s after which it drops a
-# stalled client.
-PATIENCE = 20
 RETRIED = (429, 502, 503)
 
 
@@ -33,11 +30,11 @@ class Reply:
 
 
 class Caller:
-    """Keeps one connection open. It stops retrying once `is_over` is set."""
+    """Keeps one connection open. It retries a request for `patience` seconds, or until `is_over` is set."""
 
-    def __init__(self, port: int, is_over: threading.Event) -> None:
-        self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=PATIENCE)
-        self.is_over = is_over
+    def __init__(self, port: int, is_over: threading.Event, patience: int) -> None:
+        self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=patience)
+        self.is_over, self.patience = is_over, patience
         self.retries = self.connects = 0
 
     def close(self) -> None:
@@ -57,7 +54,7 @@ class Caller:
 
     def call(self, method: str, target: str, headers: Mapping[str, str] | None = None, body: bytes = b"") -> Reply:
         """Retries as docs/errors.md says, so the request must be safe to repeat."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + self.patience
         while True:
             reply = self.attempt(method, target, headers or {}, body)
             if isinstance(reply, Reply) and reply.status < 300:

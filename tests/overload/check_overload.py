@@ -24,6 +24,8 @@ from trial import Load, Options, run_trial
 
 CASES: dict[str, Callable[[], Load]] = NAMED | {pair.name: partial(PairLoad, pair) for pair in all_pairs()}
 LOGS = TARGET / "tmp/overload"
+# Twice a node's deadline, but less than the 30 s after which it drops a stalled client.
+PATIENCE = 20
 # A node's default for --max-connections follows from its limit, so all machines should have the same.
 FEWEST_FILES, MOST_FILES = 10_000, 20_000
 
@@ -64,6 +66,13 @@ def main() -> None:
         action="store_true",
         help="subtract mapped files from the peak, for an unoptimised binary, which is much larger",
     )
+    parser.add_argument(
+        "--patience",
+        type=int,
+        default=PATIENCE,
+        metavar="SECONDS",
+        help="how long a well-behaved request may take with its retries; default: %(default)s",
+    )
     args = parser.parse_intermixed_args()
 
     names = []
@@ -81,8 +90,9 @@ def main() -> None:
     RESULTS.mkdir(parents=True, exist_ok=True)
     # By default, the collector would keep scanning the tasks of thousands of clients.
     gc.set_threshold(100_000)
+    options = Options(binary, args.discount_executable, args.patience)
     try:
-        outcomes = [passes(name, Options(binary, args.discount_executable)) for name in names]
+        outcomes = [passes(name, options) for name in names]
     except NoNamespace as error:
         sys.exit(str(error))
 

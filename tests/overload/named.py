@@ -17,16 +17,6 @@ from payloads import TEXT, letters
 from trial import Hold, Load
 from wire import Dialer, Request
 
-# Only a node that has stopped serving them takes this long for a few readers.
-READER_TIME = 45
-
-
-async def becomes_true(condition: Callable[[], bool]) -> bool:
-    deadline = time.monotonic() + READER_TIME
-    while not condition() and time.monotonic() < deadline:
-        await asyncio.sleep(0.05)
-    return condition()
-
 
 class BusyStream(Load):
     """A stream that gets small appends at a steady rate."""
@@ -38,6 +28,14 @@ class BusyStream(Load):
         self.producer = await asyncio.to_thread(Producer, nodes.caller(), "/busy", TEXT)
         self.start = self.producer.tail
         self.text = letters(self.appends * SMALL)
+        # A reader may need several requests.
+        self.reader_time = 2 * nodes.patience
+
+    async def becomes_true(self, condition: Callable[[], bool]) -> bool:
+        deadline = time.monotonic() + self.reader_time
+        while not condition() and time.monotonic() < deadline:
+            await asyncio.sleep(0.05)
+        return condition()
 
     def write(self, readers: int) -> None:
         for start in range(0, len(self.text), SMALL):
@@ -66,11 +64,11 @@ class SlowSseReaders(BusyStream):
 
                 slow = [Follower(it, self.producer.name, self.start, self.text, True) for it in range(self.readers)]
                 running = {reader: tasks.start(reader.run(pool, self.tally)) for reader in slow}
-                await becomes_true(lambda: self.tally.statuses.total() + self.tally.broken > self.readers)
+                await self.becomes_true(lambda: self.tally.statuses.total() + self.tally.broken > self.readers)
 
                 await asyncio.to_thread(self.write, self.readers)
                 await hold()
-                if not await becomes_true(lambda: quick.is_complete):
+                if not await self.becomes_true(lambda: quick.is_complete):
                     self.failures.append(f"the quick reader got {quick.position} of {len(self.text)} bytes")
 
                 interrupted = sum(reader.interruptions > 0 for reader in slow)
@@ -96,7 +94,7 @@ class SlowSseReaders(BusyStream):
             reader.is_slow = False
         for reader in reconnecting:
             tasks.start(reader.run(pool, self.tally))
-        if not await becomes_true(lambda: all(reader.is_complete for reader in finishers)):
+        if not await self.becomes_true(lambda: all(reader.is_complete for reader in finishers)):
             self.failures.append(f"{sum(not it.is_complete for it in finishers)} slow readers could not finish")
 
 
@@ -117,7 +115,7 @@ class UnsentBytes(BusyStream):
                 pool = Http1Pool(dialer)
                 for client in range(self.readers):
                     tasks.start(run_client(pool, client, lambda _: request, stalled, self.tally))
-                if not await becomes_true(lambda: self.tally.statuses[200] == self.readers):
+                if not await self.becomes_true(lambda: self.tally.statuses[200] == self.readers):
                     self.failures.append("the node did not admit all readers")
 
                 tasks.start(self.watch_sockets(nodes.entry.port))

@@ -23,8 +23,8 @@ def port_of(url: str) -> int:
 
 
 class Node:
-    def __init__(self, role: str, server: Server) -> None:
-        self.role, self.server = role, server
+    def __init__(self, role: str, server: Server, patience: int) -> None:
+        self.role, self.server, self.patience = role, server, patience
         self.port = port_of(server.url)
         # Resident bytes: the most so far, the part of them that maps files, and those that are anonymous now.
         self.peak = self.file_backed = self.anonymous = 0
@@ -42,7 +42,7 @@ class Node:
             self.server.process.kill()
 
     def metric(self, name: str) -> float:
-        with closing(Caller(port_of(self.server.admin), threading.Event())) as caller:
+        with closing(Caller(port_of(self.server.admin), threading.Event(), self.patience)) as caller:
             text = caller.call("GET", "/metrics", dict([AS_ADMIN])).body.decode()
         return float(text.partition(f"\n{name} ")[2].split()[0])
 
@@ -50,15 +50,15 @@ class Node:
 class Nodes:
     """Clients connect to `entry`. If there are two nodes, the other one owns all streams."""
 
-    def __init__(self, servers: list[Server], stack: ExitStack) -> None:
+    def __init__(self, servers: list[Server], stack: ExitStack, patience: int) -> None:
         roles = ["node"] if len(servers) == 1 else ["owner", "forwarder"]
-        self.all = [Node(role, server) for role, server in zip(roles, servers, strict=True)]
+        self.all = [Node(role, server, patience) for role, server in zip(roles, servers, strict=True)]
         self.entry = self.all[-1]
-        self.stack = stack
+        self.stack, self.patience = stack, patience
         self.is_over = threading.Event()
 
     def caller(self) -> Caller:
-        return self.stack.enter_context(closing(Caller(self.entry.port, self.is_over)))
+        return self.stack.enter_context(closing(Caller(self.entry.port, self.is_over, self.patience)))
 
     def watch(self) -> None:
         """Runs on a thread, because a busy event loop would notice a leak too late."""
@@ -68,7 +68,7 @@ class Nodes:
 
 
 @asynccontextmanager
-async def running_nodes(binary: Path, is_forwarded: bool, logs: Path) -> AsyncIterator[Nodes]:
+async def running_nodes(binary: Path, is_forwarded: bool, logs: Path, patience: int) -> AsyncIterator[Nodes]:
     with Testbed(logs=logs) as testbed:
         token_file = testbed.path / "admin-token"
         token_file.write_text(ADMIN_TOKEN)
@@ -81,7 +81,7 @@ async def running_nodes(binary: Path, is_forwarded: bool, logs: Path) -> AsyncIt
         ]
         servers = await testbed.cluster(binary, 2 if is_forwarded else 1, *flags, joining=["--slots=0"])
 
-        nodes = Nodes(servers, testbed)
+        nodes = Nodes(servers, testbed, patience)
         watcher = threading.Thread(target=nodes.watch)
         watcher.start()
         try:

@@ -25,7 +25,6 @@ NEIGHBOUR_ROUNDS = 3
 # What a node may keep: its caches of blocks, tails and metadata (40 MiB), and new streams.
 RETAINED = 64 * MIB
 RETURN_TIME = 30
-CASE_TIME = 240
 
 Hold = Callable[[], Awaitable[None]]
 
@@ -56,6 +55,12 @@ class Options:
     binary: Path
     # Whether the peak excludes the resident part of the executable.
     discounts_executable: bool
+    # Seconds for a well-behaved request with its retries.
+    patience: int
+
+    @property
+    def case_time(self) -> int:
+        return 12 * self.patience
 
 
 def mebibytes(size: int) -> str:
@@ -77,7 +82,7 @@ class Trial:
 
     async def run(self) -> None:
         try:
-            async with asyncio.timeout(CASE_TIME), background() as tasks:
+            async with asyncio.timeout(self.options.case_time), background() as tasks:
                 tasks.start(self.watch_for_exit())
                 await self.load.prepare(self.nodes)
                 await self.overload()
@@ -86,7 +91,7 @@ class Trial:
         except* Failure as failures:
             self.load.failures += map(str, causes(failures))
         except* TimeoutError:
-            self.load.failures.append(f"the case did not end within {CASE_TIME} s")
+            self.load.failures.append(f"the case did not end within {self.options.case_time} s")
 
     async def watch_for_exit(self) -> None:
         while True:
@@ -182,7 +187,7 @@ class Trial:
 
 async def run_trial(load: Load, options: Options, logs: Path) -> tuple[str, list[str]]:
     """Returns a summary and the failures."""
-    async with running_nodes(options.binary, load.is_forwarded, logs) as nodes:
+    async with running_nodes(options.binary, load.is_forwarded, logs, options.patience) as nodes:
         trial = Trial(load, options, nodes)
         await trial.run()
     return trial.summary(), trial.failures()
