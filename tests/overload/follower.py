@@ -1,22 +1,24 @@
 """An SSE reader that checks what it gets, and resumes as the manual says."""
 
 import asyncio
+import base64
 import json
 from contextlib import closing
 
 from behaviours import QUICK_READ, RETRY_AFTER, SLOW_READ, SLOW_READ_PAUSE, Tally, drain
-from caller import Failure
+from caller import Failure, Producer
 from http1 import Http1Exchange, Http1Pool
+from payloads import BINARY
 from wire import Request
 
 MAX_RESPONSES = 100
 
 
 class Follower:
-    """Follows a stream of text without line breaks, until it has all of `expected`."""
+    """Follows a stream of bytes, or of text without line breaks, until it has all of `expected`."""
 
-    def __init__(self, number: int, name: str, offset: str, expected: bytes, is_slow: bool) -> None:
-        self.number, self.name, self.expected, self.is_slow = number, name, expected, is_slow
+    def __init__(self, number: int, stream: Producer, offset: str, expected: bytes, is_slow: bool) -> None:
+        self.number, self.stream, self.expected, self.is_slow = number, stream, expected, is_slow
         # As of the last complete control event.
         self.offset, self.position = offset, 0
         # The data since then.
@@ -31,7 +33,7 @@ class Follower:
 
     async def run(self, pool: Http1Pool, tally: Tally) -> None:
         for _ in range(MAX_RESPONSES):
-            request = Request("GET", f"{self.name}?offset={self.offset}&live=sse")
+            request = Request("GET", f"{self.stream.name}?offset={self.offset}&live=sse")
             try:
                 with closing(await pool.open(self.number, request)) as exchange:
                     if await tally.status(exchange) == 200:
@@ -73,7 +75,8 @@ class Follower:
         lines = (line.partition(b":") for line in event.split(b"\n"))
         fields = {name: value.removeprefix(b" ") for name, _, value in lines}
         if fields.get(b"event") == b"data":
-            self.unconfirmed += fields[b"data"]
+            data = fields[b"data"]
+            self.unconfirmed += base64.b64decode(data) if self.stream.content_type == BINARY else data
         elif fields.get(b"event") == b"control":
             if not self.expected.startswith(self.unconfirmed, self.position):
                 raise Failure(f"an SSE reader got wrong data after byte {self.position}")

@@ -13,7 +13,7 @@ from http1 import Http1Pool
 from kinds import NDJSON, SMALL
 from namespace import send_queues
 from nodes import Nodes
-from payloads import TEXT, letters
+from payloads import BINARY, TEXT, letters
 from trial import Hold, Load
 from wire import Dialer, Request
 
@@ -23,9 +23,10 @@ class BusyStream(Load):
 
     appends: int
     interval: float
+    content_type = TEXT
 
     async def prepare(self, nodes: Nodes) -> None:
-        self.producer = await asyncio.to_thread(Producer, nodes.caller(), "/busy", TEXT)
+        self.producer = await asyncio.to_thread(Producer, nodes.caller(), "/busy", self.content_type)
         self.start = self.producer.tail
         self.text = letters(self.appends * SMALL)
         # A reader may need several requests.
@@ -58,11 +59,11 @@ class SlowSseReaders(BusyStream):
         with Dialer(nodes.entry.port) as dialer:
             async with background() as tasks:
                 pool = Http1Pool(dialer)
-                quick = Follower(self.readers, self.producer.name, self.start, self.text, is_slow=False)
+                quick = Follower(self.readers, self.producer, self.start, self.text, is_slow=False)
                 tasks.start(quick.run(pool, self.tally))
                 await quick.is_admitted.wait()
 
-                slow = [Follower(it, self.producer.name, self.start, self.text, True) for it in range(self.readers)]
+                slow = [Follower(it, self.producer, self.start, self.text, is_slow=True) for it in range(self.readers)]
                 running = {reader: tasks.start(reader.run(pool, self.tally)) for reader in slow}
                 await self.becomes_true(lambda: self.tally.statuses.total() + self.tally.broken > self.readers)
 
@@ -96,6 +97,12 @@ class SlowSseReaders(BusyStream):
             tasks.start(reader.run(pool, self.tally))
         if not await self.becomes_true(lambda: all(reader.is_complete for reader in finishers)):
             self.failures.append(f"{sum(not it.is_complete for it in finishers)} slow readers could not finish")
+
+
+class SlowBinarySseReaders(SlowSseReaders):
+    """An unoptimised node encodes text too slowly for so many readers, but keeps up with base64."""
+
+    content_type = BINARY
 
 
 class UnsentBytes(BusyStream):
@@ -192,6 +199,7 @@ class AbandonedBatches(Load):
 
 NAMED: dict[str, Callable[[], Load]] = {
     "slow-sse-readers": SlowSseReaders,
+    "slow-binary-sse-readers": SlowBinarySseReaders,
     "abandoned-batches": AbandonedBatches,
     "unsent-bytes": UnsentBytes,
 }
