@@ -56,9 +56,14 @@ pub enum BadBatch {
     /// Over the limit.
     #[error("the batch has more than {MAX_BATCH_ENTRIES} entries; nothing was stored, so split it")]
     TooManyEntries,
+    /// It is text in the given encoding.
+    #[error("the batch is encoded as {0}, and nothing was stored; send it as UTF-8")]
+    Encoding(&'static str),
     /// An entry is malformed.
-    #[error("the entry at index {index} is invalid, and nothing was stored: {cause}")]
+    #[error("the entry on line {line} (index {index}) is invalid, and nothing was stored: {cause}")]
     Entry {
+        /// The line on which it begins, from 1.
+        line: usize,
         /// Its position, from 0.
         index: usize,
         /// What is wrong with it.
@@ -68,17 +73,23 @@ pub enum BadBatch {
 
 /// Parses a batch. `root` ends with a slash.
 pub fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, BadBatch> {
+    if let Some(encoding) = wide_encoding(body) {
+        return Err(BadBatch::Encoding(encoding));
+    }
+
     let body = strip_bom(body);
     let canonical_root = canonical_name(root);
     let mut objects = serde_json::Deserializer::from_slice(body).into_iter::<Fields<'_>>();
     let mut entries = Vec::new();
     loop {
         let index = entries.len();
-        let invalid = |cause| BadBatch::Entry { index, cause };
+        let rest = body[objects.byte_offset()..].trim_ascii_start();
+        let invalid = |cause| BadBatch::Entry { line: line_at(body, body.len() - rest.len()), index, cause };
         // serde would take an array for the fields in their order.
-        if body[objects.byte_offset()..].trim_ascii_start().starts_with(b"[") {
+        if rest.starts_with(b"[") {
             return Err(invalid("expected one JSON object per line, not an array".to_owned()));
         }
+
         let Some(fields) = objects.next() else { break };
         if index == MAX_BATCH_ENTRIES {
             return Err(BadBatch::TooManyEntries);
@@ -87,6 +98,21 @@ pub fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, BadBatch> {
         entries.push(fields.into_entry(root, &canonical_root).map_err(invalid)?);
     }
     if entries.is_empty() { Err(BadBatch::Empty) } else { Ok(entries) }
+}
+
+/// Recognizes UTF-16 and UTF-32 by a byte order mark, or by the zeros around the first character, which is ASCII.
+fn wide_encoding(body: &[u8]) -> Option<&'static str> {
+    match body {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1.., ..] | [1.., 0, 0, 0, ..] => {
+            Some("UTF-32")
+        }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1.., ..] | [1.., 0, ..] => Some("UTF-16"),
+        _ => None,
+    }
+}
+
+fn line_at(body: &[u8], offset: usize) -> usize {
+    1 + body[..offset].iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// An unknown field may be meant as a condition, so it is not ignored.
@@ -284,6 +310,28 @@ mod tests {
             let error =
                 parse("/t/", format!("{{\"stream\":\"a\"}}\n{entry}").as_bytes()).unwrap_err().to_string();
             assert!(error.contains("index 1") && error.contains(cause), "{entry}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_line_on_which_its_entry_begins() {
+        let text = "\u{feff}\r\n{\"stream\":\"a\"}\r\n{\n\"stream\":\"b\"}\n\n{\n\"stream\":\"c d\"}\n{}";
+        let error = parse("/", text.as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("line 6 (index 2)"), "{error}");
+    }
+
+    #[test]
+    fn an_error_names_a_wide_encoding() {
+        for text in ["{\"stream\":\"a\"}", "\u{feff}{\"stream\":\"a\"}", "\r\n{}"] {
+            let code_points = || text.chars().map(u32::from);
+            for (body, encoding) in [
+                (Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)), "UTF-16"),
+                (Vec::from_iter(text.encode_utf16().flat_map(u16::to_be_bytes)), "UTF-16"),
+                (Vec::from_iter(code_points().flat_map(u32::to_le_bytes)), "UTF-32"),
+                (Vec::from_iter(code_points().flat_map(u32::to_be_bytes)), "UTF-32"),
+            ] {
+                assert_eq!(parse("/", &body), Err(BadBatch::Encoding(encoding)), "{body:?}");
+            }
         }
     }
 

@@ -88,7 +88,7 @@ fn a_refused_batch_stores_nothing() {
             (vec![append("../other", "x")], 400, "below /t/"),
             (vec![append("2/__ds/trim", "")], 400, "reserved"),
             (vec![json!({ "stream": "2", "headers": { "x-forwarded-for": "10.0.0.1" } })], 400, "cannot set"),
-            (vec![json!("x")], 400, "index 1"),
+            (vec![json!("x")], 400, "line 2 (index 1)"),
             (vec![valid.clone(); 1_000], 413, "1000 entries"),
             (vec![append("2", &"x".repeat(1 << 20))], 413, "1048576 bytes"),
         ] {
@@ -100,6 +100,20 @@ fn a_refused_batch_stores_nothing() {
         request.clone().header("if-match", "\"1\"").send().await?.expect(400)?;
         request.header("content-encoding", "gzip").send().await?.expect(415)?;
         client.get(url(1, "/t/__ds/appends")).send().await?.expect(405)?;
+
+        let utf16 = Vec::from_iter(valid.to_string().encode_utf16().flat_map(u16::to_le_bytes));
+        let response = client.post(url(1, "/t/__ds/appends")).body(utf16).send().await?.expect(400)?;
+        ensure!(response.text().contains("UTF-16"), "{}", response.describe());
+
+        for (path, route) in [("appends/", "appends"), ("Appends", "appends"), ("renew/", "renew")] {
+            let request = client.post(url(1, &format!("/t/__ds/{path}"))).body(valid.to_string());
+            let response = request.send().await?.expect(404)?;
+            ensure!(
+                response.text().contains(&format!("end with `/__ds/{route}`")),
+                "{}",
+                response.describe()
+            );
+        }
         cluster.expect_content("/t/1", &first).await
     });
 }

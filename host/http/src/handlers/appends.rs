@@ -97,7 +97,9 @@ async fn read_entries(head: &request::Parts, root: &str, upload: &mut Upload) ->
         BadBatch::TooManyEntries => {
             Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", error.to_string())
         }
-        BadBatch::Empty | BadBatch::Entry { .. } => Problem::bad("invalid-batch", error),
+        BadBatch::Empty | BadBatch::Encoding(_) | BadBatch::Entry { .. } => {
+            Problem::bad("invalid-batch", error)
+        }
     })
 }
 

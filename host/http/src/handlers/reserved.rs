@@ -1,6 +1,6 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
-use super::{action, listing, signed_url, subscriptions, usage};
+use super::{action, appends, listing, signed_url, subscriptions, usage};
 use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::error::Problem;
@@ -13,6 +13,10 @@ use headwater_node_protocol::name::BadName;
 use headwater_node_protocol::public_admin::is_admin_path;
 use http::{HeaderValue, Method, Response, StatusCode};
 use std::sync::Arc;
+
+/// The routes that are no part of subscriptions.
+const ROUTES: [&str; 6] =
+    [appends::PATH, action::TRIM, action::RENEW, listing::PATH, usage::PATH, signed_url::PATH];
 
 pub async fn handle(
     shared: &Arc<Shared>,
@@ -32,6 +36,7 @@ pub async fn handle(
             "the admin API is not on this port: use the admin port, or start the node with `--public-admin`";
         return Err(Problem::new(StatusCode::NOT_FOUND, "admin-disabled", detail));
     }
+    check_spelling(rest)?;
     let grant = match &shared.auth {
         Some(auth) => Gate { auth, sender, head }.reserved(root, rest).await?,
         None => None,
@@ -70,5 +75,17 @@ pub async fn handle(
             shared.with_quorum(upload.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
         }
         _ => subscriptions::Reserved { shared, head, root }.handle(rest, upload).await,
+    }
+}
+
+/// Names the route that a misspelled path was meant for, which would otherwise be reported as a missing subscription.
+fn check_spelling(rest: &str) -> Result<(), Problem> {
+    let meant = ROUTES.into_iter().find(|route| route.eq_ignore_ascii_case(rest.trim_matches('/')));
+    match meant {
+        Some(route) if route != rest => {
+            let detail = format!("no such route: the URL must end with `/__ds/{route}`, not `/__ds/{rest}`");
+            Err(Problem::new(StatusCode::NOT_FOUND, "reserved", detail))
+        }
+        _ => Ok(()),
     }
 }
