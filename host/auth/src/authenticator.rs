@@ -347,6 +347,13 @@ impl Authenticator {
         limiter.admit(self.env.clock.monotonic()).map_err(Denial::RateLimited)
     }
 
+    /// Like [`Authenticator::admit`], for a renewal or a close without data. If a debt of bytes refused those, the
+    /// holder's other streams would be abandoned.
+    pub fn admit_despite_debt(&self, grant: &Grant) -> Result<(), Denial> {
+        let Some(limiter) = &grant.limiter else { return Ok(()) };
+        limiter.admit_despite_debt(self.env.clock.monotonic()).map_err(Denial::RateLimited)
+    }
+
     /// Counts body bytes against the holder's limit. Returns how long to pause before transferring more.
     pub fn charge(&self, grant: &Grant, bytes: usize) -> Duration {
         let limiter = grant.limiter.as_ref();

@@ -1,7 +1,7 @@
 //! Rate limits, by the generic cell rate algorithm. Each node counts on its own.
 //!
 //! Bytes are counted as they pass, because the size of a body may be unknown. A holder can therefore go into
-//! debt, and its requests are rejected until the debt is paid.
+//! debt, and its requests are rejected until the debt is paid, except for renewals and closes without data.
 
 use crate::grant::Holder;
 use headwater_metadata::access::RateLimits;
@@ -30,10 +30,20 @@ struct Paid {
 impl Limiter {
     /// Counts a request, or returns how long it has to wait.
     pub fn admit(&self, now: Duration) -> Result<(), Duration> {
+        self.count_request(now, true)
+    }
+
+    /// Like [`Limiter::admit`], whatever the debt of bytes.
+    pub fn admit_despite_debt(&self, now: Duration) -> Result<(), Duration> {
+        self.count_request(now, false)
+    }
+
+    fn count_request(&self, now: Duration, waits_for_bytes: bool) -> Result<(), Duration> {
         let mut paid = self.paid.lock();
         let requests =
             paid.requests.max(now) + self.limits.requests.map_or(Duration::ZERO, |rate| cost(1, rate));
-        let wait = requests.max(paid.bytes).saturating_sub(now + BURST);
+        let due = if waits_for_bytes { requests.max(paid.bytes) } else { requests };
+        let wait = due.saturating_sub(now + BURST);
         if !wait.is_zero() {
             return Err(wait);
         }

@@ -377,7 +377,7 @@ impl Frontend {
         }
         // First, because whether a path is ambiguous depends on the streams that exist.
         if let Some(auth) = &self.shared.auth {
-            Gate { auth, sender, head }.stream(path, &mut upload.credential).await?;
+            Gate { auth, sender, head }.stream(path, upload).await?;
         }
         let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
         let request = parse_head(head, upload.present)?;

@@ -11,10 +11,11 @@ pub use response::{pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;
-use crate::handlers::live;
 use crate::handlers::subscriptions::path::{Action, Resource};
+use crate::handlers::{action, live};
 use crate::request::Sender;
 use crate::shared::Shared;
+use crate::upload::Upload;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::canonical_name;
 use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
@@ -37,9 +38,9 @@ pub struct Gate<'a> {
 }
 
 impl Gate<'_> {
-    /// Authorizes a request for the stream with this canonical name. Sets `credential` as soon as the
+    /// Authorizes a request for the stream with this canonical name. Sets its credential as soon as the
     /// request counts against one, so that a forbidden request pays for its body too.
-    pub async fn stream(&self, name: &str, credential: &mut Option<Credential>) -> Result<(), Denial> {
+    pub async fn stream(&self, name: &str, upload: &mut Upload) -> Result<(), Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
             return Ok(());
@@ -49,8 +50,11 @@ impl Gate<'_> {
             Some(signature) => self.auth.verify_url(name, signature).await?,
             None => self.bearer().await?,
         };
-        self.admit(&grant)?;
-        let grant = &credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
+        let requested = &self.head.headers;
+        let only_closes = upload.is_empty() && self.head.method == Method::POST && headers::closes(requested);
+        self.admit(&grant, only_closes)?;
+
+        let grant = &upload.credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
         match self.head.method {
             Method::POST => grant.require_appending(name)?,
             Method::PUT => grant.require(Permission::Create, name)?,
@@ -59,7 +63,7 @@ impl Gate<'_> {
             Method::HEAD if grant.scope().allows_appending(name) => {}
             _ => grant.require(Permission::Read, name)?,
         }
-        let requested = &self.head.headers;
+
         let closes = match self.head.method {
             Method::POST => headers::closes(requested),
             Method::PUT => headers::closes(requested) || requested.contains_key(headers::names::CLOSE_AFTER),
@@ -81,7 +85,7 @@ impl Gate<'_> {
             return Ok(None);
         }
         let grant = self.bearer().await?;
-        self.admit(&grant)?;
+        self.admit(&grant, rest == action::RENEW)?;
         // A subscription can follow anything below its root, and shares its id with others of that root.
         if resource.is_some() {
             grant.require(Permission::Subscribe, &canonical_name(root))?;
@@ -107,8 +111,12 @@ impl Gate<'_> {
     }
 
     /// A forwarded request was counted by the node that received it.
-    fn admit(&self, grant: &Grant) -> Result<(), Denial> {
-        if self.sender == Sender::Client { self.auth.admit(grant) } else { Ok(()) }
+    fn admit(&self, grant: &Grant, ignores_debt: bool) -> Result<(), Denial> {
+        match self.sender {
+            Sender::Client if ignores_debt => self.auth.admit_despite_debt(grant),
+            Sender::Client => self.auth.admit(grant),
+            Sender::Peer => Ok(()),
+        }
     }
 }
 

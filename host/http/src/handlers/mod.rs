@@ -1,6 +1,6 @@
 //! Request handlers and the responses they build.
 
-mod action;
+pub mod action;
 pub mod appends;
 pub mod data;
 mod follow;

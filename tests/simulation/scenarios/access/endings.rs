@@ -1,8 +1,10 @@
 //! The permissions for `Headwater-Close-After` and for renewals.
 
-use super::super::endings::{CLOSE_AFTER, put};
+use super::super::endings::{CLOSE_AFTER, close, put};
 use super::super::scenario;
 use super::{ADMIN_TOKEN, ENTRY, OWNER};
+use anyhow::ensure;
+use headwater_harness::batches;
 use serde_json::json;
 
 #[test]
@@ -57,6 +59,40 @@ fn a_renewal_needs_the_permission_to_append() {
                         .expect(403)?;
                 }
             }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_debt_of_bytes_refuses_no_renewal_and_no_empty_close() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        cluster.open_secured(&["/upload", "/reply", "/finished"]).await?;
+        let batch = json!({ "stream": "reply", "renew": true }).to_string();
+
+        for node in [OWNER, ENTRY] {
+            let request =
+                json!({ "prefixes": ["/"], "allow": ["append"], "request_rate": 10, "byte_rate": 10_000 });
+            let token = cluster.create_token(node, request).await?.text;
+            let post = async |target, body| cluster.call(node, &token, "POST", target, body).await;
+            let upload = "x".repeat(4 << 20);
+            post("/upload", &upload).await?.expect(204)?;
+            post("/reply", "x").await?.expect(429)?;
+
+            post("/reply/__ds/renew", "").await?.expect(204)?;
+            let results = batches::results(post("/__ds/appends", &batch).await?)?;
+            ensure!(results[0].status == 204, "{}", results[0].describe());
+
+            let client = cluster.client().with_token(&token)?;
+            close(&client, node, "/finished").body("x").send().await?.expect(429)?;
+            close(&client, node, "/finished").send().await?.expect(204)?;
+
+            let mut statuses = Vec::new();
+            for _ in 0..30 {
+                statuses.push(post("/reply/__ds/renew", "").await?.status.as_u16());
+            }
+            ensure!(statuses.contains(&429), "the request rate does not apply: {statuses:?}");
         }
         Ok(())
     });
