@@ -203,6 +203,10 @@ pub trait Listener: Send + Sync {
     fn local(&self) -> SocketAddr;
     /// Accepts the next connection and returns it with the peer's address.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>>;
+    /// Makes the writes of later connections wait while about `bytes` have not been sent. Bytes in flight do not
+    /// count, so this does not limit the window.
+    #[doc(hidden)]
+    fn limit_unsent(&self, _bytes: u32) {}
 }
 
 /// Declares a fail point. `fail_point!("name")` waits or aborts the process when armed;

@@ -1,5 +1,6 @@
 //! The environment implemented on the operating system.
 
+mod accepted;
 mod bulk;
 mod folder;
 mod listen;
@@ -128,8 +129,14 @@ impl Listener for RealListener {
             // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
             peer.set_ip(peer.ip().to_canonical());
             stream.set_nodelay(true)?;
-            Ok((Box::new(stream) as Box<dyn Connection>, peer))
+            Ok((Box::new(accepted::Accepted::new(stream)) as Box<dyn Connection>, peer))
         })
+    }
+
+    fn limit_unsent(&self, bytes: u32) {
+        if let Err(error) = platform::limit_unsent(&self.listener, bytes) {
+            tracing::warn!(%error, "cannot limit the unsent bytes of sockets; slow clients may use more memory");
+        }
     }
 }
 

@@ -40,4 +40,8 @@ impl Listener for Socket {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>> {
         self.0.accept()
     }
+
+    fn limit_unsent(&self, bytes: u32) {
+        self.0.limit_unsent(bytes);
+    }
 }

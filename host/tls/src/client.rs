@@ -16,7 +16,7 @@ const PROBLEM: &str = r#"{"type":"about:blank","title":"Bad Request","status":40
 
 /// Serves HTTPS on `inner`. Plain HTTP gets a 400.
 pub fn https_listener(inner: Box<dyn Listener>, certificate: Arc<Certificate>) -> Box<dyn Listener> {
-    Box::new(TlsListener { inner, certificate, plaintext: reject })
+    Box::new(TlsListener::new(inner, certificate, reject))
 }
 
 /// Does not redirect, which would hide that the client sends its credentials unencrypted.

@@ -9,6 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_rustls::{TlsAcceptor, rustls};
@@ -16,15 +17,30 @@ use tokio_rustls::{TlsAcceptor, rustls};
 /// The first byte of every TLS connection, and of no HTTP request.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
+/// The default of rustls.
+const MAX_BUFFERED: u32 = 64 << 10;
+
 pub type Opening = BoxFuture<'static, io::Result<Box<dyn Connection>>>;
 
 /// Serves or rejects a connection that does not start with a handshake.
 pub type PlaintextHandler = fn(Arc<Certificate>, Box<dyn Connection>, SocketAddr) -> Opening;
 
 pub struct TlsListener {
-    pub inner: Box<dyn Listener>,
-    pub certificate: Arc<Certificate>,
-    pub plaintext: PlaintextHandler,
+    inner: Box<dyn Listener>,
+    certificate: Arc<Certificate>,
+    plaintext: PlaintextHandler,
+    /// The encrypted bytes that a connection may buffer.
+    max_buffered: AtomicU32,
+}
+
+impl TlsListener {
+    pub fn new(
+        inner: Box<dyn Listener>,
+        certificate: Arc<Certificate>,
+        plaintext: PlaintextHandler,
+    ) -> TlsListener {
+        TlsListener { inner, certificate, plaintext, max_buffered: AtomicU32::new(MAX_BUFFERED) }
+    }
 }
 
 impl Listener for TlsListener {
@@ -35,9 +51,15 @@ impl Listener for TlsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>> {
         Box::pin(async move {
             let (connection, remote) = self.inner.accept().await?;
-            let opening = open(self.certificate.clone(), connection, remote, self.plaintext);
+            let max_buffered = self.max_buffered.load(Relaxed) as usize;
+            let opening = open(self.certificate.clone(), connection, remote, self.plaintext, max_buffered);
             Ok((Box::new(LazyConnection::Opening(Box::pin(opening))) as Box<dyn Connection>, remote))
         })
+    }
+
+    fn limit_unsent(&self, bytes: u32) {
+        self.max_buffered.store(bytes.min(MAX_BUFFERED), Relaxed);
+        self.inner.limit_unsent(bytes);
     }
 }
 
@@ -46,6 +68,7 @@ async fn open(
     connection: Box<dyn Connection>,
     remote: SocketAddr,
     plaintext: PlaintextHandler,
+    max_buffered: usize,
 ) -> io::Result<Box<dyn Connection>> {
     // Only peeks: larger reads bypass the buffer.
     let mut connection = BufReader::with_capacity(1, connection);
@@ -60,7 +83,7 @@ async fn open(
         }
     }
     let acceptor = TlsAcceptor::from(certificate.config.load().server.clone());
-    match acceptor.accept(connection).await {
+    match acceptor.accept_with(connection, |session| session.set_buffer_limit(Some(max_buffered))).await {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) => {
             // A peer reports a rejection with an alert, so one that just disconnects has stopped or timed out.

@@ -73,8 +73,7 @@ impl Net for PeerNet {
         Box::pin(async move {
             let inner = self.certificate.env.net.bind(address).await?;
             let plaintext: PlaintextHandler = if self.mode == PeerMode::Require { reject } else { admit };
-            Ok(Box::new(TlsListener { inner, certificate: self.certificate.clone(), plaintext })
-                as Box<dyn Listener>)
+            Ok(Box::new(TlsListener::new(inner, self.certificate.clone(), plaintext)) as Box<dyn Listener>)
         })
     }
 

@@ -69,6 +69,15 @@ pub(super) fn set_direct_io(file: &std::fs::File, enabled: bool) {
     let _ = (file, enabled);
 }
 
+/// Sets `TCP_NOTSENT_LOWAT`, which accepted sockets inherit. Does nothing on macOS.
+pub(super) fn limit_unsent(listener: &tokio::net::TcpListener, bytes: u32) -> std::io::Result<()> {
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(listener).set_tcp_notsent_lowat(bytes)?;
+    #[cfg(not(target_os = "linux"))]
+    let _ = (listener, bytes);
+    Ok(())
+}
+
 /// Whether the file system rejected a rename flag. The last two codes are equal on Linux only.
 pub(super) fn is_unsupported(error: Errno) -> bool {
     [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error)

@@ -24,6 +24,11 @@ const LIMIT_PER_NAME_BYTE: u64 = 16;
 /// With fewer than one open stream per this many bytes of the limit, releasing them frees little.
 const LIMIT_PER_RELEASABLE_STREAM: u64 = 64 << 10;
 
+/// A client's socket may hold one unsent byte per this many bytes of the limit, within the range below.
+const LIMIT_PER_UNSENT_BYTE: u64 = 16 << 10;
+const MIN_UNSENT: u64 = 16 << 10;
+const MAX_UNSENT: u64 = 128 << 10;
+
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,6 +41,12 @@ pub fn max_open(configured: usize, budget: MemoryBudget) -> usize {
         }
         _ => configured,
     }
+}
+
+/// The unsent bytes that a client's socket may hold. The kernel would allow megabytes, and charge them to the container.
+pub fn max_unsent(budget: MemoryBudget) -> u32 {
+    let bytes = budget.limit().map_or(MAX_UNSENT, |limit| limit / LIMIT_PER_UNSENT_BYTE);
+    bytes.clamp(MIN_UNSENT, MAX_UNSENT) as u32
 }
 
 /// The default stream settings, sized for the budget.

@@ -36,6 +36,7 @@ pub async fn open(
         None => kept.insert(Sockets::bind(env, settings).await?).clone(),
     };
     let client: Arc<dyn Listener> = tls.secure(Box::new(sockets.client)).into();
+    client.limit_unsent(crate::memory::max_unsent(settings.process.memory_limit.budget()));
     let address = tls.advertise(settings, client.local())?;
     tls.spawn_reloaders(tasks);
     let admin_settings = headwater_node_admin::Settings {
