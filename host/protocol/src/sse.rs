@@ -251,7 +251,7 @@ fn lines(text: &str, out: &mut String) {
         if rest.starts_with(' ') && out.ends_with("\ndata:") {
             out.push(' ');
         }
-        let end = rest.find(['\r', '\n']).unwrap_or(rest.len());
+        let end = memchr::memchr2(b'\r', b'\n', rest.as_bytes()).unwrap_or(rest.len());
         out.push_str(&rest[..end]);
         rest = &rest[end..];
         match rest.as_bytes() {
