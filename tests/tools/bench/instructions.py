@@ -1,4 +1,4 @@
-"""Counts the instructions of an append with callgrind. Unlike times, the counts repeat on a noisy machine."""
+"""Counts the instructions of appends and tokens with callgrind. Unlike times, they repeat on a noisy machine."""
 
 import shutil
 from collections.abc import AsyncIterator
@@ -65,3 +65,22 @@ async def appends(settings: Settings) -> AsyncIterator[LabelledRow]:
                 if on_owner == 0:
                     raise RuntimeError("callgrind counted nothing: use a binary with symbols, or update TASKS")
                 yield {"route": route, "appends": row["requests"], "owner": on_owner, "other": on_other}
+
+
+async def tokens(settings: Settings) -> AsyncIterator[LabelledRow]:
+    """Instructions in user space for each token that an SSE reader gets, with its share of the append."""
+    shutil.rmtree(PROFILES, ignore_errors=True)
+    PROFILES.mkdir()
+    with Testbed() as testbed:
+        nodes = await testbed.cluster(settings.binary, 1, "--evict-after=60s", "--sse-life=1h")
+        await restart_under_callgrind(settings.binary, nodes)
+        [node] = nodes
+        await control(nodes, "instrumentation", "on")
+
+        for readers, count in (1, 300), (100, 60):
+            async with load.sse_readers(f"{node.url}/s{readers}", readers) as deliver:
+                await deliver(10)
+                await control(nodes, "zero")
+                await deliver(count)
+                await control(nodes, "dump")
+            yield {"readers": readers, "per_token": take_count(node, f"tokens-{readers}") / readers / count}

@@ -47,6 +47,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "delivery": disk.delivery,
     "forwarded-appends": forwarding.appends,
     "instructions": instructions.appends,
+    "token-instructions": instructions.tokens,
     "remote-readers": forwarding.readers,
     "idle-readers": footprint.idle_readers,
     "streams": footprint.streams,
